@@ -19,7 +19,7 @@ import httpx2
 import openai
 import pydantic_ai
 from fastpaca import Conversation, Fastpaca
-from fastpaca._formats import read_response
+from fastpaca._data.formats import read_response
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain.agents import create_agent

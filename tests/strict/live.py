@@ -21,7 +21,7 @@ from typing import Any
 import anthropic
 import openai
 from fastpaca import Conversation, Fastpaca, Refused
-from fastpaca._formats import read_response
+from fastpaca._data.formats import read_response
 from script import SENTENCES
 from tool_calls import calls_in, result_messages, tool_definition
 

@@ -11,7 +11,8 @@ The adapters `fastpaca.langchain`, `fastpaca.openai_agents` and `fastpaca.pydant
 from ._blocking import Conversation, Fastpaca, Reply
 from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
-from ._http import ATTEMPTS_MAX, SILENCE_MAX, Refused, Unreachable, pause
+from ._http import ATTEMPTS_MAX, Refused, Unreachable
+from ._http.transport import SILENCE_MAX, pause
 from ._reply import AsyncReply
 from ._types import Appended, Base, Format, FoundConversations, FoundEvents, Json, Outcome, Settings, Synced
 

@@ -6,9 +6,10 @@ import functools
 from collections.abc import AsyncGenerator, Callable, Generator, Sequence
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, overload
 
-from ._client import AsyncFastpaca, Client
+from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Request, Summarise
-from ._ids import Id
+from ._data.ids import Id
+from ._endpoints import Client
 from ._reply import AsyncReply
 from ._runtime import Threads, Work, finish
 from ._types import AnthropicRequest, ChatRequest, ConversationOptions, Format, RequestOptions, ResponsesRequest

@@ -11,19 +11,23 @@ from concurrent.futures import Future
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, cast, overload
 
-from . import _budget, _excerpts, _instructions, _others, _recall, _reply
-from ._budget import is_note
-from ._formats import encode, read_response, sdk_arguments
-from ._history import History
+from . import _reply
+from ._data.formats import encode, read_response, sdk_arguments
+from ._data.history import History
+from ._data.ids import Id, conversation_id
+from ._data.messages import annotated, as_list, is_note, start_of_last_response, with_window
+from ._endpoints import Endpoints
 from ._http import ATTEMPTS_MAX, Http, Refused, Unreachable, log, path, present
-from ._ids import Id, conversation_id
-from ._owner import OwnedHttp, with_owner
-from ._pages import full_page
-from ._receipts import Requests, receipt_of
-from ._recovery import FAILED_PROBES_MAX, Recovery, may_be_probe, report_overflow, smaller_summary_input
+from ._http.owner import OwnedHttp, with_owner
+from ._http.pages import full_page
+from ._model_call import budget
+from ._model_call.instructions import Instructions, as_blocks, instruct, of_messages, text_of
+from ._model_call.receipts import Requests, receipt_of
+from ._model_call.recovery import FAILED_PROBES_MAX, Recovery, may_be_probe, report_overflow, smaller_summary_input
+from ._model_call.tool_runs import GivenRequest
+from ._recall import excerpts, other_chats, this_chat
 from ._reply import AsyncReply
 from ._runtime import Threads, finish
-from ._tool_runs import GivenRequest
 from ._types import (
     Appended,
     AppendOptions,
@@ -57,8 +61,6 @@ from ._types import (
 if TYPE_CHECKING:
     from typing_extensions import TypeVar, Unpack
 
-    from ._client import AsyncFastpaca
-
     # The arguments of a model call. With their exact keys, a type checker can choose among an SDK's overloads.
     Request = TypeVar("Request", covariant=True, default=Any)
 else:
@@ -90,7 +92,7 @@ class AsyncConversation(Generic[Request]):
 
     def __init__(
         self,
-        client: AsyncFastpaca,
+        client: Endpoints,
         id: Id,
         format: Format | None,
         summarise: Summarise | None,
@@ -100,7 +102,7 @@ class AsyncConversation(Generic[Request]):
         self.format = format
         self._summarise = summarise
         self._options = options
-        self._limits, given = _budget.split(options)
+        self._limits, given = budget.split(options)
         self._cache_ttl = given.pop("cache_ttl", None)
         self._family = given.pop("family", None)
         self._old_reasoning = given.pop("old_reasoning", None)
@@ -108,20 +110,20 @@ class AsyncConversation(Generic[Request]):
         self._root = self._client = client
         self._owned: OwnedHttp | None = None
         given = {name: value for name, value in given.items() if name not in OwnerOption.__optional_keys__}
-        if owner := _others.required_owner(options):
+        if owner := other_chats.required_owner(options):
             self._owned = OwnedHttp(client._http, self.id, owner)
             self._client = client._with_http(cast(Http, self._owned))
             given = with_owner(given, owner)
         self._http = self._client._http
-        self._others = _others.Others(self._http, self.id, options)
-        self._settings = cast(Settings, {**_budget.default_settings(self._limits), **given})
+        self._others = other_chats.Others(self._http, self.id, options)
+        self._settings = cast(Settings, {**budget.default_settings(self._limits), **given})
         # The model call of the last window, for which summaries are planned.
         self._call = self._limits
         self._count_for(None)
         self._own_requests = Requests()
         # Of the last `sync`.
         self._base: Base | None = None
-        self._instructions: _instructions.Instructions = ""
+        self._instructions: Instructions = ""
 
     @property
     def _requests(self) -> Requests:
@@ -132,7 +134,7 @@ class AsyncConversation(Generic[Request]):
 
     def _count_for(self, model: str | None) -> None:
         """Has new messages counted for this model, unless the handle was given one."""
-        self._estimator = _budget.estimator_for(self._limits.get("model") or model)
+        self._estimator = budget.estimator_for(self._limits.get("model") or model)
 
     async def append(self, *messages: Any, **options: Unpack[AppendOptions]) -> Appended:
         """Appends dictionaries or SDK objects, atomically and exactly once. Creates the conversation if necessary.
@@ -141,9 +143,9 @@ class AsyncConversation(Generic[Request]):
         produced them. Other `options` are the request's fields, such as `idempotency_key` or `rewind_to`.
         """
         events = messages[0] if len(messages) == 1 else list(messages)
-        events = _budget.annotated(events, options.pop("pin", False), options.pop("usage", None))
+        events = annotated(events, options.pop("pin", False), options.pop("usage", None))
         requests = self._requests
-        if stamped := requests.stamped(_budget.as_list(events) if requests.receipt else []):
+        if stamped := requests.stamped(as_list(events) if requests.receipt else []):
             events = stamped if isinstance(events, list) else stamped[0]
         options = {"format": self.format, "create": self._settings, "estimator": self._estimator, **options}
         appended = await self._client.append(self.id, events, **options)
@@ -167,12 +169,12 @@ class AsyncConversation(Generic[Request]):
             base = self._base
         known = base or self._base
         requests = self._requests
-        start = history.unchanged(known) if known else _budget.start_of_last_response(history.messages) or 0
+        start = history.unchanged(known) if known else start_of_last_response(history.messages) or 0
         history.messages = requests.stamped(history.messages, start)
         synced = await self._sync(history, base, options)
         requests.stored(history.messages[start:])
         self._base = synced["base"]
-        self._instructions = _instructions.of_messages(history.instructions, options.get("format") or self.format)
+        self._instructions = of_messages(history.instructions, options.get("format") or self.format)
         return synced
 
     async def _sync(self, history: History, base: Base | None, options: SyncOptions) -> Synced:
@@ -303,7 +305,7 @@ class AsyncConversation(Generic[Request]):
                     request, window = await self._request(instructions, options, recovery.query)
                     receipt = receipt_of(window)
                     given = GivenRequest(request)
-                    with _excerpts.bypassing(True):
+                    with excerpts.bypassing(True):
                         response = await self._http.runtime.call(call, request)
                     break
                 except Exception as error:
@@ -318,7 +320,7 @@ class AsyncConversation(Generic[Request]):
         failures.pop(self.id, None)
         await recovery.succeeded(receipt.get("receipt"))
         messages, usage = read_response(response, format)
-        if stamped := [_budget.with_window(message, **receipt) for message in _budget.as_list(messages)]:
+        if stamped := [with_window(message, **receipt) for message in as_list(messages)]:
             await self.append(stamped, format=format, usage=usage)
         return response
 
@@ -334,9 +336,9 @@ class AsyncConversation(Generic[Request]):
         format = self._format_of(options)
         if not instructions:
             # The blocks of a sync have the handle's format.
-            instructions = self._instructions if format == self.format else _instructions.text_of(self._instructions)
-        given = instructions if isinstance(instructions, str) else _instructions.as_blocks(instructions, format)
-        call, query = _budget.split(options)
+            instructions = self._instructions if format == self.format else text_of(self._instructions)
+        given = instructions if isinstance(instructions, str) else as_blocks(instructions, format)
+        call, query = budget.split(options)
         # Instructions alone describe no call: `token_budget` then covers only the messages.
         is_described = bool(self._limits or call)
         if given:
@@ -344,22 +346,22 @@ class AsyncConversation(Generic[Request]):
                 call["instructions"] = given
             # Reasoning is bound to the text, and to whether that is a block of its own or joined with the summaries.
             is_block = not isinstance(given, str) or bool(query.get("cache_ttl") or self._cache_ttl)
-            preamble = ["" if is_described else _instructions.text_of(given), is_block, query.get("preamble_id")]
+            preamble = ["" if is_described else text_of(given), is_block, query.get("preamble_id")]
             if any(preamble):
                 query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         window = await self._window(call, query | retry)
-        expansion = _excerpts.Expansion(self._others, _excerpts.in_request, "fallback" in window, set())
+        expansion = excerpts.Expansion(self._others, excerpts.in_request, "fallback" in window, set())
         if await expansion.needs_new_window(window["request"]):
             window = await self._window(call, query | retry)
         window["request"] = await expansion.of(window["request"])
         if given:
-            is_auto = _budget.policy_of(self._settings).get("strategy") == "auto"
-            _instructions.instruct(window, format, given, is_auto)
+            is_auto = budget.policy_of(self._settings).get("strategy") == "auto"
+            instruct(window, format, given, is_auto)
         return cast(Request, sdk_arguments(window["request"], format)), window
 
     async def window(self, /, **options: Unpack[WindowOptions]) -> Json:
         """The stored messages that fit the budget. Starts a summary in the background if one is due."""
-        return await self._window(*_budget.split(options))
+        return await self._window(*budget.split(options))
 
     async def _window(self, call: ModelCall, query: Json, *, may_summarise: bool = True) -> Json:
         self._call = call = self._limits | call
@@ -412,27 +414,29 @@ class AsyncConversation(Generic[Request]):
 
     def recall_tool(self, format: Format | None = None) -> Any:
         """The definition of the tool `recall_conversation`, for your list of tools. `recall` runs its calls."""
-        return _recall.definition(format or self.format, _recall.NAME, _recall.DESCRIPTION, _recall.schema())
+        return this_chat.definition(format or self.format, this_chat.NAME, this_chat.DESCRIPTION, this_chat.schema())
 
     async def recall(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
         """The result of a call of the recall tool, given its arguments as an object or as JSON."""
         try:
-            query = _recall.query_of(arguments)
+            query = this_chat.query_of(arguments)
         except ValueError as error:
             return f"Invalid arguments: {error}"
         return str((await self._http.json("GET", path(self.id, "recall"), **query, max_tokens=max_tokens))["text"])
 
     def recall_others_tool(self, format: Format | None = None) -> Any:
         """The definition of the tool `recall_other_chats`, for your list of tools. `recall_others` runs its calls."""
-        return _recall.definition(format or self.format, _others.NAME, _others.DESCRIPTION, _others.schema())
+        return this_chat.definition(
+            format or self.format, other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema()
+        )
 
     async def recall_others(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
         """The result of a call of that tool. Append it unchanged: it is a reference, which each `request` expands."""
-        return await _excerpts.search(self._others, arguments, max_tokens)
+        return await excerpts.search(self._others, arguments, max_tokens)
 
     async def sources(self, result: str) -> list[Json]:
         """The `conversation` and `seq` of each excerpt of such a result that is still available. Do not store them."""
-        return await _excerpts.sources(self._others, result)
+        return await excerpts.sources(self._others, result)
 
     async def messages(self, *, media: Media | None = None) -> list[Json]:
         """The whole transcript in the conversation's format, without notes and rewound or redacted messages."""
@@ -575,7 +579,7 @@ class AsyncConversation(Generic[Request]):
             if not isinstance(summary, str) or not summary.strip():
                 raise ValueError(f"`summarise` must return text, but returned {summary!r:.80}")
             body = {name: plan[name] for name in ("from_seq", "to_seq", "read_version")} | {"summary": summary}
-            body |= present(estimator=_budget.estimator_for(call.get("model")))
+            body |= present(estimator=budget.estimator_for(call.get("model")))
             try:
                 await self._http.json("POST", path(self.id, "compact"), body)
                 written = written + 1
@@ -706,7 +710,7 @@ class AsyncConversation(Generic[Request]):
 def differences(given: Mapping[str, Any], actual: Json) -> str:
     """The names of the settings that a conversation does not have as given. Its metadata may have changed since."""
     compared = [name for name in ("token_budget", "trigger_ratio", "policy", "expires_in_seconds") if name in given]
-    given = {**given, "policy": _budget.policy_of(given)}
+    given = {**given, "policy": budget.policy_of(given)}
     names = [name for name in compared if not includes(actual.get(name), given[name])]
     if not set(given.get("metadata") or ()) <= set(actual["metadata"]):
         names.append("metadata")

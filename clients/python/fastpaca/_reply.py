@@ -14,18 +14,19 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
-from ._formats import AutomaticCalls, encode, encode_chunk
+from ._data.formats import AutomaticCalls, encode, encode_chunk
 from ._http import Refused, Unreachable, log, path, present
-from ._outage import Outage
-from ._quotes import reduced, reduced_chunk, summary
-from ._receipts import Receipt, Requests
-from ._recovery import Recovery, is_output
-from ._types import Json, Outcome, ReplyOptions
+from ._http.outage import Outage
+from ._model_call.receipts import Receipt, Requests
+from ._model_call.recovery import Handle, Recovery, is_output
+from ._recall import excerpts
+from ._recall.quotes import reduced, reduced_chunk, summary
+from ._types import Appended, AppendOptions, Json, Outcome, ReplyOptions
 
 if TYPE_CHECKING:
-    from ._conversation import AsyncConversation
+    from typing_extensions import Unpack
 
 # A heartbeat keeps the reply open while the model is silent, and its response tells whether the reply was stopped.
 HEARTBEAT_SECONDS = 1
@@ -38,6 +39,17 @@ ERROR_CHARACTERS_MAX = 2_000
 
 # The reply whose stream the current code produces.
 current: contextvars.ContextVar[AsyncReply | None] = contextvars.ContextVar("fastpaca_reply", default=None)
+
+
+class Parent(Handle, Protocol):
+    """What a reply needs of its conversation's handle."""
+
+    _own_requests: Requests
+    _estimator: str | None
+
+    async def append(self, *messages: Any, **options: Unpack[AppendOptions]) -> Appended: ...
+
+    async def _messages(self, from_seq: int, to_seq: int | None) -> list[Json]: ...
 
 
 @dataclass
@@ -58,7 +70,7 @@ class Step:
 class AsyncReply:
     """A reply that is being written. Iterate over it for the provider's chunks, or `wait` for its outcome."""
 
-    def __init__(self, chat: AsyncConversation[Any], id: str, format: str, options: ReplyOptions) -> None:
+    def __init__(self, chat: Parent, id: str, format: str, options: ReplyOptions) -> None:
         self.id = id
         self._chat = chat
         self._http = chat._http
@@ -181,6 +193,7 @@ class AsyncReply:
 
         try:
             current.set(self)
+            excerpts.observer.set(self)
             await self._consume(stream, take)
             if self._searched_at is not None and self._searched_at < len(self._queue):
                 self._chat._others.warn_of_bypass()
@@ -192,6 +205,13 @@ class AsyncReply:
         finally:
             self._queue += automatic.release()
             self._end_of_stream()
+
+    def _note_search(self) -> None:
+        self._searched_at = len(self._queue)
+
+    def _note_expansion(self) -> None:
+        self._chat._others.has_expanded = True
+        self._searched_at = None
 
     def _end_of_stream(self) -> None:
         self._is_read = True

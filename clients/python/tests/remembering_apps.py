@@ -12,7 +12,7 @@ import anthropic
 import httpx2
 import openai
 import pydantic_ai
-from fastpaca._formats import read_response
+from fastpaca._data.formats import read_response
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
 from fastpaca.openai_agents import FastpacaSession, recall_others_tool

@@ -27,7 +27,7 @@ def short_patience(monkeypatch):
     # `IDLE_SECONDS` is also the server's timeout, so it stays.
     for module in ("_reply", "_client"):
         monkeypatch.setattr(f"fastpaca.{module}.RESTART_SECONDS", PATIENCE - 30)
-    monkeypatch.setattr("fastpaca._http.pause", lambda attempt: 0.05)
+    monkeypatch.setattr("fastpaca._http.transport.pause", lambda attempt: 0.05)
 
 
 @pytest.fixture

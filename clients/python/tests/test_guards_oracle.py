@@ -207,7 +207,7 @@ def secrets(text):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_guarded_words_go_no_further_than_with_the_own_store(fastpaca_server, proxy, tmp_path, monkeypatch, seed):
     if OUTAGE_SECONDS < 1:
-        monkeypatch.setattr("fastpaca._http.pause", lambda attempt: 0.01)
+        monkeypatch.setattr("fastpaca._http.transport.pause", lambda attempt: 0.01)
     kind, guard = CASES[seed % len(CASES)]
     turns = plan(seed, guard)
     redacts = random.Random(-seed).random() < 0.5

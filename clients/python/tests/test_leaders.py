@@ -67,12 +67,12 @@ def test_a_leader_is_found_once_its_responses_have_labels(nodes, monkeypatch):
     nodes.unlabelled = "c"
     assert nodes.ask(*["chat"] * 4) == "abca"
     nodes.unlabelled = ""
-    monkeypatch.setattr("fastpaca._leaders.time", SimpleNamespace(monotonic=lambda: time.monotonic() + 61))
+    monkeypatch.setattr("fastpaca._http.leaders.time", SimpleNamespace(monotonic=lambda: time.monotonic() + 61))
     assert nodes.ask("chat", "chat") == "cc"
 
 
 def test_a_hung_node_is_left_before_the_timeout(nodes, fp, monkeypatch):
-    monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 1)
+    monkeypatch.setattr("fastpaca._http.transport.FAILOVER_SECONDS", 1)
     getattr(fp, "inner", fp).timeout = 600
     nodes.hung = "a"
     nodes.leader = "b"

@@ -91,7 +91,7 @@ def test_a_write_fails_unless_fastpaca_confirms_it(proxied, proxy):
 
 
 def test_an_error_names_the_proxy_that_was_used(fastpaca, proxy, monkeypatch):
-    monkeypatch.setattr("fastpaca._http.pause", lambda attempt: 0)
+    monkeypatch.setattr("fastpaca._http.transport.pause", lambda attempt: 0)
     proxy.shutdown()
     proxy.server_close()
     monkeypatch.setenv("http_proxy", proxy.url.replace("//", "//ana:secret@"))
@@ -169,7 +169,7 @@ def test_either_client_works_with_any_event_loop(fastpaca, monkeypatch):
 
 
 def test_a_stream_leaves_a_hung_node_and_repeats_no_chunk(fp, proxy, fastpaca_server, monkeypatch):
-    monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 1)
+    monkeypatch.setattr("fastpaca._http.transport.FAILOVER_SECONDS", 1)
     version = fp.conversation("chat").append(user("How many?"))["version"]
     chat = fastpaca_server.conversation("chat")
     is_back = threading.Event()

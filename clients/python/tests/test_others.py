@@ -14,9 +14,10 @@ import pytest
 import remembering_apps
 import zstandard
 from agents import Agent, ModelSettings, RunConfig, RunHooks, Runner
-from fastpaca import Fastpaca, Refused, _others
-from fastpaca._others import CANNOT_SEARCH
-from fastpaca._quotes import may_quote
+from fastpaca import Fastpaca, Refused
+from fastpaca._recall import other_chats
+from fastpaca._recall.other_chats import CANNOT_SEARCH
+from fastpaca._recall.quotes import may_quote
 from fastpaca._runtime import finish
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
@@ -229,7 +230,7 @@ def test_an_expansion_that_hangs_costs_a_run_one_wait(fastpaca, proxy, model, mo
     app = kind(fastpaca, model.url)
     app.ask(SEARCH)
     waits = []
-    monkeypatch.setattr(_others, "EXPANSION_SECONDS", 0.2)
+    monkeypatch.setattr(other_chats, "EXPANSION_SECONDS", 0.2)
     proxy.fault = lambda request: waits.append(request) or time.sleep(2) if "/others/expand" in request else None
     app.ask("Fetch")
     assert len(waits) == 1 and "[not available at the moment]" in sent(model) and not rejections(model)

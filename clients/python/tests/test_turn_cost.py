@@ -6,7 +6,7 @@ import functools
 import pytest
 from agents_under_test import LangChain, OpenAIAgents, PydanticAI
 from fastpaca import Fastpaca
-from fastpaca._cache import OVERHEAD_BYTES
+from fastpaca._data.cache import OVERHEAD_BYTES
 from langgraph.checkpoint.memory import InMemorySaver
 from support import assistant, user
 
@@ -99,5 +99,5 @@ def test_the_kept_windows_are_bounded_and_forgotten(fastpaca, monkeypatch):
         client.erase("bounded-b")
         client.conversation("bounded-c").redact(1)
         assert list(kept) == ["bounded-d", "bounded-e"]
-        monkeypatch.setattr("fastpaca._cache.IDLE_SECONDS", 0.001)
+        monkeypatch.setattr("fastpaca._data.cache.IDLE_SECONDS", 0.001)
         assert ask("f") == ["f"]

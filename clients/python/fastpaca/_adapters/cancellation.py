@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import anyio
 
-from .._outage import noting_cancellation
+from .._http.outage import noting_cancellation
 
 T = TypeVar("T")
 

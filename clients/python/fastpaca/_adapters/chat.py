@@ -8,13 +8,13 @@ from collections.abc import Callable, Collection, Hashable, Iterable
 from contextlib import aclosing
 from typing import Any, TypeVar
 
-from .. import _links, _recall
-from .._budget import split
-from .._cache import Entry, ReadFor, derived
 from .._conversation import AsyncConversation
-from .._excerpts import Expansion, Place, in_json
-from .._http import Refused, path
-from .._recovery import Recovery, first_query
+from .._data.cache import Entry, ReadFor, derived
+from .._http import Refused, links, path
+from .._model_call.budget import split
+from .._model_call.recovery import Recovery, first_query
+from .._recall import this_chat
+from .._recall.excerpts import Expansion, Place, in_json
 from .._runtime import Signal
 from .._types import Json, ModelCall, Settings
 from .events import answers, digest, has_reasoning, is_rewritten, says, text
@@ -91,10 +91,10 @@ class Chat(AsyncConversation[Any]):
         return await self._client._write(self.id, resource, body)
 
     async def inline_files(self, value: Any) -> None:
-        await _links.inline_files(self._http, self.id, value)
+        await links.inline_files(self._http, self.id, value)
 
     async def linked_file(self, url: str) -> tuple[bytes, str] | None:
-        return await _links.linked_file(self._http, self.id, url)
+        return await links.linked_file(self._http, self.id, url)
 
     def expansion(
         self, find: Callable[[T], Iterable[Place]], window: list[Json], unavailable: set[str]
@@ -192,7 +192,7 @@ class Chat(AsyncConversation[Any]):
         query = {
             "model": call.get("model"),
             "preamble_id": digest([call.get("instructions"), tools, preamble_id]),
-            "recall": any(tool.get("function", tool).get("name") == _recall.NAME for tool in tools) or None,
+            "recall": any(tool.get("function", tool).get("name") == this_chat.NAME for tool in tools) or None,
         }
         return await self.read_changes({}, query | retry, read_for)
 

@@ -9,7 +9,7 @@ import itertools
 import uuid
 from typing import cast
 
-from .._budget import is_note
+from .._data.messages import is_note
 from .._http import Refused
 from .._types import Json, ReplyOptions
 from .chat import Chat

@@ -12,9 +12,9 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from .._budget import is_marker as is_marker
-from .._cache import derived
-from .._formats import well_formed
+from .._data.cache import derived
+from .._data.formats import well_formed
+from .._data.messages import is_marker as is_marker
 from .._types import Json
 from .files import files_of
 from .tool_parts import parts_of, steps

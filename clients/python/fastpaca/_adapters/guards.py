@@ -15,9 +15,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import aclosing
 from typing import Any, NamedTuple
 
-from .._budget import is_note
+from .._data.messages import is_note
 from .._http import Refused, Unreachable, log, patient
-from .._outage import Outage
+from .._http.outage import Outage
 from .._types import EditOptions, Format, Json
 from .chat import Chat
 from .events import TEXT_DIGEST, is_whole, kept_by, text_digest, text_of

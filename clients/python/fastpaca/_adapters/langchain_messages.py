@@ -17,8 +17,8 @@ from langchain_core.messages import (
 )
 from pydantic_core import to_jsonable_python
 
-from .._cache import clone, derived
-from .._receipts import with_receipt
+from .._data.cache import clone, derived
+from .._model_call.receipts import with_receipt
 from .._types import Json
 from . import events as shared
 from .files import file, files_of, is_url

@@ -9,10 +9,9 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from .. import _outage
-from .._http import Refused, Unreachable, path, present
+from .._data.messages import has_result
+from .._http import Refused, Unreachable, outage, path, present
 from .._reply import AsyncReply
-from .._tool_runs import has_result
 from .._types import Format, Json, ReplyOptions
 from .chat import Chat
 
@@ -21,7 +20,7 @@ INSTANCE = uuid.uuid4().hex[:12]
 
 async def lock(chat: Chat, options: ReplyOptions, prefix: str = "") -> AsyncReply:
     reply = AsyncReply(chat, f"{prefix}{uuid.uuid4()}", "text", options)
-    reply._outage = _outage.current.get() or reply._outage
+    reply._outage = outage.current.get() or reply._outage
     await reply._begin()
     chat._http.runtime.spawn(reply._write(lambda: None))
     return reply

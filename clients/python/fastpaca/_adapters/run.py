@@ -11,11 +11,10 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from .. import _reply
-from .._budget import is_models, is_note, with_window
-from .._history import History
+from .._data.history import History
+from .._data.messages import has_result, is_models, is_note, with_window
 from .._http import ATTEMPTS_MAX, Probe, Refused, path, patient, present, probe
-from .._outage import saving_results
-from .._tool_runs import has_result
+from .._http.outage import saving_results
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
 from .chat import Chat

@@ -14,14 +14,14 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar, cast
 
 from .._blocking import Fastpaca, Reply
-from .._budget import policy_of, split
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
+from .._data.ids import adapters_id, id_prefix
 from .._http import Refused, patient
-from .._ids import adapters_id, id_prefix
-from .._others import required_owner, values_of
-from .._outage import Outage
-from .._owner import has_owner
+from .._http.outage import Outage
+from .._http.owner import has_owner
+from .._model_call.budget import policy_of, split
+from .._recall.other_chats import required_owner, values_of
 from .._reply import IDLE_SECONDS, AsyncReply, current
 from .._runtime import Threads, Work, finish, running_loop
 from .._types import ConversationOptions, Json, ReplyOptions

@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
-from .._recovery import is_unconnected, status_of
+from .._model_call.recovery import is_unconnected, status_of
 from .._types import Format, Json
 from .events import digest, text, text_of, with_parts
 from .files import files_of

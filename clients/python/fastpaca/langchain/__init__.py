@@ -33,7 +33,7 @@ from langgraph.runtime import Runtime
 from langgraph.types import Command
 from typing_extensions import NotRequired, Unpack
 
-from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise, _others, _quotes, _recall
+from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise
 from .._adapters import Chat, Run, Store
 from .._adapters.cancellation import to_the_end
 from .._adapters.due import Due
@@ -53,8 +53,9 @@ from .._adapters.langchain_messages import (
 )
 from .._adapters.roles import Layout
 from .._adapters.store import store_of
-from .._budget import is_note
-from .._receipts import changed, receipt_of
+from .._data.messages import is_note
+from .._model_call.receipts import changed, receipt_of
+from .._recall import other_chats, quotes, this_chat
 from .._runtime import Work, finish
 from .._types import ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
@@ -207,13 +208,13 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches and reads the run's own thread, including what has left the window."""
         recall = functools.partial(Chat.recall, max_tokens=max_tokens)
-        return self._tool(_recall.NAME, _recall.DESCRIPTION, _recall.schema(), recall)
+        return self._tool(this_chat.NAME, this_chat.DESCRIPTION, this_chat.schema(), recall)
 
     def recall_others_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches the chats that the run's `others` names."""
         self._store.note_others_tool()
         recall = functools.partial(Chat.recall_others, max_tokens=max_tokens)
-        return self._tool(_others.NAME, _others.DESCRIPTION, _others.schema(), recall)
+        return self._tool(other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), recall)
 
     def _tool(self, name: str, description: str, schema: Json, call: Callable[[Chat, Json], Work[str]]) -> BaseTool:
         def work(arguments: Json) -> Work[str]:
@@ -526,8 +527,8 @@ class Call:
     def error(self) -> Exception:
         """Once no attempt is left. A checkpointer stores it, unless it only pauses the graph."""
         error = self.recovery.error
-        may_quote = self._step.chat.has_sent_excerpts and _quotes.may_quote(error, self.output.errors)
-        return _quotes.concealed(error) if may_quote and not isinstance(error, GraphBubbleUp) else error
+        may_quote = self._step.chat.has_sent_excerpts and quotes.may_quote(error, self.output.errors)
+        return quotes.concealed(error) if may_quote and not isinstance(error, GraphBubbleUp) else error
 
     async def end(self, response: ModelResponse[Any]) -> MarkedResponse:
         await self.recovery.succeeded()
@@ -543,7 +544,7 @@ class Call:
         for quote in filter(None, map(str, self.output.errors if self._step.chat.has_sent_excerpts else ())):
             for message in result:
                 if quote in message.text:
-                    message.content = message.text.replace(quote, _quotes.OMITTED)
+                    message.content = message.text.replace(quote, quotes.OMITTED)
         if result:
             mark = self._mark if call_ids(result[0]) else self._mark | {"unguarded": digest(to_parts(result[0]))}
             metadata = {**result[0].response_metadata, MARK: mark}

@@ -13,8 +13,8 @@ from langchain_core.utils.function_calling import convert_to_openai_tool
 
 from .._adapters.events import digest
 from .._adapters.langchain_messages import is_instruction, jsonable
-from .._excerpts import Place
 from .._http import present
+from .._recall.excerpts import Place
 from .._types import CacheTtl, Json, ModelCall
 from . import _framework
 from ._step import Step, is_stored

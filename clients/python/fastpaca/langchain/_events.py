@@ -9,7 +9,7 @@ from langchain_core.messages import BaseMessage
 from .._adapters import events as shared
 from .._adapters.langchain_messages import ERASED, FRAMEWORK, UNGUARDED, call_ids, to_event, to_parts
 from .._adapters.tool_parts import has_calls, has_results
-from .._budget import is_note
+from .._data.messages import is_note
 from .._types import Json
 
 

@@ -33,7 +33,7 @@ from .._adapters.langchain_messages import (
     role_of,
     to_parts,
 )
-from .._cache import clone
+from .._data.cache import clone
 from .._types import Format, Json
 from . import _framework
 from ._events import ends_turn, is_edited, masked

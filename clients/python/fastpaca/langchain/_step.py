@@ -35,10 +35,10 @@ from .._adapters.langchain_messages import (
 )
 from .._adapters.run import overtaken, overtakes
 from .._adapters.tool_parts import has_calls, has_results
-from .._budget import is_note
+from .._data.messages import is_note
 from .._http import ATTEMPTS_MAX, Refused
 from .._http import log as logger
-from .._receipts import Receipt
+from .._model_call.receipts import Receipt
 from .._types import Json
 from ._events import (
     calls_in,

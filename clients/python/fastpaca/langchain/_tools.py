@@ -16,16 +16,16 @@ from langgraph.errors import GraphBubbleUp
 from langgraph.prebuilt.tool_node import ToolCallRequest
 from langgraph.types import Command
 
-from .. import _others
 from .._adapters import Chat
 from .._adapters import events as shared
 from .._adapters.guards import WITHHELD, unchecked
 from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
 from .._adapters.locks import Claim, unlock_with
 from .._adapters.tool_parts import parts_of
-from .._excerpts import bypassing
 from .._http import Refused, log, present
-from .._outage import noting_cancellation
+from .._http.outage import noting_cancellation
+from .._recall import other_chats
+from .._recall.excerpts import bypassing
 from .._types import Json
 from ._output import Output
 from ._step import Step
@@ -111,7 +111,7 @@ class ToolCall:
     def running(self) -> Iterator[None]:
         token = calling.set(self._step.chat.id)
         try:
-            with self._output.watching(), noting_cancellation(), bypassing(self._call["name"] != _others.NAME):
+            with self._output.watching(), noting_cancellation(), bypassing(self._call["name"] != other_chats.NAME):
                 yield
         finally:
             calling.reset(token)

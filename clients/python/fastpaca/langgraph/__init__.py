@@ -32,7 +32,7 @@ from .. import AsyncFastpaca, Fastpaca, Refused
 from .._adapters import Store
 from .._adapters.run import patience_of
 from .._adapters.store import store_of
-from .._outage import saving_results
+from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
 from . import _framework

@@ -23,7 +23,7 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from .._adapters import Chat
 from .._http import ATTEMPTS_MAX, Refused, present
-from .._outage import Outage
+from .._http.outage import Outage
 from ._entries import HEAD_KEY, CheckpointDetail, Entries, Entry, Incomplete, Kind, Node, Stale, WritesDetail, new_key
 from ._framework import (
     INTERRUPT,

@@ -21,7 +21,7 @@ from langgraph.types import Overwrite, Send
 
 from .._adapters.langchain_messages import ERASED, FRAMEWORK, MARK, UNGUARDED, as_input, base_of, input_id, original
 from .._adapters.run import EVENTS_MAX
-from .._cache import clone, derived
+from .._data.cache import clone, derived
 from .._http import Refused
 from .._types import Json
 from ._entries import (

@@ -30,15 +30,15 @@ from agents import (
 from agents.memory import SessionABC
 from agents.tool_context import ToolContext
 
-from .. import _others, _recall
 from .._adapters import Store
 from .._adapters.due import claim
 from .._blocking import Fastpaca, Reply
-from .._budget import is_models
-from .._cache import clone
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
-from .._ids import Id, conversation_id
+from .._data.cache import clone
+from .._data.ids import Id, conversation_id
+from .._data.messages import is_models
+from .._recall import other_chats, this_chat
 from .._reply import AsyncReply
 from .._types import ConversationOptions, Json, ReplyOptions
 from . import _framework
@@ -76,7 +76,7 @@ def recall_tool(max_tokens: int | None = None) -> FunctionTool:
         log = log_of(context)
         return await log.store.run(log.chat.recall(arguments, max_tokens=max_tokens))
 
-    return FunctionTool(_recall.NAME, _recall.DESCRIPTION, _recall.schema(), recall, strict_json_schema=False)
+    return FunctionTool(this_chat.NAME, this_chat.DESCRIPTION, this_chat.schema(), recall, strict_json_schema=False)
 
 
 def recall_others_tool(max_tokens: int | None = None) -> FunctionTool:
@@ -86,7 +86,9 @@ def recall_others_tool(max_tokens: int | None = None) -> FunctionTool:
         log = log_of(context)
         return await log.store.run(log.chat.recall_others(arguments, max_tokens=max_tokens))
 
-    return FunctionTool(_others.NAME, _others.DESCRIPTION, _others.schema(), recall, strict_json_schema=False)
+    return FunctionTool(
+        other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), recall, strict_json_schema=False
+    )
 
 
 def log_of(context: ToolContext[Any]) -> SessionLog:

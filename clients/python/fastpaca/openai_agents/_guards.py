@@ -9,7 +9,7 @@ from agents import Agent, InputGuardrail, InputGuardrailTripwireTriggered, RunCo
 
 from .._adapters import guards, trials
 from .._adapters.guards import Stop
-from .._cache import clone
+from .._data.cache import clone
 from .._types import Format, Json
 from ._input import Combine, combined_with
 from ._items import FRAMEWORK, content_of, is_user, message_item, parts_of, to_items, window_items

@@ -24,11 +24,11 @@ from agents.run import CallModelData, ModelInputData
 from .._adapters import Run, trials
 from .._adapters.events import is_marker, is_rewritten, is_shortened, text_of
 from .._adapters.roles import Layout
-from .._cache import clone
-from .._excerpts import in_json
+from .._data.cache import clone
 from .._http import Probe
-from .._receipts import Receipt, changed, receipt_of
-from .._recovery import Recovery
+from .._model_call.receipts import Receipt, changed, receipt_of
+from .._model_call.recovery import Recovery
+from .._recall.excerpts import in_json
 from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe

@@ -14,8 +14,8 @@ from .._adapters.events import TEXT_DIGEST, is_rewritten, is_shortened, text_dig
 from .._adapters.files import files_of, is_url
 from .._adapters.run import EVENTS_MAX
 from .._adapters.tool_parts import has_calls, has_results
-from .._budget import is_models, is_note, with_metadata
-from .._cache import derived
+from .._data.cache import derived
+from .._data.messages import is_models, is_note, with_metadata
 from .._http import Refused
 from .._types import Json
 

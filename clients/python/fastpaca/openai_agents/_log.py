@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from .._adapters import Run, Store
 from .._adapters import events as shared
 from .._adapters.roles import Layout
-from .._budget import is_models, is_note, with_metadata
+from .._data.messages import is_models, is_note, with_metadata
 from .._http import Refused, log
-from .._receipts import Receipt, with_receipt
+from .._model_call.receipts import Receipt, with_receipt
 from .._types import Json
 from . import _items as convert
 

@@ -6,7 +6,7 @@ from itertools import takewhile
 
 from .._adapters.events import text_of
 from .._adapters.roles import Layout
-from .._budget import is_models
+from .._data.messages import is_models
 from .._types import Json
 from ._items import is_result, message_item
 

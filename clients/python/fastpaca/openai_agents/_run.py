@@ -36,10 +36,10 @@ from agents.tool_context import ToolContext
 
 from .._adapters import Run, guards
 from .._adapters.events import digest
-from .._budget import is_models
+from .._data.messages import is_models
 from .._http import Refused, Unreachable
-from .._outage import Outage
-from .._receipts import Receipt, with_receipt
+from .._http.outage import Outage
+from .._model_call.receipts import Receipt, with_receipt
 from .._runtime import Work
 from .._types import Json
 from ._call import has_recovery, model_name, run_settings

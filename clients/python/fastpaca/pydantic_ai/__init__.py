@@ -34,10 +34,11 @@ from pydantic_ai.output import OutputSpec
 from pydantic_ai.toolsets import AbstractToolset
 from typing_extensions import Unpack
 
-from .. import AsyncFastpaca, AsyncReply, Fastpaca, Refused, Reply, Summarise, _others, _recall
+from .. import AsyncFastpaca, AsyncReply, Fastpaca, Refused, Reply, Summarise
 from .._adapters import Run, Store
 from .._adapters.due import claim
-from .._client import OMITTED
+from .._endpoints import OMITTED
+from .._recall import other_chats, this_chat
 from .._types import ChatOptions, ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
 from ._hooks import RunHistory, Setup, run_key
@@ -154,7 +155,7 @@ class FastpacaHistory(AbstractCapability[Any]):
             chat = self._setup.owned_conversation(ctx)
             return await self._store.run(chat.recall(arguments, max_tokens=max_tokens))
 
-        return Tool.from_schema(recall, _recall.NAME, _recall.DESCRIPTION, _recall.schema(), takes_ctx=True)
+        return Tool.from_schema(recall, this_chat.NAME, this_chat.DESCRIPTION, this_chat.schema(), takes_ctx=True)
 
     def recall_others_tool(self, max_tokens: int | None = None) -> Tool[Any]:
         """A tool with which the model searches the chats that `others` names for its run."""
@@ -163,7 +164,7 @@ class FastpacaHistory(AbstractCapability[Any]):
             chat = self._setup.owned_conversation(ctx)
             return await self._store.run(chat.recall_others(arguments, max_tokens=max_tokens))
 
-        return Tool.from_schema(recall, _others.NAME, _others.DESCRIPTION, _others.schema(), takes_ctx=True)
+        return Tool.from_schema(recall, other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), takes_ctx=True)
 
     @classmethod
     def get_serialization_name(cls) -> None:

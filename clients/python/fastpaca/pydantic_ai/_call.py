@@ -10,7 +10,7 @@ from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
 from .._adapters.store import Store
-from .._excerpts import Place
+from .._recall.excerpts import Place
 from .._types import Json, ModelCall
 from ._messages import FROM_LOG
 

@@ -31,14 +31,14 @@ from pydantic_ai.capabilities import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from .. import _others
 from .._adapters import Chat, Run, Store, guards, trials
 from .._adapters.cancellation import to_the_end
 from .._adapters.tool_parts import parts_of
-from .._excerpts import bypassing
 from .._http import Refused, log
-from .._outage import Outage
-from .._recovery import Recovery
+from .._http.outage import Outage
+from .._model_call.recovery import Recovery
+from .._recall import other_chats
+from .._recall.excerpts import bypassing
 from .._runtime import Work
 from ._call import describe, enable_cache, places
 from ._edits import Replacement
@@ -429,7 +429,7 @@ class RunHistory(AbstractCapability[Any]):
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
         token = callers.set((*callers.get(), self))
         try:
-            with bypassing(call.tool_name != _others.NAME):
+            with bypassing(call.tool_name != other_chats.NAME):
                 result = await handler(args)
         except Exception as error:
             self._tool_errors.append(error)

@@ -15,9 +15,9 @@ from pydantic_ai import messages as m
 
 from .._adapters import events as shared
 from .._adapters.files import file, files_of, is_url
-from .._budget import with_metadata
-from .._cache import clone
-from .._receipts import Receipt, with_receipt
+from .._data.cache import clone
+from .._data.messages import with_metadata
+from .._model_call.receipts import Receipt, with_receipt
 from .._types import Json
 from ._framework import STATE, check_parts
 

@@ -15,7 +15,7 @@ from pydantic_ai import messages as m
 from .._adapters import trials
 from .._adapters.events import text_of
 from .._adapters.guards import Stop
-from .._cache import clone
+from .._data.cache import clone
 from .._types import Json
 from ._messages import time_of
 from ._pieces import words_of

@@ -16,10 +16,10 @@ from pydantic_ai import messages as m
 from .._adapters import Run, guards
 from .._adapters import events as shared
 from .._adapters.tool_parts import has_results
-from .._budget import with_metadata
-from .._cache import clone
+from .._data.cache import clone
+from .._data.messages import with_metadata
 from .._http import Refused
-from .._recovery import Recovery
+from .._model_call.recovery import Recovery
 from .._types import Json, ModelCall
 from ._changes import Changes, Made
 from ._edits import Replacement, call_of, edit_of

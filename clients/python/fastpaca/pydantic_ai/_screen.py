@@ -22,7 +22,7 @@ from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 from .._adapters import guards, trials
 from .._adapters.events import text_of
 from .._adapters.guards import Stop
-from .._cache import clone
+from .._data.cache import clone
 from .._types import Format, Json
 from ._framework import guards_of, processes_history, wraps_run
 from ._messages import FRAMEWORK, merged, prompt_parts, time_of, to_messages

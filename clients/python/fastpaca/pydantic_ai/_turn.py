@@ -15,7 +15,7 @@ from pydantic_ai import messages as m
 
 from .._adapters import Chat
 from .._adapters.tool_parts import has_calls, has_results, parts_of
-from .._budget import is_note
+from .._data.messages import is_note
 from .._http import Refused, log
 from .._types import Json
 from ._framework import FINAL_RESULT, ui_id

@@ -9,8 +9,8 @@ from pydantic_ai import messages as m
 from .._adapters import Chat, guards
 from .._adapters import events as shared
 from .._adapters.roles import Layout
-from .._cache import clone
-from .._receipts import Receipt, changed, receipt_of
+from .._data.cache import clone
+from .._model_call.receipts import Receipt, changed, receipt_of
 from .._types import Json, ModelCall
 from ._edits import call_of
 from ._messages import FRAMEWORK, arranged, converted, merged, time_of, to_messages

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ._formats import encode, plain
-from ._types import Base, Json, SyncOptions, SyncResponse
+from .._types import Base, Json, SyncOptions, SyncResponse
+from .formats import encode, plain
 
 # Marks the digest of a message that the server has left out.
 SKIPPED = "-"

@@ -6,16 +6,14 @@ import re
 import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from ._formats import encode
-from ._http import Refused, Unreachable, log, path, present
-from ._quotes import summary
-from ._tool_runs import GivenRequest
-from ._types import Json
-
-if TYPE_CHECKING:
-    from ._conversation import AsyncConversation
+from .._data.formats import encode
+from .._http import Http, Refused, Unreachable, log, path, present
+from .._recall.other_chats import Others
+from .._recall.quotes import summary
+from .._types import Json, ModelCall
+from .tool_runs import GivenRequest
 
 # An error may quote the whole request. Its code often follows that.
 HEAD_CHARACTERS = 2_048
@@ -41,13 +39,23 @@ PRELUDE = ("response.queued", "response.created", "response.in_progress")
 MODEL_CALL = re.compile(rb'"(messages|input|inputs|contents|prompt|role)"')
 
 
+class Handle(Protocol):
+    """What a recovery needs of a conversation's handle."""
+
+    id: str
+    _http: Http
+    _others: Others
+    _call: ModelCall
+    _falls_back: bool
+
+
 class Recovery:
     """The attempts of one model call. The server ends them, so a caller needs no limit of its own."""
 
     # What to raise once there is no retry: the first rejection, unless a retry has failed in another way.
     error: Exception
 
-    def __init__(self, chat: AsyncConversation[Any]) -> None:
+    def __init__(self, chat: Handle) -> None:
         self._chat = chat
         # The parameters that the next read of the window adds.
         self.query = first_query(chat)
@@ -140,11 +148,11 @@ class Recovery:
         return await self._chat._http.json("POST", path(self._chat.id, "recovery"), {"receipt": receipt, **outcome})
 
 
-def loggable(chat: AsyncConversation[Any], error: BaseException) -> object:
+def loggable(chat: Handle, error: BaseException) -> object:
     return summary(error) if chat._others.has_expanded else error
 
 
-def first_query(chat: AsyncConversation[Any]) -> Json:
+def first_query(chat: Handle) -> Json:
     """What a read adds to its query if a rejection of its request will be retried."""
     return {"probe": True, "probe_in_turn": True} if chat._falls_back else {}
 
@@ -153,7 +161,7 @@ def may_be_probe(receipt: str | None) -> bool:
     return "~" in (receipt or "")
 
 
-async def report_overflow(chat: AsyncConversation[Any], receipt: str | None, error: object) -> bool:
+async def report_overflow(chat: Handle, receipt: str | None, error: object) -> bool:
     """Whether the server has recorded an overflow. Without an `error`, it takes the caller's word."""
     described = {} if error is None else describe(error)
     if receipt is None or described is None:
@@ -177,7 +185,7 @@ def smaller_summary_input(error: Exception, plan: Json, query: Json) -> Json:
     return {"input_tokens": input_tokens} if may_be_too_large and input_tokens >= SUMMARY_INPUT_MIN else {}
 
 
-def warn_of_limits(chat: AsyncConversation[Any], overflow: Json) -> None:
+def warn_of_limits(chat: Handle, overflow: Json) -> None:
     """Overflows recur while the application states other limits than the provider's error has."""
     if 0 < (context := overflow.get("context_tokens", 0)) < (chat._call.get("context_tokens") or 0):
         chat._http.warn_once("context_tokens", f"The model accepts only {context} tokens. Lower `context_tokens`.")

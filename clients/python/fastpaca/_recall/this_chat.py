@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from ._types import Format, Json
+from .._types import Format, Json
 
 # The server knows this name: placeholders mention it, and searches skip the tool's own results.
 NAME = "recall_conversation"

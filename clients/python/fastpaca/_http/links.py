@@ -7,7 +7,8 @@ import re
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-from ._http import Http, Refused
+from .errors import Refused
+from .transport import Http
 
 # A page may have put the server's address before the path.
 LINK = re.compile(r"(https?://[^?\s]*)?(?P<path>/v1/conversations/[^/?]+/events/\d+/files/\w+)(\?(?P<query>\S*))?")

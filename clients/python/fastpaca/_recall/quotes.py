@@ -7,8 +7,8 @@ import traceback
 from collections.abc import Sequence
 from typing import Any
 
-from ._formats import encode
-from ._types import Json
+from .._data.formats import encode
+from .._types import Json
 
 OMITTED = "The message is omitted, since it may quote excerpts of other chats."
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Any
 from uuid import UUID
 
-from ._http import Http
-from ._types import Json
+from .._types import Json
+from .transport import Http
 
 RESULTS_DEFAULT = 20
 PAGE_MAX = 1_000

@@ -10,10 +10,11 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any
 
-from ._formats import encode
-from ._http import Http, Refused, path
-from ._ids import is_missing
-from ._types import Json
+from .._data.formats import encode
+from .._data.ids import is_missing
+from .._types import Json
+from .errors import Refused
+from .transport import Http, path
 
 
 def owner_of(given: object) -> Json:

@@ -11,14 +11,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from itertools import islice
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
-from . import _reply
-from ._cache import clone
-from ._http import log
-from ._others import NAME, Others
-from ._tool_runs import messages_of
-from ._types import Json
+from .._data.cache import clone
+from .._data.messages import messages_of
+from .._http import log
+from .._types import Json
+from .other_chats import NAME, Others
 
 T = TypeVar("T")
 
@@ -34,6 +33,14 @@ CONTENTS = ("text", "content", "output", "response", "value", "json", "result")
 
 # Whether the code that is running would pass a tool's result straight to a model.
 bypasses_expansion: ContextVar[bool] = ContextVar("fastpaca_bypasses_expansion", default=False)
+# The reply whose stream that code produces.
+observer: ContextVar[Observer | None] = ContextVar("fastpaca_observer", default=None)
+
+
+class Observer(Protocol):
+    def _note_search(self) -> None: ...
+
+    def _note_expansion(self) -> None: ...
 
 
 class Place(NamedTuple):
@@ -83,9 +90,8 @@ class Expansion(Generic[T]):
         if not self._texts.keys() >= set(references):
             await self._read(references)
         self._others.has_expanded = True
-        if reply := _reply.current.get():
-            reply._chat._others.has_expanded = True
-            reply._searched_at = None
+        if reply := observer.get():
+            reply._note_expansion()
         copy = clone(messages)
         for holder, key, is_result, _ in self._texts_in(copy):
             holder[key] = self._expanded(holder[key], is_result)
@@ -201,8 +207,8 @@ async def search(others: Others, arguments: Mapping[str, Any] | str | None, max_
     if IN_RESULT.match(result):
         if bypasses_expansion.get():
             others.warn_of_bypass()
-        elif reply := _reply.current.get():
-            reply._searched_at = len(reply._queue)
+        elif reply := observer.get():
+            reply._note_search()
     return result
 
 

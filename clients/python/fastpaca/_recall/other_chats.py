@@ -1,6 +1,6 @@
 """The option `others`: the chats that a model may search, and its tool for that. No argument can reach the scope.
 
-The tool's result is only a reference, which `_excerpts.py` expands for each model call.
+The tool's result is only a reference, which `excerpts.py` expands for each model call.
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from . import _recall
-from ._formats import encode
-from ._http import Http, Refused, Unreachable, log, path
-from ._outage import Outage
-from ._owner import has_owner, is_empty, owner_of
-from ._pages import filter_text, list_query
-from ._types import Json
+from .._data.formats import encode
+from .._http import Http, Refused, Unreachable, log, path
+from .._http.outage import Outage
+from .._http.owner import has_owner, is_empty, owner_of
+from .._http.pages import filter_text, list_query
+from .._types import Json
+from . import this_chat
 
 # The server knows this name: it counts the references in the tool's results.
 NAME = "recall_other_chats"
@@ -39,7 +39,7 @@ EXPANSION_SECONDS = 5
 
 
 def schema() -> Json:
-    return _recall.schema(ARGUMENTS)
+    return this_chat.schema(ARGUMENTS)
 
 
 def values_of(options: Mapping[str, Any], name: str) -> Json:
@@ -86,7 +86,7 @@ class Others:
     async def search(self, arguments: Mapping[str, Any] | str | None, max_tokens: int | None) -> str:
         self.check_scope()
         try:
-            query = _recall.query_of(arguments, ARGUMENTS)
+            query = this_chat.query_of(arguments, ARGUMENTS)
         except ValueError as error:
             return f"Invalid arguments: {error}"
         try:

@@ -3,8 +3,8 @@
 import base64
 import hmac
 
-from ._formats import encode
-from ._types import Json
+from .._data.formats import encode
+from .._types import Json
 
 
 def sign(claims: Json, key_name: str, secret: str) -> str:

@@ -18,8 +18,8 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, TypeVar, cast
 
-from ._formats import encode
-from ._types import Json, ModelCall
+from .._types import Json, ModelCall
+from .formats import encode
 
 T = TypeVar("T")
 # What a window was read for: the application's limits, the framework's call, and its `preamble_id`.

@@ -1,25 +1,13 @@
-"""What the server needs to fit a whole model call: a description of the call, and the bills of earlier ones."""
+"""Inspects and annotates the messages of any provider's format."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping, Sequence
-from typing import Any, cast
+from collections.abc import Sequence
+from typing import Any
 
-from ._formats import plain
-from ._http import present
-from ._types import Json, ModelCall, Settings
+from .._types import Json
+from .formats import plain
 
-# The models that the default estimator counts too low, also in the names that gateways and clouds give them.
-FAMILY = re.compile(r"(claude|gemini)-[a-z0-9.-]+")
-TRUNCATED = (
-    "The model's server cuts requests silently: it has read {billed_tokens} of about {sent_tokens} tokens. Its context "
-    "seems to have only {context_tokens} tokens. Raise it, or lower `context_tokens`."
-)
-UNREAD_REASONING = (
-    "The billed input suggests that the model does not read the reasoning of earlier turns. If so, pass "
-    '`old_reasoning="dropped"`, and that reasoning takes no room in the window.'
-)
 # The items of OpenAI Responses that only an application writes, although they may have an ID.
 APPLICATIONS_ITEMS = (
     "function_call_output",
@@ -29,32 +17,6 @@ APPLICATIONS_ITEMS = (
     "apply_patch_call_output",
     "mcp_approval_response",
 )
-
-
-def split(options: Mapping[str, Any]) -> tuple[ModelCall, Json]:
-    """Separates the options that describe a model call from the others."""
-    call = present(**{name: value for name, value in options.items() if name in ModelCall.__optional_keys__})
-    if hasattr(schema := call.get("output_schema"), "model_json_schema"):
-        call["output_schema"] = cast(Any, schema).model_json_schema()
-    rest = {name: value for name, value in options.items() if name not in ModelCall.__optional_keys__}
-    return cast(ModelCall, call), rest
-
-
-def default_settings(call: ModelCall) -> Settings:
-    """Those of a new conversation. Without a context size, the server's apply."""
-    context = call.get("context_tokens")
-    return {"policy": {"strategy": "auto"}, "token_budget": context} if context else {}
-
-
-def estimator_for(model: str | None) -> str | None:
-    """`None` leaves it to the node, since an append with an unknown name is rejected."""
-    found = FAMILY.search((model or "").lower())
-    return found and f"{'anthropic' if found[1] == 'claude' else 'gemini'}:{found[0]}"
-
-
-def policy_of(settings: Mapping[str, Any]) -> Mapping[str, Any]:
-    policy = settings.get("policy") or {}
-    return {"strategy": policy} if isinstance(policy, str) else policy
 
 
 def annotated(given: Any, pin: bool, usage: Any) -> Any:
@@ -110,3 +72,24 @@ def is_note(message: Json) -> bool:
     """Whether a message has only parts that no model sees. That includes redacted ones."""
     parts = message.get("parts")
     return bool(parts and all(isinstance(part, dict) and str(part.get("type")).startswith("data-") for part in parts))
+
+
+def has_result(message: Any) -> bool:
+    """Whether a message of any format, or an SDK's object for one, has the result of a tool."""
+
+    def is_result(part: Any) -> bool:
+        is_typed = member(part, "type") in ("tool-result", "tool_result")
+        is_named = any(member(part, name) for name in ("toolResult", "functionResponse", "function_response"))
+        return is_typed or is_named or str(member(part, "state")).startswith("output-")
+
+    parts = member(message, "parts") or member(message, "content")
+    is_whole = member(message, "role") == "tool" or str(member(message, "type")).endswith("_output")
+    return is_whole or (isinstance(parts, list) and any(map(is_result, parts)))
+
+
+def member(value: Any, name: str) -> Any:
+    return value.get(name) if isinstance(value, dict) else getattr(value, name, None)
+
+
+def messages_of(request: Json) -> list[Any]:
+    return next((request[name] for name in ("messages", "input", "contents") if name in request), [])

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from ._formats import plain
-from ._types import Format, Json
+from .._data.formats import plain
+from .._types import Format, Json
 
 # A text, or blocks in the shape of one format. Those of `ai-sdk` are system messages.
 Instructions = str | list[Json]

@@ -11,8 +11,8 @@ from decimal import Decimal
 from typing import Any, Generic, TypeVar
 from uuid import UUID
 
-from ._ids import is_nan
-from ._types import Format, Json
+from .._types import Format, Json
+from .ids import is_nan
 
 T = TypeVar("T")
 

@@ -11,10 +11,10 @@ import itertools
 import threading
 from collections.abc import Sequence
 
-from ._budget import is_models, is_note, with_window
-from ._http import present
-from ._tool_runs import GivenRequest
-from ._types import Json
+from .._data.messages import is_models, is_note, with_window
+from .._http import present
+from .._types import Json
+from .tool_runs import GivenRequest
 
 # The keys for a reply's `metadata.window`.
 Receipt = Json

@@ -1,4 +1,4 @@
-"""Requests, errors and retries. Every request of this package is safe to send twice."""
+"""Sends and retries requests. Every request of this package is safe to send twice."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from urllib.request import getproxies, proxy_bypass
 
 import httpx2
 
-from ._formats import encode
-from ._ids import Id, conversation_id
-from ._leaders import Leaders
-from ._outage import ATTEMPTS_MAX as ATTEMPTS_MAX
-from ._outage import Retries
-from ._runtime import Runtime
-from ._types import Json
+from .._data.formats import encode
+from .._data.ids import Id, conversation_id
+from .._runtime import Runtime
+from .._types import Json
+from .errors import Refused, Unreachable
+from .leaders import Leaders
+from .outage import Retries
 
 # The server pings every 30 seconds, so a stream that is silent for longer is broken.
 SILENCE_MAX = 75
@@ -38,38 +38,6 @@ WARNINGS_MAX = 100
 CONFIRMATIONS = ("version", "next", "erasure")
 
 log = logging.getLogger("fastpaca")
-
-
-class Refused(Exception):
-    """An error response. `code` is for programs, and `body` has all its fields."""
-
-    def __init__(self, status: int, body: Json, retry_after: float = 0) -> None:
-        super().__init__(f"{status} {body.get('error')}: {body.get('message')}")
-        self.status = status
-        self.body = body
-        self.retry_after = retry_after
-        self.code = body.get("error")
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # Job queues and process pools pickle exceptions.
-        return type(self), (self.status, self.body, self.retry_after)
-
-    @property
-    def details(self) -> Json:
-        """The fields of `body` other than `error` and `message`."""
-        return {name: value for name, value in self.body.items() if name not in ("error", "message")}
-
-    def is_transient(self) -> bool:
-        """Whether the same request may succeed later. 502 and 504 come from proxies."""
-        return self.status in (429, 502, 503, 504)
-
-    def may_pass(self) -> bool:
-        """The older name of `is_transient`."""
-        return self.is_transient()
-
-
-class Unreachable(ConnectionError):
-    """No response arrived. A write may have been applied."""
 
 
 @dataclass

@@ -1,0 +1,411 @@
+"""The state of a client, and one method for each endpoint."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import threading
+import time
+import uuid
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
+
+import httpx2
+
+from . import _server
+from ._data.cache import CACHE_BYTES, Cache
+from ._data.ids import Id, conversation_id
+from ._data.messages import annotated, has_result, is_marker
+from ._http import ATTEMPTS_MAX, Http, Refused, links, path, patient, present, tokens
+from ._http.pages import PAGE_MAX, full_page, list_query
+from ._http.transport import node_urls, pause
+from ._model_call import budget
+from ._reply import IDLE_SECONDS, RESTART_SECONDS
+from ._runtime import Runtime, Tasks
+from ._types import (
+    Appended,
+    BatchOptions,
+    EventsQuery,
+    FollowQuery,
+    FoundConversations,
+    Json,
+    ListQuery,
+    ModelCall,
+    PutOptions,
+    RewindOptions,
+    SyncOptions,
+    SyncResponse,
+    WindowOptions,
+)
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+Self = TypeVar("Self", bound="Client")
+# Tells an argument that was not passed from one that is `None`.
+OMITTED: Any = object()
+
+
+class Client:
+    """What `Fastpaca` and `AsyncFastpaca` do without waiting."""
+
+    _http: Http
+    _runtime: Callable[[bool], Runtime]
+
+    def __init__(
+        self,
+        url: str | Sequence[str] | None = None,
+        key: str | None = None,
+        timeout: float = 35,
+        *,
+        key_name: str | None = None,
+        trust_env: bool = True,
+        cache_bytes: int = CACHE_BYTES,
+    ) -> None:
+        """`url` and `key` default to `FASTPACA_URL` and `FASTPACA_API_KEY`.
+
+        `url` may be several nodes, as a list or with commas. The client goes on to the next if one fails.
+
+        To sign tokens, pass a named key's secret as `key` and its name as `key_name`. With `trust_env=False`, the
+        environment's proxies are ignored. `cache_bytes` bounds the memory in which adapters keep recent windows.
+        """
+        url = url or os.environ.get("FASTPACA_URL") or "http://localhost:4000"
+        if key is None:
+            # The server reads the same variable, as a list.
+            key = os.environ.get("FASTPACA_API_KEY", "").split(",")[0].strip()
+        self.key = key or None
+        self.key_name = key_name
+        self._http = Http(type(self)._runtime(trust_env), url, key, timeout, trust_env)
+        self._cache = Cache(cache_bytes)
+        # By conversation: how many probes of `complete` have got no response, since its last success.
+        self._failed_probes: dict[str, int] = {}
+        self._summarising: dict[str, object] = {}
+        # Set once an event loop has ended before its summary, as with one `asyncio.run` for each job.
+        self._waits_for_summaries = threading.Event()
+        self._checked: set[bytes] = set()
+        self._server: _server.Server | None = None
+
+    @classmethod
+    def embedded(cls: type[Self], path: str | os.PathLike[str] | None = None, **settings: object) -> Self:
+        """Starts a server on loopback, with its data in `path`, or in a folder that is removed at the end.
+
+        `settings` are the server's, such as `indexed_metadata="user"`. The server stops with its last client or with
+        this process. Opening a path again connects to the server that is already running.
+        """
+        server = _server.open(path, settings)
+        client = cls(server.url, server.key, key_name=_server.KEY_NAME, trust_env=False)
+        client._server = server
+        server.use(client._http)
+        return client
+
+    def __getstate__(self) -> Json:
+        """Process pools and job queues pickle their arguments. A copy has its own connections."""
+        arguments: Json = {"key": self.key or "", "key_name": self.key_name, "trust_env": self._http.trust_env}
+        arguments["cache_bytes"] = self._cache.bytes_max
+        return {"url": self._http.urls, "timeout": self.timeout, "headers": self.headers, **arguments}
+
+    def __setstate__(self, state: Json) -> None:
+        headers = state.pop("headers")
+        Client.__init__(self, **state)
+        self.headers = headers
+
+    @property
+    def url(self) -> str:
+        """The node in use."""
+        return self._http.urls[0]
+
+    @url.setter
+    def url(self, url: str | Sequence[str]) -> None:
+        self._http.urls = node_urls(url)
+
+    @property
+    def timeout(self) -> float:
+        return self._http.timeout
+
+    @timeout.setter
+    def timeout(self, seconds: float) -> None:
+        self._http.timeout = seconds
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """Sent with every request."""
+        return self._http.headers
+
+    @headers.setter
+    def headers(self, headers: dict[str, str]) -> None:
+        self._http.headers = headers
+
+    def token(
+        self,
+        user: str,
+        *,
+        conversation: Id | None = None,
+        prefix: str | None = None,
+        see: Literal["text", "messages", "all"] = "text",
+        metadata: Sequence[str] = (),
+        stop: bool = False,
+        seconds: int = 600,
+        follow_seconds: int | None = None,
+        at_version: int | None = OMITTED,
+        fingerprint: str | None = OMITTED,
+    ) -> str:
+        """Signs a token that lets a browser read one conversation, or all with a prefix. Sends nothing.
+
+        With `at_version`, it is a share token, which reads only the transcript as it stood at that version.
+        Without the `fingerprint` of that version, a restore or an import can make it show other messages.
+        """
+        if not (self.key and self.key_name):
+            raise ValueError("tokens are signed with a named key: pass its secret as `key`, and its `key_name`")
+        if (conversation is None) == (prefix is None):
+            raise ValueError("a token needs either `conversation` or `prefix`")
+        share = {"at_version": at_version, "fingerprint": fingerprint}
+        if empty := " and ".join(f"`{name}`" for name, value in share.items() if value in (None, "")):
+            risk = "Without both claims, a token may show messages that were not shared."
+            self._http.warn_once(empty, f"token() got no value for {empty}. {risk}")
+        share = present(**{name: value for name, value in share.items() if value is not OMITTED})
+        if "at_version" in share and conversation is None:
+            raise ValueError("a share token needs `conversation`")
+        now = int(time.time())
+        claims = present(
+            aud="fastpaca-share" if "at_version" in share else "fastpaca",
+            sub=str(user),
+            exp=now + seconds,
+            conversation=None if conversation is None else conversation_id(conversation),
+            prefix=prefix,
+            see=see,
+            metadata=[metadata] if isinstance(metadata, str) else list(metadata),
+            stop=stop,
+            follow_until=None if follow_seconds is None else now + follow_seconds,
+            **share,
+        )
+        return tokens.sign(claims, self.key_name, self.key)
+
+    def file_url(self, link: str) -> str:
+        """The absolute URL of a link from `media="link"`. Any other URL, such as a `data:` URL, stays as it is."""
+        return self.url + link if link.startswith("/v1/") else link
+
+
+class Endpoints(Client):
+    """The methods of `AsyncFastpaca` that a conversation's handle uses too."""
+
+    _runtime = Tasks
+
+    async def conversations(
+        self, /, *, q: str | None = None, max_results: int | None = None, **options: Unpack[ListQuery]
+    ) -> AsyncGenerator[Json, None]:
+        """The conversations that match the filters, such as `metadata`. `order="updated"` starts with the newest.
+
+        `max_results` limits their number, and `limit` only that of one request.
+        """
+        query = list_query(options)
+        left = sys.maxsize if max_results is None else max_results
+        if max_results is not None:
+            query["limit"] = query.get("limit") or min(max_results, PAGE_MAX)
+        while left > 0:
+            page = await self._http.json("GET", "/v1/conversations", q=q, **query)
+            if page.get("trimmed"):
+                self._http.warn_once("trimmed", "Some archived messages were not searched. search() reports this.")
+            for conversation in page["conversations"][:left]:
+                yield conversation
+            left -= len(page["conversations"])
+            if page["next_cursor"] is None:
+                return
+            query["cursor"] = page["next_cursor"]
+
+    async def search(self, /, q: str, **options: Unpack[ListQuery]) -> FoundConversations:
+        """The newest `limit` conversations, or 20, that match `q` and the filters. Each has a `hit`."""
+        query = list_query(options) | {"q": q}
+        return cast(FoundConversations, await full_page(self._http, "/v1/conversations", "conversations", query))
+
+    async def put(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
+        """Creates a conversation, or changes its settings."""
+        return await self._http.json("PUT", path(conversation), dict(settings))
+
+    async def create(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
+        """Creates a conversation unless it exists, and returns it either way. So only one user becomes its owner."""
+        try:
+            response = await self._http.exchange("PUT", path(conversation), dict(settings), {}, {"if-none-match": "*"})
+            return cast(Json, response[0])
+        except Refused as rejection:
+            if rejection.code != "precondition_failed":
+                raise
+        return await self.get(conversation)
+
+    async def get(self, conversation: Id) -> Json:
+        """A conversation's settings, metadata and state."""
+        return await self._http.json("GET", path(conversation))
+
+    async def append(
+        self,
+        /,
+        conversation: Id,
+        event: Any,
+        idempotency_key: str | None = None,
+        if_version: int | None = None,
+        **options: Unpack[BatchOptions],
+    ) -> Appended:
+        """Appends a message, or a list of them, exactly once. `options` are the request's other fields.
+
+        If your job can run again after a crash, pass its ID as `idempotency_key`. `pin=True` keeps the messages in
+        every window. `usage` is the provider's usage object for the model call that produced them.
+        """
+        event = annotated(event, options.pop("pin", False), options.pop("usage", None))
+        body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), if_version=if_version, **options)
+        body["events" if isinstance(event, list) else "event"] = event
+        return cast(Appended, await self._write(conversation, "events", body))
+
+    async def sync(self, /, conversation: Id, messages: Sequence[Any], **options: Unpack[SyncOptions]) -> SyncResponse:
+        """Makes the transcript end with these messages. A conversation's `sync` sends only what is new."""
+        body = {"idempotency_key": str(uuid.uuid4())} | present(messages=list(messages), **options)
+        return cast(SyncResponse, await self._write(conversation, "sync", body))
+
+    async def _write(self, conversation: Id, action: str, body: Json) -> Json:
+        """A write that may create the conversation. A new result waits out an outage, since its tool has run."""
+        new = [body.get("event"), *body.get("events", ()), *body.get("messages", ())[-1:]]
+        with patient(IDLE_SECONDS + RESTART_SECONDS if any(map(has_result, new)) else 0):
+            return await self._http.json("POST", path(conversation, action), body)
+
+    async def events(
+        self, /, conversation: Id, from_seq: int = 1, to_seq: int | None = None, **options: Unpack[EventsQuery]
+    ) -> AsyncGenerator[Json, None]:
+        """The log from one seq to another, read page by page."""
+        query: Json = {**options, "from_seq": None if from_seq == 1 else from_seq, "to_seq": to_seq}
+        while True:
+            page = await self._http.json("GET", path(conversation, "events"), **query)
+            for event in page["events"]:
+                yield event
+            if not page["has_more"]:
+                return
+            # The cursor replaces the bound at which the reading began.
+            start = "to_seq" if query.get("order") == "desc" else "from_seq"
+            query |= {"cursor": page["next_cursor"], start: None, "after": None}
+
+    async def download(self, link: str) -> bytes:
+        """The file of a link from `media="link"`, or of its `file_url`."""
+        return (await links.download(self._http, link))[0]
+
+    async def window(self, /, conversation: Id, **options: Unpack[WindowOptions]) -> Json:
+        """The messages that fit the budget. With `format`, its `request` is the next request for that provider.
+
+        Options that describe the model call, such as `context_tokens` and `tools`, make the whole call fit.
+        """
+        return await self._read_for_call(conversation, "window", *budget.split(options))
+
+    async def _read_for_call(self, conversation: Id, resource: str, call: ModelCall, query: Json) -> Json:
+        read = await self._http.json("POST" if call else "GET", path(conversation, resource), {**call} or None, **query)
+        if read and (truncation := read.get("truncation")):
+            self._http.warn_once("truncation", budget.TRUNCATED.format(**truncation))
+        if read and read.get("unread_reasoning_tokens"):
+            self._http.warn_once("unread_reasoning", budget.UNREAD_REASONING)
+        return read
+
+    async def compact(
+        self, conversation: Id, summarise: Callable[[list[Json]], str | Awaitable[str]], keep: int = 20
+    ) -> None:
+        """Replaces all but the newest `keep` events with a summary, if the window needs compaction.
+
+        `summarise` receives the current summaries and the events after them. To let the server choose the range,
+        use `conversation(id, summarise=...)` instead.
+        """
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            window = await self.window(conversation)
+            if not window["needs_compaction"]:
+                return
+            summaries = [m for m in window["messages"] if "to_seq" in m and not is_marker(m)]
+            covered = max((message["to_seq"] for message in summaries), default=0)
+            to_seq = (await self.get(conversation))["last_seq"] - keep
+            if to_seq <= covered:
+                return
+            events = [e async for e in self.events(conversation, covered + 1, to_seq, include_taken_back=False)]
+            if not events:
+                return
+            text = await self._http.runtime.call(summarise, summaries + events)
+            replacement = [{"role": "system", "content": text}]
+            body = {"from_seq": 1, "to_seq": to_seq, "replacement": replacement, "read_version": window["version"]}
+            try:
+                await self._http.json("POST", path(conversation, "compact"), body)
+                return
+            except Refused as rejection:
+                # The range has changed meanwhile.
+                if rejection.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
+                    raise
+
+    async def rewind(self, /, conversation: Id, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
+        """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
+        body = {"to_seq": to_seq, "idempotency_key": str(uuid.uuid4())} | present(**options)
+        return await self._http.json("POST", path(conversation, "rewind"), body)
+
+    async def delete(self, conversation: Id) -> None:
+        """Makes a conversation read-only. To remove its data, `erase` it."""
+        await self._http.json("DELETE", path(conversation))
+
+    async def erase(self, conversation: Id) -> Json:
+        """Erases a conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
+        self._cache.forget(conversation_id(conversation))
+        return await self._http.json("DELETE", path(conversation), erase=True)
+
+    async def follow(
+        self, /, conversation: Id, cursor: int | None = None, *, pings: bool = False, **query: Unpack[FollowQuery]
+    ) -> AsyncGenerator[Json, None]:
+        """The frames after the version `cursor`, or from now, until the conversation is deleted or erased.
+
+        Reconnects without losing a frame. With `pings`, an idle or broken stream yields `ping` frames, so that a
+        relay can notice that its own reader has gone.
+        """
+        failures = 0
+        delivered = dict[str, int]()
+        while True:
+            url = self.url
+            connection = self._http.server_sent_events(url + path(conversation, "stream"), cursor=cursor, **query)
+            try:
+                async with aclosing(connection):
+                    async for fields in connection:
+                        if b"data" not in fields:
+                            cursor = int(fields[b"id"]) if b"id" in fields else cursor
+                            continue
+                        frame = json.loads(fields[b"data"])
+                        failures = 0
+                        cursor = frame["version"]
+                        if (pings or frame["type"] != "ping") and is_news(frame, delivered):
+                            yield frame
+                        # An `erased` frame with a `seq` redacts one message.
+                        if frame["type"] == "tombstoned" or (frame["type"] == "erased" and "seq" not in frame):
+                            return
+            except EOFError:
+                return
+            except (Refused, httpx2.TransportError) as error:
+                if isinstance(error, Refused) and not error.is_transient():
+                    raise
+                self._http.leave(url, error)
+            failures += 1
+            if pings:
+                yield {"type": "ping", "version": cursor}
+            await self._http.runtime.sleep(pause(failures))
+
+    async def close(self) -> None:
+        """Waits for summaries and replies in the background, then releases connections and an embedded server."""
+        await self._http.runtime.close()
+        if self._server is not None:
+            await self._http.runtime.call(self._server.release, self._http)
+
+    def _with_http(self, http: Http) -> Endpoints:
+        """A client that shares all other state with this one."""
+        client = object.__new__(type(self))
+        vars(client).update(vars(self), _http=http)
+        return client
+
+
+def is_news(frame: Json, delivered: dict[str, int]) -> bool:
+    """Each connection sends a reply's chunks from the start. Removes those that `delivered` counts, and updates it."""
+    if frame["type"] == "replies":
+        for ended in delivered.keys() - {reply["id"] for reply in frame["open"]}:
+            del delivered[ended]
+    if frame["type"] != "chunks":
+        return True
+    known = max(0, delivered.get(frame["reply"], 0) - frame["from"])
+    frame["from"] = frame["from"] + known
+    frame["chunks"] = frame["chunks"][known:]
+    delivered[frame["reply"]] = frame["from"] + len(frame["chunks"])
+    return bool(frame["chunks"]) or not known

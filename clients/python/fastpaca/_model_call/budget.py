@@ -1,0 +1,47 @@
+"""What the server needs to fit a whole model call: a description of the call, and the bills of earlier ones."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, cast
+
+from .._http import present
+from .._types import Json, ModelCall, Settings
+
+# The models that the default estimator counts too low, also in the names that gateways and clouds give them.
+FAMILY = re.compile(r"(claude|gemini)-[a-z0-9.-]+")
+TRUNCATED = (
+    "The model's server cuts requests silently: it has read {billed_tokens} of about {sent_tokens} tokens. Its context "
+    "seems to have only {context_tokens} tokens. Raise it, or lower `context_tokens`."
+)
+UNREAD_REASONING = (
+    "The billed input suggests that the model does not read the reasoning of earlier turns. If so, pass "
+    '`old_reasoning="dropped"`, and that reasoning takes no room in the window.'
+)
+
+
+def split(options: Mapping[str, Any]) -> tuple[ModelCall, Json]:
+    """Separates the options that describe a model call from the others."""
+    call = present(**{name: value for name, value in options.items() if name in ModelCall.__optional_keys__})
+    if hasattr(schema := call.get("output_schema"), "model_json_schema"):
+        call["output_schema"] = cast(Any, schema).model_json_schema()
+    rest = {name: value for name, value in options.items() if name not in ModelCall.__optional_keys__}
+    return cast(ModelCall, call), rest
+
+
+def default_settings(call: ModelCall) -> Settings:
+    """Those of a new conversation. Without a context size, the server's apply."""
+    context = call.get("context_tokens")
+    return {"policy": {"strategy": "auto"}, "token_budget": context} if context else {}
+
+
+def estimator_for(model: str | None) -> str | None:
+    """`None` leaves it to the node, since an append with an unknown name is rejected."""
+    found = FAMILY.search((model or "").lower())
+    return found and f"{'anthropic' if found[1] == 'claude' else 'gemini'}:{found[0]}"
+
+
+def policy_of(settings: Mapping[str, Any]) -> Mapping[str, Any]:
+    policy = settings.get("policy") or {}
+    return {"strategy": policy} if isinstance(policy, str) else policy
