@@ -1,27 +1,27 @@
 // One conversation, with its format, settings and summariser given once.
 
-import { unlessAborted } from "./abort.js";
-import type { Fastpaca } from "./client.js";
-import { isRefused, path, randomId, segment, sleep } from "./http.js";
-import { conversationId, Id } from "./ids.js";
-import { normalised, staysApart, withInstructions } from "./instructions.js";
-import { digest } from "./json.js";
-import { messagesIn, withMessages } from "./messages.js";
-import { isFromModel } from "./metadata.js";
-import { ExcerptSource, Others, OTHERS_DEFINITION, RecallOthersOptions } from "./others.js";
-import { Owner, OwnerOptions, withoutOwner } from "./owner.js";
-import { recall, RECALL_DEFINITION, RecallOptions, toolFor } from "./recall.js";
-import { Receipts } from "./receipts.js";
-import { FAILED_PROBES_MAX, mayBeProbe, Caller, Recovery, reportOverflow, RetryQuery } from "./recovery.js";
-import { areRunnable, GivenRequest, watched } from "./tool-runs.js";
+import { conversationId, Id } from "./data/ids.js";
+import { digest } from "./data/json.js";
+import { messagesIn, withMessages } from "./data/messages.js";
+import { isFromModel } from "./data/metadata.js";
+import type { Endpoints } from "./endpoints.js";
+import { unlessAborted } from "./http/abort.js";
+import { Owner, OwnerOptions, withoutOwner } from "./http/owner.js";
+import type { TokenOptions } from "./http/token.js";
+import { isRefused, path, randomId, segment, sleep } from "./http/transport.js";
+import { normalised, staysApart, withInstructions } from "./model-call/instructions.js";
+import { Receipts } from "./model-call/receipts.js";
+import { FAILED_PROBES_MAX, mayBeProbe, Caller, Recovery, reportOverflow, RetryQuery } from "./model-call/recovery.js";
+import { stored, throwIfRejected } from "./model-call/responses.js";
+import { estimatorFor, splitRoom } from "./model-call/room.js";
+import { areRunnable, GivenRequest, watched } from "./model-call/tool-runs.js";
+import { ExcerptSource, Others, OTHERS_DEFINITION, RecallOthersOptions } from "./recall/other-chats.js";
+import { recall, RECALL_DEFINITION, RecallOptions, toolFor } from "./recall/this-chat.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
-import { stored, throwIfRejected } from "./responses.js";
-import { estimatorFor, splitRoom } from "./room.js";
 import { readSent, Sent, SentOptions } from "./sent.js";
 import { warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
 import { ChatSynced, ChatSyncOptions, SyncBase } from "./sync.js";
-import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
   Appended,
@@ -92,8 +92,8 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
 export class Chat {
   readonly id: string;
   /** It checks the owner, unlike `root`. */
-  private readonly client: Fastpaca;
-  private readonly owner?: Owner;
+  private readonly client: Endpoints;
+  private readonly owner?: Owner<Endpoints>;
   private readonly others: Others;
   private readonly format?: Format;
   private readonly summariser?: Summarise;
@@ -109,7 +109,7 @@ export class Chat {
 
   /** @internal */
   constructor(
-    private readonly root: Fastpaca,
+    private readonly root: Endpoints,
     id: Id,
     private readonly options: ChatOptions,
   ) {
@@ -564,7 +564,7 @@ export class Chat {
   }
 
   /** Redacts one message, named by its seq or its ID. */
-  redact(event: number | string): ReturnType<Fastpaca["redact"]> {
+  redact(event: number | string): ReturnType<Endpoints["redact"]> {
     return this.client.redact(this.id, event);
   }
 

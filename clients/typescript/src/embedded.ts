@@ -9,7 +9,7 @@ import { resolve } from "node:path";
 import { createInterface } from "node:readline";
 
 import { Fastpaca } from "./client.js";
-import { randomId, sleep } from "./http.js";
+import { randomId, sleep } from "./http/transport.js";
 
 const START_MAX_MS = 60_000;
 /** How many of the server's last lines explain why it did not start. */

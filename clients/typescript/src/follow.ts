@@ -1,8 +1,8 @@
 // Follows a conversation's stream across lost connections and expired tokens, delivering each frame once.
 
-import { Http, isFinal, path, sleep } from "./http.js";
-import { withUrls } from "./links.js";
-import { PING_SECONDS, serverSentEvents } from "./sse.js";
+import { withUrls } from "./http/links.js";
+import { PING_SECONDS, serverSentEvents } from "./http/sse.js";
+import { Http, isFinal, path, sleep } from "./http/transport.js";
 import type { FollowOptions, Frame } from "./types.js";
 
 /** If `isStale` says so when a token expires, the reader gets a `reset`, so that it reads the log again. */

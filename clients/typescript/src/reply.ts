@@ -1,11 +1,22 @@
 // Writes a model's stream to a reply. Writing runs in the background, whether or not anybody reads along.
 
-import { Http, isFinal, isRefused, path, Patience, queryString, randomId, Refused, segment, sleep } from "./http.js";
-import { chunkEncoder } from "./json.js";
-import { labelOf, withoutQuotes } from "./quotes.js";
-import { Caller, recovering, Recovery } from "./recovery.js";
-import type { Receipts } from "./receipts.js";
-import { Reader, readerOf, Stream } from "./streams.js";
+import { chunkEncoder } from "./data/json.js";
+import { Reader, readerOf, Stream } from "./data/streams.js";
+import {
+  Http,
+  isFinal,
+  isRefused,
+  path,
+  Patience,
+  queryString,
+  randomId,
+  Refused,
+  segment,
+  sleep,
+} from "./http/transport.js";
+import type { Receipts } from "./model-call/receipts.js";
+import { Caller, recovering, Recovery } from "./model-call/recovery.js";
+import { labelOf, withoutQuotes } from "./recall/quotes.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
 /** Keeps a silent reply open. With a short `idle_seconds`, heartbeats come six times in that. */

@@ -1,6 +1,6 @@
 // Reads what a reply was sent.
 
-import { eventPath, Http, path } from "./http.js";
+import { eventPath, Http, path } from "./http/transport.js";
 import type { Format, LogEvent, SeqRange } from "./types.js";
 
 export interface SentRange extends SeqRange {

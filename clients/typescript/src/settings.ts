@@ -1,7 +1,7 @@
 // The settings that the code gives: completed for a new conversation, and compared with those of one that exists.
 
-import type { Fastpaca } from "./client.js";
-import { encode } from "./json.js";
+import { encode } from "./data/json.js";
+import type { Endpoints } from "./endpoints.js";
 import type { Conversation, Settings } from "./types.js";
 
 /** Bounds the memory of which conversations were compared. */
@@ -39,7 +39,7 @@ export function missingMetadata({ metadata = {} }: Settings, conversation: Conve
 }
 
 /** Warns if a handle's settings have no effect. Reads each conversation once, and never rejects. */
-export async function warnOfIgnored(client: Fastpaca, id: string, settings: Settings, isNew = false): Promise<void> {
+export async function warnOfIgnored(client: Endpoints, id: string, settings: Settings, isNew = false): Promise<void> {
   const key = encode([id, settings]);
   if (Object.keys(settings).length === 0 || client.checked.has(key)) return;
   const conversation = isNew ? undefined : await client.get(id).catch(() => undefined);

@@ -1,8 +1,8 @@
 // Summarises by the server's plan, with the application's model.
 
-import { Http, isRefused, path } from "./http.js";
-import { describe } from "./recovery.js";
-import { estimatorFor, readFor } from "./room.js";
+import { Http, isRefused, path } from "./http/transport.js";
+import { describe } from "./model-call/recovery.js";
+import { estimatorFor, readFor } from "./model-call/room.js";
 import type { Plan, Room } from "./types.js";
 
 /** How often a summary is written again because the conversation changed under it. */

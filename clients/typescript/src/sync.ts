@@ -1,10 +1,10 @@
 // Remembers a handle's last sync, so that a long chat sends only what is new.
 
-import { isRefused } from "./http.js";
-import { isInstruction } from "./instructions.js";
-import { digest, encode } from "./json.js";
-import { isFromModel, withMetadata } from "./metadata.js";
-import type { Receipts } from "./receipts.js";
+import { digest, encode } from "./data/json.js";
+import { isFromModel, withMetadata } from "./data/metadata.js";
+import { isRefused } from "./http/transport.js";
+import { isInstruction } from "./model-call/instructions.js";
+import type { Receipts } from "./model-call/receipts.js";
 import type { Synced, SyncOptions } from "./types.js";
 
 /** What a sync knows of the list before it. It is JSON, and has no text of the messages. */

@@ -1,9 +1,9 @@
 // Keeps what a chat page shows up to date: the events that are not rewound, and the replies that are being written.
 
-import type { Fastpaca } from "./client.js";
+import type { Endpoints } from "./endpoints.js";
 import { follow } from "./follow.js";
-import { isFinal, isRefused, path, sleep } from "./http.js";
-import { hasSignedLinks } from "./links.js";
+import { hasSignedLinks } from "./http/links.js";
+import { isFinal, isRefused, path, sleep } from "./http/transport.js";
 import type { FollowOptions, Frame, LogEvent, Outcome, QueuedMessage, SeqRange, ShowOptions } from "./types.js";
 
 export interface OpenReply {
@@ -39,7 +39,7 @@ export interface WatchOptions extends ShowOptions, Pick<FollowOptions, "onConnec
 const POLL_MS = 500;
 const ERASED: Transcript = { status: "erased", events: [], replies: [] };
 
-export async function* watch(client: Fastpaca, id: string, options: WatchOptions): AsyncGenerator<Transcript> {
+export async function* watch(client: Endpoints, id: string, options: WatchOptions): AsyncGenerator<Transcript> {
   const { last, wait, signal, versions, branch, media, onConnection, ...unknown } = options;
   client.http.warnOfUnknown("watch", unknown);
   if (wait && !(await exists(client, id))) {
@@ -71,7 +71,7 @@ export async function* watch(client: Fastpaca, id: string, options: WatchOptions
 
 /** Reads the log and applies frames. Ends with the conversation, or if only the log can tell what the events are. */
 async function* fromLog(
-  client: Fastpaca,
+  client: Endpoints,
   id: string,
   { last, signal, onConnection, ...show }: Omit<WatchOptions, "wait">,
 ): AsyncGenerator<Transcript> {
@@ -135,7 +135,7 @@ function rewindsAll({ events }: Transcript, { from_seq }: SeqRange): boolean {
 
 /** Reads only the events that are no copies of shown ones. Their versions may have changed too, if those are shown. */
 async function rewritten(
-  client: Fastpaca,
+  client: Endpoints,
   id: string,
   events: LogEvent[],
   { rewound, appended, kept }: Frame & { type: "rewrite" },
@@ -162,18 +162,18 @@ async function rewritten(
 }
 
 /** The messages of that version that still wait. */
-async function queuedAt(client: Fastpaca, id: string, version: number): Promise<QueuedMessage[]> {
+async function queuedAt(client: Endpoints, id: string, version: number): Promise<QueuedMessage[]> {
   const { messages } = await client.http.json<{ messages: QueuedMessage[] }>("GET", path(id, "/queue"));
   return messages.filter(({ queued }) => queued <= version);
 }
 
-async function withOutcome(client: Fastpaca, id: string, transcript: Transcript): Promise<Transcript> {
+async function withOutcome(client: Endpoints, id: string, transcript: Transcript): Promise<Transcript> {
   const { last } = await client.http.json<{ last?: Outcome }>("GET", path(id, "/replies"));
   return last ? { ...transcript, outcome: last } : transcript;
 }
 
 /** Frames have no versions, so these are read for each new event. One read covers all that a switch has copied. */
-function versionReader(client: Fastpaca, id: string): (events: LogEvent[]) => Promise<LogEvent[]> {
+function versionReader(client: Endpoints, id: string): (events: LogEvent[]) => Promise<LogEvent[]> {
   const ahead = new Map<number, Pick<LogEvent, "versions" | "copy_of">>();
   return async (events) => {
     const newest = events[events.length - 1];
@@ -193,7 +193,7 @@ function versionReader(client: Fastpaca, id: string): (events: LogEvent[]) => Pr
 }
 
 /** Like a stream, the wait outlasts an outage. */
-function exists(client: Fastpaca, id: string): Promise<boolean> {
+function exists(client: Endpoints, id: string): Promise<boolean> {
   return client.get(id).then(
     () => true,
     (error) => (isFinal(error) && !isRefused(error, "not_found") ? Promise.reject(error) : false),

@@ -2,7 +2,7 @@
 
 import type { ModelMessage } from "ai";
 
-import { copy } from "../json.js";
+import { copy } from "../data/json.js";
 import { callsOf, toolNameOf, UIMessage } from "./message.js";
 import { partsOf } from "./parts.js";
 import { pendingApprovals } from "./sdk.js";

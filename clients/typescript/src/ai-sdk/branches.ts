@@ -1,8 +1,8 @@
 // Every version of a chat's messages as one tree, for a page that steps through them by itself.
 
 import type { Fastpaca } from "../client.js";
-import { isRefused, path } from "../http.js";
-import { owned, OwnerOptions } from "../owner.js";
+import { owned, OwnerOptions } from "../http/owner.js";
+import { isRefused, path } from "../http/transport.js";
 import type { FormattedEvent, ShowOptions } from "../types.js";
 import type { UIMessage } from "./message.js";
 import { asShown, isShown, readEvents, stateOf } from "./page.js";

@@ -2,7 +2,7 @@
 
 import type { ModelMessage } from "ai";
 
-import { withProviderOptions } from "../instructions.js";
+import { withProviderOptions } from "../model-call/instructions.js";
 import { partsOf, withEachPart } from "./parts.js";
 
 /** Claude's limit for a request. */

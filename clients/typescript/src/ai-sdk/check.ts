@@ -2,7 +2,7 @@
 
 import type { ModelMessage, StepResult, ToolSet } from "ai";
 
-import { encode } from "../json.js";
+import { encode } from "../data/json.js";
 import type { NextRequest } from "../types.js";
 import { callsOf, UIMessage } from "./message.js";
 import { partsOf } from "./parts.js";

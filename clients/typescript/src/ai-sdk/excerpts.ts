@@ -1,13 +1,10 @@
 // Gives each model call of a turn the excerpts of other chats. They are expanded inside the model, so the SDK's steps,
 // the stream and the log have only references.
 
-import { Others, UNEXPANDED } from "../others.js";
-import { referenceOf, referencesIn } from "../references.js";
+import { Others, UNEXPANDED } from "../recall/other-chats.js";
+import { referenceOf, referencesIn } from "../recall/references.js";
 import type { NextRequest, RequestOptions } from "../types.js";
-import type { RunContext } from "./run.js";
-import { Model, ModelCall, resolved, Step, withMethods } from "./sdk.js";
-import type { Chunk } from "./stream.js";
-import type { Tools } from "./tools.js";
+import { Chunk, Model, ModelCall, resolved, Step, Tools, withMethods } from "./sdk.js";
 
 type Prompt = ModelCall["prompt"];
 
@@ -27,7 +24,7 @@ export class Excerpts {
 
   constructor(
     readonly others: Others,
-    private readonly readWindow: RunContext["read"],
+    private readonly readWindow: (query: RequestOptions, tools?: Tools) => Promise<NextRequest>,
     private readonly warn: (message: string) => void,
   ) {}
 

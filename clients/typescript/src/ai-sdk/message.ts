@@ -1,10 +1,9 @@
 // What a browser may contribute to the log: user messages, and approvals or results for a stored message's open calls.
 // Fields are copied by name, so that one the server would act on (`token_count`, `created_at`) cannot pass.
 
-import { Refused } from "../http.js";
-import { base64 } from "../json.js";
+import { base64 } from "../data/json.js";
+import { Refused } from "../http/transport.js";
 import type { Part } from "../types.js";
-import { withoutWindow } from "./metadata.js";
 
 export interface UIMessage {
   id: string;
@@ -30,6 +29,29 @@ export function userMessage({ id, role, parts, metadata }: UIMessage, convert?: 
     metadata: withoutWindow(metadata),
     parts: taken.flatMap((part) => [part, ...converted(part, convert)]),
   };
+}
+
+/** The fields of `metadata.window` that steer the server's windows. */
+const FIELDS = [
+  "pinned",
+  "receipt",
+  "billed_tokens",
+  "cached_tokens",
+  "reserved_tokens",
+  "steps",
+  "model_id",
+  "from_queue",
+];
+
+/** `undefined` if nothing else is left. */
+export function withoutWindow(metadata: any): any {
+  // For a token, the server has already emptied it.
+  const isEmpty = JSON.stringify(metadata?.window) === "{}";
+  if (!isEmpty && !FIELDS.some((name) => metadata?.window?.[name] !== undefined)) return metadata;
+  const { window, ...rest } = metadata;
+  const others = Object.entries(window).filter(([name]) => !FIELDS.includes(name));
+  if (others.length > 0) rest.window = Object.fromEntries(others);
+  return Object.keys(rest).length > 0 ? rest : undefined;
 }
 
 /** The result is stored after its data part, so that windows count it and summaries have it. No page gets it. */

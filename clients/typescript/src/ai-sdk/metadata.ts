@@ -1,8 +1,9 @@
 // The fields of `metadata.window` steer the server's windows. A page neither sets nor sees them.
 
+import { withoutWindow } from "./message.js";
 import { withoutModelOutput } from "./outputs.js";
 import type { StoredSteps } from "./record.js";
-import type { Chunk } from "./stream.js";
+import type { Chunk } from "./sdk.js";
 
 export interface WindowFields {
   receipt?: string;
@@ -14,28 +15,6 @@ export interface WindowFields {
   model_id?: string;
   /** The reply is to a queued message. Only this package reads it. */
   from_queue?: true;
-}
-
-const FIELDS = [
-  "pinned",
-  "receipt",
-  "billed_tokens",
-  "cached_tokens",
-  "reserved_tokens",
-  "steps",
-  "model_id",
-  "from_queue",
-];
-
-/** `undefined` if nothing else is left. */
-export function withoutWindow(metadata: any): any {
-  // For a token, the server has already emptied it.
-  const isEmpty = JSON.stringify(metadata?.window) === "{}";
-  if (!isEmpty && !FIELDS.some((name) => metadata?.window?.[name] !== undefined)) return metadata;
-  const { window, ...rest } = metadata;
-  const others = Object.entries(window).filter(([name]) => !FIELDS.includes(name));
-  if (others.length > 0) rest.window = Object.fromEntries(others);
-  return Object.keys(rest).length > 0 ? rest : undefined;
 }
 
 /** Adds the fields to the message as soon as they are known, so that a reply that is stopped later has them too. */

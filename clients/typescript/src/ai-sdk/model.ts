@@ -2,8 +2,8 @@
 
 import type { ModelMessage } from "ai";
 
-import { recovering, Recovery } from "../recovery.js";
-import { readable, readerOf } from "../streams.js";
+import { readable, readerOf } from "../data/streams.js";
+import { recovering, Recovery } from "../model-call/recovery.js";
 import { repeatedDownload } from "./downloads.js";
 import type { Prompt } from "./request.js";
 import { Model, ModelCall, modelPrompt, withMethods } from "./sdk.js";

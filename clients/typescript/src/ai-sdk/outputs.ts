@@ -2,9 +2,7 @@
 // result, as `toolMetadata.modelOutput`, and the server uses that for recall and summaries. Pages never get it.
 
 import { callsOf, toolNameOf, UIMessage } from "./message.js";
-import { modelOutputOf } from "./sdk.js";
-import type { Chunk } from "./stream.js";
-import type { Tools } from "./tools.js";
+import { Chunk, modelOutputOf, Tools } from "./sdk.js";
 
 /** Names the tools that convert their output. The server hides those of their results that were stored without the text. */
 export function converting(tools: Tools = {}): { converted?: string } {

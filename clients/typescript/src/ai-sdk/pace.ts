@@ -1,8 +1,8 @@
 // A reply is written in batches, which saves most of its requests. This keeps its own page from noticing: what the user
 // waits for is written immediately, and the rest of the text arrives one batch late, at the model's pace.
 
-import { sleep } from "../http.js";
-import type { Chunk } from "./stream.js";
+import { sleep } from "../http/transport.js";
+import type { Chunk } from "./sdk.js";
 
 const BATCH_MS = 200;
 

@@ -2,15 +2,16 @@
 
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
-import { isRefused, path } from "../http.js";
-import { hasSignedLinks } from "../links.js";
-import { owned, OwnerOptions, withoutOwner } from "../owner.js";
-import { readable } from "../streams.js";
+import { isRefused, path } from "../http/transport.js";
+import { hasSignedLinks } from "../http/links.js";
+import { owned, OwnerOptions, withoutOwner } from "../http/owner.js";
+import { readable } from "../data/streams.js";
 import type { FormattedEvent, Metadata, Part, QueueState, ShowOptions } from "../types.js";
-import { isConverted, UIMessage } from "./message.js";
-import { forPage, withoutWindow } from "./metadata.js";
+import { isConverted, UIMessage, withoutWindow } from "./message.js";
+import { forPage } from "./metadata.js";
 import { withoutModelOutput } from "./outputs.js";
-import { Chunk, followed, forInstalledVersion, withoutAutoSend } from "./stream.js";
+import type { Chunk } from "./sdk.js";
+import { followed, forInstalledVersion, withoutAutoSend } from "./stream.js";
 
 /** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
 const TAIL_MAX = 20;

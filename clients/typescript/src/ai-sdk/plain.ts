@@ -2,7 +2,7 @@
 
 import type { ModelMessage, ToolResultPart } from "ai";
 
-import { isEqual } from "../json.js";
+import { isEqual } from "../data/json.js";
 import { ModelPart, partsOf, withEachPart } from "./parts.js";
 
 /** The forms `clean`, `files` and `text` of these messages, except those that change nothing. */

@@ -1,8 +1,8 @@
 // User messages that wait for the current turn to end.
 
 import type { Fastpaca } from "../client.js";
-import { owned, OwnerOptions } from "../owner.js";
-import { estimatorFor } from "../room.js";
+import { owned, OwnerOptions } from "../http/owner.js";
+import { estimatorFor } from "../model-call/room.js";
 import { invalid, userMessage } from "./message.js";
 import { nameOf } from "./room.js";
 import { checkLinks, isMessage, messagesOf, TurnBody } from "./store.js";

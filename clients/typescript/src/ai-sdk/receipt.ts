@@ -3,12 +3,11 @@
 
 import type { ModelMessage, ToolResultPart } from "ai";
 
-import { changed } from "../receipts.js";
+import { changed } from "../model-call/receipts.js";
 import type { UIMessage } from "./message.js";
 import type { WindowFields } from "./metadata.js";
 import { partsOf } from "./parts.js";
-import type { Chunk } from "./stream.js";
-import type { Tools } from "./tools.js";
+import type { Chunk, Tools } from "./sdk.js";
 
 /** What the model was sent for a reply. */
 export interface Sent {

@@ -1,10 +1,9 @@
 // All steps of a reply become one message, whose receipt describes only the first. This records the tokens of each
 // step and the request of the last, as `metadata.window.steps`. The record has no text, and its size is bounded.
 
-import { CHANGED } from "../receipts.js";
+import { CHANGED } from "../model-call/receipts.js";
 import type { UIMessage } from "./message.js";
-import type { Step } from "./sdk.js";
-import type { Chunk } from "./stream.js";
+import type { Chunk, Step } from "./sdk.js";
 
 const ENTRIES_MAX = 100;
 const CONVERTED_CHARACTERS_MAX = 300;

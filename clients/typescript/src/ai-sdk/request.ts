@@ -1,17 +1,16 @@
 // Completes the server's window with what only the application knows: its instructions and its tools.
 
 import type { Fastpaca } from "../client.js";
-import { normalised, withInstructions } from "../instructions.js";
-import { copy } from "../json.js";
+import { copy } from "../data/json.js";
+import { normalised, withInstructions } from "../model-call/instructions.js";
 import type { FormattedEvent, Instructions, NextRequest, Part, RequestOptions } from "../types.js";
 import { explainDenials, restoreApproved } from "./approvals.js";
 import { checkWindow } from "./check.js";
 import { callsOf, toolNameOf, UIMessage } from "./message.js";
 import { converting } from "./outputs.js";
-import { modelOutputOf } from "./sdk.js";
+import { modelOutputOf, Tools } from "./sdk.js";
 import { cutOutput } from "./shorten.js";
 import type { Stored } from "./store.js";
-import type { Tools } from "./tools.js";
 
 /** How the server marks a text that it has shortened. */
 const SHORTENED = /\[\.\.\. \d+ characters omitted \.\.\.\]/;

@@ -5,24 +5,7 @@ import type { ModelMessage } from "ai";
 import type { Room } from "../types.js";
 import { hasMark, Holder } from "./breakpoints.js";
 import { partsOf } from "./parts.js";
-import { loadedTools, Step } from "./sdk.js";
-import type { Tools } from "./tools.js";
-
-/** The settings of `streamText` that take room in the context. */
-export interface Call {
-  operationId?: string;
-  model?: any;
-  instructions?: any;
-  tools?: Tools;
-  activeTools?: readonly string[];
-  toolChoice?: any;
-  /** Absent until the call has begun. */
-  toolsContext?: any;
-  experimental_sandbox?: unknown;
-  output?: any;
-  maxOutputTokens?: number;
-  steps?: Step["steps"];
-}
+import { Call, loadedTools } from "./sdk.js";
 
 /** `added` are the application's own messages, which the log does not have. */
 export async function roomOf(call: Call, added: ModelMessage[] = []): Promise<Room> {

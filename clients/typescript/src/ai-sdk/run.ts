@@ -4,12 +4,12 @@
 import type { ModelMessage, PrepareStepFunction, ToolSet } from "ai";
 
 import type { Fastpaca } from "../client.js";
-import { isFinal, isRefused, OUTLASTS_OUTAGE, path } from "../http.js";
-import { marked } from "../instructions.js";
-import { digest } from "../json.js";
-import { CHANGED, changed } from "../receipts.js";
-import { Attempt, firstQuery, Recovery } from "../recovery.js";
-import { referencesIn, statedTokens, withReplaced } from "../references.js";
+import { digest } from "../data/json.js";
+import { isFinal, isRefused, OUTLASTS_OUTAGE, path } from "../http/transport.js";
+import { marked } from "../model-call/instructions.js";
+import { CHANGED, changed } from "../model-call/receipts.js";
+import { Attempt, firstQuery, Recovery } from "../model-call/recovery.js";
+import { referencesIn, statedTokens, withReplaced } from "../recall/references.js";
 import type { NextRequest, RequestOptions, Room } from "../types.js";
 import { withBreakpoints } from "./breakpoints.js";
 import { checkSteps } from "./check.js";
@@ -21,10 +21,9 @@ import { plainerForms, withJoinedUserMessages } from "./plain.js";
 import type { Sent } from "./receipt.js";
 import { billed, cached, StepRequest } from "./record.js";
 import { Prompt, promptOf, shortenedUserMessages } from "./request.js";
-import { Call, contentOf, roomOf } from "./room.js";
-import { inCallOrder, resolved, Step } from "./sdk.js";
+import { contentOf, roomOf } from "./room.js";
+import { Call, inCallOrder, resolved, Step, Tools } from "./sdk.js";
 import { shortenTo, withoutReasoning } from "./shorten.js";
-import type { Tools } from "./tools.js";
 
 /** The server's margin and default for the output. */
 const CONTEXT_SHARE = 0.95;

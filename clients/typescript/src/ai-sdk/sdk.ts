@@ -5,13 +5,42 @@ import type { LanguageModel, ModelMessage, PrepareStepFunction, ToolSet } from "
 
 import type { Download } from "./downloads.js";
 import { partsOf } from "./parts.js";
-import type { Call } from "./room.js";
-import type { Tools } from "./tools.js";
 
 export type Model = Extract<LanguageModel, { specificationVersion: "v4" }>;
 export type ModelCall = Parameters<Model["doStream"]>[0];
 /** What `prepareStep` gets in version 7. */
 export type Step = Parameters<PrepareStepFunction<ToolSet>>[0];
+
+export type Tools = Record<string, unknown>;
+
+/** The settings of `streamText` that take room in the context. */
+export interface Call {
+  operationId?: string;
+  model?: any;
+  instructions?: any;
+  tools?: Tools;
+  activeTools?: readonly string[];
+  toolChoice?: any;
+  /** Absent until the call has begun. */
+  toolsContext?: any;
+  experimental_sandbox?: unknown;
+  output?: any;
+  maxOutputTokens?: number;
+  steps?: Step["steps"];
+}
+
+export interface Chunk {
+  type: string;
+  messageId?: string;
+  toolCallId?: string;
+  toolName?: string;
+  toolMetadata?: { modelOutput?: string };
+  messageMetadata?: unknown;
+  input?: unknown;
+  output?: unknown;
+  preliminary?: boolean;
+  errorText?: string;
+}
 
 /** The chunks that the server assembles, apart from `data-*`. The tests compare them with the SDK's types. */
 export const CHUNK_TYPES = [

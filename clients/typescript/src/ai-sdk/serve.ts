@@ -1,8 +1,8 @@
 // The route behind `useStoredChat` for all that carries no user message: catching up, resuming and stopping.
 
 import type { Fastpaca } from "../client.js";
-import { isRefused, path, Refused } from "../http.js";
-import { owned, OwnerOptions } from "../owner.js";
+import { isRefused, path, Refused } from "../http/transport.js";
+import { owned, OwnerOptions } from "../http/owner.js";
 import { messagesOf } from "../react/merge.js";
 import type { EventPage } from "../types.js";
 import type { Branches } from "./branches.js";

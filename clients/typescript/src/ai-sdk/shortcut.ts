@@ -2,8 +2,8 @@
 // anything first, on the condition that the conversation has not changed since. Every other turn is left to `Store`.
 
 import type { Fastpaca } from "../client.js";
-import { Refused } from "../http.js";
-import { digest } from "../json.js";
+import { digest } from "../data/json.js";
+import { Refused } from "../http/transport.js";
 import type { Outcome } from "../types.js";
 import { userMessage } from "./message.js";
 import { checkLinks, isMessage, messagesOf, Stored, StoreOptions, TurnBody } from "./store.js";

@@ -2,7 +2,7 @@
 
 import type { ModelMessage } from "ai";
 
-import { OTHERS_TOOL, referenceOf, referencesIn, statedTokens } from "../references.js";
+import { OTHERS_TOOL, referenceOf, referencesIn, statedTokens } from "../recall/references.js";
 import { withEachPart } from "./parts.js";
 
 /** What stays of a result that the model has read: about 64 tokens. */

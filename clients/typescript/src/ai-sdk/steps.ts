@@ -3,22 +3,20 @@
 
 import type { ModelMessage } from "ai";
 
-import { isRefused } from "../http.js";
-import { normalised, staysApart } from "../instructions.js";
-import { copy, digest, isEqual } from "../json.js";
-import { RECALL_TOOL } from "../recall.js";
-import { CHANGED } from "../receipts.js";
+import { copy, digest, isEqual } from "../data/json.js";
+import { isRefused } from "../http/transport.js";
+import { normalised, staysApart } from "../model-call/instructions.js";
+import { CHANGED } from "../model-call/receipts.js";
+import { RECALL_TOOL } from "../recall/this-chat.js";
 import type { NextRequest, Room } from "../types.js";
 import type { Excerpts } from "./excerpts.js";
 import { converting } from "./outputs.js";
 import type { Sent } from "./receipt.js";
 import type { StepRequest } from "./record.js";
 import { Prompt, promptOf } from "./request.js";
-import { Call, roomOf } from "./room.js";
+import { roomOf } from "./room.js";
 import { Added, Run, RunContext } from "./run.js";
-import { callOf, isVersion5, Step, stepOf } from "./sdk.js";
-import type { Chunk } from "./stream.js";
-import type { Tools } from "./tools.js";
+import { Call, callOf, Chunk, isVersion5, Step, stepOf, Tools } from "./sdk.js";
 
 export interface Callbacks {
   onStart?: (call: any) => any;

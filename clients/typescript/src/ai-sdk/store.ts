@@ -3,8 +3,8 @@
 
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
-import { isRefused, path, Refused } from "../http.js";
-import { hasForeignLink } from "../links.js";
+import { hasForeignLink } from "../http/links.js";
+import { isRefused, path, Refused } from "../http/transport.js";
 import type { Conversation, EventsOptions, FormattedEvent, QueueState, Settings, SyncOptions } from "../types.js";
 import type { Newest } from "./check.js";
 import { callsOf, ConvertDataPart, invalid, isEmptyReply, UIMessage, userMessage, withResponses } from "./message.js";

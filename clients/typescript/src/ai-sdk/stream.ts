@@ -1,9 +1,9 @@
 // The UI message stream on its ways: from the model to the reply, and from the reply to a page.
 
-import { Http, isFinal, path, randomId, segment, sleep } from "../http.js";
+import { serverSentEvents } from "../http/sse.js";
+import { Http, isFinal, path, randomId, segment, sleep } from "../http/transport.js";
 import type { Reply } from "../reply.js";
-import { serverSentEvents } from "../sse.js";
-import { isAccepted } from "./sdk.js";
+import { Chunk, isAccepted } from "./sdk.js";
 
 /** How often in a row a page's stream is opened again. The reply's writer waits about as long. */
 const RECONNECTS_MAX = 20;
@@ -11,19 +11,6 @@ const DRAIN_MAX_MS = 1_000;
 /** The types and fields of the server's chunks that an older page can do without. */
 const NEWER_TYPES = ["tool-approval-response", "reset-step"];
 const OPTIONAL_FIELDS = ["providerMetadata", "toolMetadata", "citations", "reason"];
-
-export interface Chunk {
-  type: string;
-  messageId?: string;
-  toolCallId?: string;
-  toolName?: string;
-  toolMetadata?: { modelOutput?: string };
-  messageMetadata?: unknown;
-  input?: unknown;
-  output?: unknown;
-  preliminary?: boolean;
-  errorText?: string;
-}
 
 /**
  * The model's chunks with one ID, on which the page and the log must agree, and with the `start` and `finish` that a

@@ -1,14 +1,12 @@
 // The tools of a turn.
 
 import type { Fastpaca } from "../client.js";
-import { OTHERS_DEFINITION, RecallOthersOptions } from "../others.js";
-import { owned, OwnerOptions } from "../owner.js";
-import type { RecallOptions } from "../recall.js";
+import { owned, OwnerOptions } from "../http/owner.js";
+import { OTHERS_DEFINITION, RecallOthersOptions } from "../recall/other-chats.js";
+import type { RecallOptions } from "../recall/this-chat.js";
 import type { Metadata } from "../types.js";
 import { converting } from "./outputs.js";
-import { unsupported } from "./sdk.js";
-
-export type Tools = Record<string, unknown>;
+import { Tools, unsupported } from "./sdk.js";
 
 /** Under this key, a tool's call learns of the other tools of its turn. */
 const TOOLS = Symbol.for("fastpaca.tools");

@@ -2,10 +2,10 @@
 
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
-import { isRefused } from "../http.js";
-import { Others } from "../others.js";
-import { Owner, withoutOwner } from "../owner.js";
-import { estimatorFor } from "../room.js";
+import { Owner, withoutOwner } from "../http/owner.js";
+import { isRefused } from "../http/transport.js";
+import { estimatorFor } from "../model-call/room.js";
+import { Others } from "../recall/other-chats.js";
 import { differences, missingMetadata, withDefaults } from "../settings.js";
 import type { Conversation, Instructions, Metadata, RequestOptions, Room, Settings } from "../types.js";
 import { Excerpts } from "./excerpts.js";
@@ -14,11 +14,11 @@ import { converting } from "./outputs.js";
 import { Pace } from "./pace.js";
 import { Prompt, readWindow } from "./request.js";
 import { nameOf } from "./room.js";
+import type { Chunk, Tools } from "./sdk.js";
 import { Shortcut } from "./shortcut.js";
 import { Callbacks, Steps, unfitted } from "./steps.js";
 import { Store, Stored, TurnBody } from "./store.js";
-import type { Chunk } from "./stream.js";
-import { checkNames, guarded, Tools } from "./tools.js";
+import { checkNames, guarded } from "./tools.js";
 import { Streamed, Writer } from "./writer.js";
 
 /** How often a turn starts again because another write came first. */

@@ -1,17 +1,17 @@
 // Connects the reply, which has begun already, with the stream that the route saves later.
 
-import { sleep } from "../http.js";
+import { readable } from "../data/streams.js";
+import { sleep } from "../http/transport.js";
 import type { Reply } from "../reply.js";
-import { readable } from "../streams.js";
 import type { UIMessage } from "./message.js";
 import { forPage, WindowFields, withWindow } from "./metadata.js";
 import { withModelOutputs } from "./outputs.js";
 import { closesCall, Pace } from "./pace.js";
 import { MessageReceipt } from "./receipt.js";
 import { StepRecord } from "./record.js";
-import { isKnownChunk } from "./sdk.js";
+import { Chunk, isKnownChunk } from "./sdk.js";
 import type { Calls } from "./steps.js";
-import { Chunk, drain, framed, withoutAutoSend, written } from "./stream.js";
+import { drain, framed, withoutAutoSend, written } from "./stream.js";
 
 /** A route that has not called `save` by then has failed. */
 const SAVE_MAX_MS = 120_000;

@@ -1,6 +1,6 @@
 // Puts the options `pin`, `usage` and `receipt` where the server reads them: into the messages' metadata.
 
-import type { AppendOptions } from "./types.js";
+import type { AppendOptions } from "../types.js";
 
 export function withMetadata(messages: readonly any[], { pin, usage, receipt }: AppendOptions): object[] {
   // The model's response may have several items. A later response in the list had another request.

@@ -1,7 +1,7 @@
 // Signs browser tokens: JSON Web Tokens with HS256.
 
-import { conversationId, Id } from "./ids.js";
-import { base64 } from "./json.js";
+import { conversationId, Id } from "../data/ids.js";
+import { base64 } from "../data/json.js";
 
 export interface TokenOptions {
   /** `text` by default. */

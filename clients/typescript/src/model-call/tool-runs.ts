@@ -1,6 +1,6 @@
 // Notices that a function runs tools besides calling the model. Calling it again would run them again.
 
-import { messagesIn } from "./messages.js";
+import { messagesIn } from "../data/messages.js";
 
 /** Each tool result has one of these, in every format. */
 const RESULT = /tool_call_id|tool_use_id|_call_output|functionResponse|toolResult/;

@@ -1,6 +1,6 @@
 // Puts an application's instructions before the system prompt of a request, which holds the summaries.
 
-import type { Format, Instructions, NextRequest } from "./types.js";
+import type { Format, Instructions, NextRequest } from "../types.js";
 
 /** A cache breakpoint, in any format. */
 const MARK = /"(cache_control|cacheControl|cachePoint)":/;

@@ -1,7 +1,7 @@
 // A provider's error may quote its request. If that had excerpts of other chats, only the error's type and code may be
 // stored, since an erasure of their source would not reach the quote.
 
-import { parsed } from "./json.js";
+import { parsed } from "../data/json.js";
 
 /** Anything else may be free text. */
 const NAME = /^[\w.-]{1,64}$/;

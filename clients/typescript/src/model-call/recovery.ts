@@ -1,11 +1,11 @@
 // Retries a model call that the provider has rejected. The server reads the error, and chooses the next request.
 
-import { Http, isRefused, path, Refused } from "./http.js";
-import type { Others } from "./others.js";
-import { labelOf } from "./quotes.js";
-import type { Reader } from "./streams.js";
+import type { Reader } from "../data/streams.js";
+import { Http, isRefused, path, Refused } from "../http/transport.js";
+import type { Others } from "../recall/other-chats.js";
+import { labelOf } from "../recall/quotes.js";
+import type { Room } from "../types.js";
 import type { GivenRequest } from "./tool-runs.js";
-import type { Room } from "./types.js";
 
 /** No plainer request helps against any other status. */
 const STATUSES = [400, 403, 404, 413, 422, 429, 500];

@@ -1,6 +1,6 @@
 // Reads server-sent events.
 
-import { Http, path, Refused } from "./http.js";
+import { Http, path, Refused } from "./transport.js";
 
 /** The server pings every 30 s, so a connection that is silent for longer is dead. */
 const SILENCE_MAX_MS = 75_000;

@@ -1,5 +1,7 @@
 // Requests with credentials, timeouts, retries and failover. Every request of this package is safe to send twice.
 
+import { conversationId, Id } from "../data/ids.js";
+import { encode, parsed } from "../data/json.js";
 import {
   basicAuthorization,
   describeForeign,
@@ -8,8 +10,6 @@ import {
   proxyAdvice,
   withoutPassword,
 } from "./foreign.js";
-import { conversationId, Id } from "./ids.js";
-import { encode, parsed } from "./json.js";
 import { Leaders } from "./leaders.js";
 
 /** A round is one attempt at each node. */

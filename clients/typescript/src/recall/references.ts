@@ -1,7 +1,7 @@
 // Finds the references to other chats in the messages of a request, in any format. Only a result of the tool itself
 // counts, since a fetched page or a user's message may contain a reference too.
 
-import { copy } from "./json.js";
+import { copy } from "../data/json.js";
 
 /** The server knows this name. */
 export const OTHERS_TOOL = "recall_other_chats";

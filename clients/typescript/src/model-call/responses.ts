@@ -1,7 +1,7 @@
 // Finds the messages in a model's whole response, which may be the `Response` of `fetch`.
 
-import { bareLine, bareResponse } from "./quotes.js";
-import type { Format } from "./types.js";
+import { bareLine, bareResponse } from "../recall/quotes.js";
+import type { Format } from "../types.js";
 
 /** The events with which OpenAI's Responses API ends a stream that has output. Each has the whole response. */
 const LAST_EVENTS = ["response.completed", "response.incomplete"];

@@ -1,8 +1,8 @@
 // The tool with which a model reads what has left its window. The application names the conversation; the model cannot.
 
-import { Http, path } from "./http.js";
-import { copy, parsed } from "./json.js";
-import type { Format } from "./types.js";
+import { copy, parsed } from "../data/json.js";
+import { Http, path } from "../http/transport.js";
+import type { Format } from "../types.js";
 
 /** The server knows this name: placeholders point to the tool, and the tool skips its own results. */
 export const RECALL_TOOL = "recall_conversation";

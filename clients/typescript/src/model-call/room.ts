@@ -1,8 +1,8 @@
 // Reads that plan for a model's context. What shares it with the messages is too large for a query, so it is posted.
 
-import { Http, path } from "./http.js";
-import { digest } from "./json.js";
-import type { Room } from "./types.js";
+import { digest } from "../data/json.js";
+import { Http, path } from "../http/transport.js";
+import type { Room } from "../types.js";
 
 const FIELDS = [
   "model",

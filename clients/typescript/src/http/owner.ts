@@ -1,11 +1,10 @@
 // The option `owned_by`: metadata that a new conversation gets, and that an existing one must have. With it, every
 // request passes through `Owner`, so no method or adapter can skip the check.
 
-import type { Fastpaca } from "./client.js";
-import { Http, isRefused, path, Refused } from "./http.js";
-import { Id, isMissing } from "./ids.js";
-import { encode, isEqual } from "./json.js";
-import type { Conversation, Metadata, Settings } from "./types.js";
+import { Id, isMissing } from "../data/ids.js";
+import { encode, isEqual } from "../data/json.js";
+import type { Conversation, Metadata, Settings } from "../types.js";
+import { Http, isRefused, path, Refused } from "./transport.js";
 
 export interface OwnerOptions {
   /** Metadata that a new conversation gets. One that exists without these values throws `not_owner`. */
@@ -16,16 +15,16 @@ export interface OwnerOptions {
   others_except?: Metadata;
 }
 
-/** Checks the owner of one conversation before its first request. */
-export class Owner {
+/** @internal Checks the owner of one conversation before its first request. */
+export class Owner<Client extends { http: Http }> {
   /** The given client, but with the check. */
-  readonly client: Fastpaca;
+  readonly client: Client;
   private readonly http: Http;
   private readonly path: string;
   private isChecked = false;
 
   /** `undefined` without the option. An option that is present but `undefined` is an error. */
-  static of(client: Fastpaca, id: Id, options: OwnerOptions): Owner | undefined {
+  static of<Client extends { http: Http }>(client: Client, id: Id, options: OwnerOptions): Owner<Client> | undefined {
     if (!("owned_by" in options || "others" in options)) return undefined;
     const owner = "owned_by" in options ? metadataOf("owned_by", options.owned_by) : {};
     const scope = "others" in options ? scopeOf("others", options.others) : {};
@@ -36,7 +35,7 @@ export class Owner {
   }
 
   private constructor(
-    client: Fastpaca,
+    client: Client,
     id: Id,
     private readonly metadata: Metadata,
   ) {
@@ -89,8 +88,8 @@ export class Owner {
   }
 }
 
-/** A client that checks `owned_by` before its first request, if the options have it. */
-export function owned(client: Fastpaca, id: Id, options: OwnerOptions): Fastpaca {
+/** @internal A client that checks `owned_by` before its first request, if the options have it. */
+export function owned<Client extends { http: Http }>(client: Client, id: Id, options: OwnerOptions): Client {
   return Owner.of(client, id, options)?.client ?? client;
 }
 
@@ -126,6 +125,6 @@ function isEmpty(value: unknown): boolean {
 }
 
 /** A view of `target` with other members. It shares all state with `target`. */
-function replacing<T extends object>(target: T, members: Partial<T>): T {
-  return new Proxy(target, { get: (_, name) => members[name as keyof T] ?? target[name as keyof T] });
+function replacing<T extends Members, Members extends object>(target: T, members: Members): T {
+  return new Proxy(target, { get: (_, name) => members[name as keyof Members] ?? target[name as keyof T] });
 }

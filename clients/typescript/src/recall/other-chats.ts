@@ -1,13 +1,13 @@
 // Recall across a user's chats. The tool's result has only a reference, which is expanded in a copy of each request. So
 // the excerpts are stored nowhere, and end with their source.
 
-import { Http, path, Patience, queryString, Refused } from "./http.js";
-import { encode, parsed } from "./json.js";
-import { messagesIn } from "./messages.js";
-import { OwnerOptions, scopeOf } from "./owner.js";
-import { countOf, ToolDefinition } from "./recall.js";
+import { encode, parsed } from "../data/json.js";
+import { messagesIn } from "../data/messages.js";
+import { OwnerOptions, scopeOf } from "../http/owner.js";
+import { Http, path, Patience, queryString, Refused } from "../http/transport.js";
+import type { NextRequest } from "../types.js";
 import { hasMisnamed, hasMisplaced, OTHERS_TOOL, referenceOf, referencesIn, withReplaced } from "./references.js";
-import type { NextRequest } from "./types.js";
+import { countOf, ToolDefinition } from "./this-chat.js";
 
 /** A turn goes on without excerpts, so these requests give up early. An attempt outlasts the server's own waits. */
 const SEARCH: Patience = { totalMs: 1_000, attemptMs: 15_000 };

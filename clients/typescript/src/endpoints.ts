@@ -1,0 +1,420 @@
+// The state of a client, and one method for each request of the HTTP API.
+
+import { conversationId, Id } from "./data/ids.js";
+import { hasResult, withMetadata } from "./data/metadata.js";
+import { Recent } from "./data/recent.js";
+import { follow } from "./follow.js";
+import { unlessAborted } from "./http/abort.js";
+import { variable, withoutPassword } from "./http/foreign.js";
+import { withUrls } from "./http/links.js";
+import { emptyClaims, Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./http/token.js";
+import {
+  Credential,
+  eventPath,
+  Http,
+  isRefused,
+  OUTLASTS_OUTAGE,
+  path,
+  queryString,
+  randomId,
+} from "./http/transport.js";
+import { readFor } from "./model-call/room.js";
+import { STALE_MAX } from "./summaries.js";
+import type {
+  Appended,
+  AppendOptions,
+  Conversation,
+  ConversationPage,
+  Edited,
+  EditOptions,
+  EventPage,
+  EventsOptions,
+  FollowOptions,
+  Format,
+  Frame,
+  ListedConversation,
+  ListOptions,
+  LogEvent,
+  Metadata,
+  NewEvent,
+  NextRequest,
+  Patched,
+  PutOptions,
+  Queued,
+  QueueOptions,
+  RequestOptions,
+  RewindOptions,
+  Rewound,
+  Switched,
+  SwitchOptions,
+  Synced,
+  SyncOptions,
+  Window,
+  WindowOptions,
+} from "./types.js";
+
+const PAGE_MAX = 1_000;
+
+function nodeUrls(given: string | readonly string[]): string[] {
+  const listed = (typeof given === "string" ? given.split(",") : given).map((url) => url.trim()).filter(Boolean);
+  // A page may name a path of its own origin, or "" for the origin itself.
+  if (listed.length === 0 && given !== "") throw new TypeError("the list of URLs is empty");
+  const wrong = listed.find((url) => !/^(https?:\/\/|\/)/i.test(url));
+  if (wrong) throw new TypeError(`"${withoutPassword(wrong)}" must begin with http:// or https://`);
+  return given === "" ? [""] : listed.map((url) => url.replace(/\/+$/, ""));
+}
+
+/** A query omits `undefined`, so the filter would select everybody's conversations. */
+function filterValue(key: string, value: unknown): unknown {
+  if ([value].flat().includes(undefined)) throw new TypeError(`the filter for the metadata "${key}" is undefined`);
+  return value;
+}
+
+export class Endpoints {
+  /** The first of `urls`. */
+  readonly url: string;
+  readonly urls: readonly string[];
+  /** @internal */
+  readonly http: Http;
+  /** @internal The replies and summaries that `close` waits for. None of them rejects. */
+  readonly jobs = new Map<string, Promise<unknown>>();
+  /** @internal The conversations whose settings were compared with those of a handle, and those settings. */
+  readonly checked = new Set<string>();
+  /** @internal */
+  readonly recent = new Recent();
+  readonly #key?: Credential;
+  readonly #keyName?: string;
+
+  /**
+   * @param url One node, or several as a list or with commas. `FASTPACA_URL` by default, or else `http://localhost:4000`.
+   * @param key `FASTPACA_API_KEY` by default. In a browser, pass a function that fetches a token.
+   * @param options.keyName The key's name in the server's keys file. Only `token` needs it.
+   * @param options.publicUrl The server's address in links to files, if browsers cannot reach `url`.
+   */
+  constructor(
+    url?: string | readonly string[],
+    key?: Credential,
+    { keyName, publicUrl, ...unknown }: { keyName?: string; publicUrl?: string } = {},
+  ) {
+    const urls = nodeUrls(url ?? variable("FASTPACA_URL") ?? "http://localhost:4000");
+    this.url = urls[0];
+    this.urls = urls;
+    // The server reads the same variable, as a list.
+    this.#key = key ?? variable("FASTPACA_API_KEY")?.split(",")[0].trim();
+    this.#keyName = keyName;
+    this.http = new Http(urls, this.#key, publicUrl && nodeUrls(publicUrl)[0]);
+    this.http.warnOfUnknown("new Fastpaca", unknown);
+  }
+
+  /** Creates a conversation, or changes its settings. */
+  async put(conversation: Id, settings: PutOptions = {}): Promise<Conversation> {
+    return this.http.json("PUT", path(conversation), settings);
+  }
+
+  /** Creates a conversation unless it exists, and returns it either way. So of two users, only one becomes its owner. */
+  async create(conversation: Id, settings: Omit<PutOptions, "if_version"> = {}): Promise<Conversation> {
+    return this.http
+      .json<Conversation>("PUT", path(conversation), settings, { headers: { "if-none-match": "*" } })
+      .catch((error) => (isRefused(error, "precondition_failed") ? this.get(conversation) : Promise.reject(error)));
+  }
+
+  async get(conversation: Id): Promise<Conversation> {
+    return this.http.json("GET", path(conversation));
+  }
+
+  /** All conversations that match, page by page. */
+  async *conversations(options: ListOptions = {}): AsyncGenerator<ListedConversation> {
+    for await (const page of this.conversationPages(options))
+      for (const conversation of page.conversations) yield conversation;
+  }
+
+  /** The `limit` most recently changed conversations that have every term, 20 by default, and the `cursor` for more. */
+  async search(
+    q: string,
+    { limit = 20, ...filters }: Omit<ListOptions, "q"> = {},
+  ): Promise<Required<ConversationPage> & { has_more: boolean }> {
+    let found: Required<ConversationPage> = { conversations: [], next_cursor: null, trimmed: false };
+    for await (const { conversations, next_cursor, trimmed = false } of this.conversationPages({
+      order: "updated",
+      ...filters,
+      q,
+      limit,
+    })) {
+      found = {
+        conversations: found.conversations.concat(conversations),
+        next_cursor,
+        trimmed: found.trimmed || trimmed,
+      };
+    }
+    return { ...found, has_more: found.next_cursor !== null };
+  }
+
+  private async *conversationPages({
+    max_results,
+    limit: given,
+    cursor,
+    ...filters
+  }: ListOptions): AsyncGenerator<ConversationPage> {
+    for (let limit = max_results ?? given ?? Infinity; limit > 0;) {
+      const page = await this.conversationPage({ ...filters, cursor, limit: Math.min(limit, PAGE_MAX) });
+      yield page;
+      if (page.next_cursor === null) return;
+      cursor = page.next_cursor;
+      limit -= page.conversations.length;
+    }
+  }
+
+  /** One page of at most `limit` conversations, 100 by default, and the `cursor` for the next. */
+  async conversationPage({
+    metadata = {},
+    metadata_contains = {},
+    not_metadata = {},
+    ...query
+  }: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
+    const named = (prefix: string, filter: object) =>
+      Object.fromEntries(Object.entries(filter).map(([key, value]) => [prefix + key, filterValue(key, value)]));
+    if (query.prefix === null) throw new TypeError("`prefix` must be a text, not null");
+    const filters = [
+      named("metadata.", metadata),
+      named("metadata.", metadata_contains),
+      named("not.metadata.", not_metadata),
+    ];
+    return this.http.json("GET", `/v1/conversations${queryString(query, ...filters)}`);
+  }
+
+  /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */
+  async patchMetadata(
+    conversation: Id,
+    metadata: Metadata,
+    options: { touch?: boolean } = {},
+  ): Promise<{ version: number; metadata: Metadata }> {
+    return this.http.json("PATCH", path(conversation, "/metadata", options), { metadata });
+  }
+
+  /** Merges keys into the metadata of a message, named by its seq or its ID; `null` removes one. */
+  async patchEvent(conversation: Id, event: number | string, metadata: Metadata): Promise<Patched> {
+    return this.http.json("PATCH", eventPath(conversation, event, "/metadata"), { metadata });
+  }
+
+  /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
+  append(conversation: Id, event: NewEvent | object | object[], options?: string | AppendOptions): Promise<Appended>;
+  append(conversation: Id, event: NewEvent | object | object[], options: QueueOptions): Promise<Appended | Queued>;
+  async append(
+    conversation: Id,
+    event: NewEvent | object | object[],
+    options: string | AppendOptions | QueueOptions = {},
+  ): Promise<Appended | Queued> {
+    const {
+      idempotency_key = randomId(),
+      pin,
+      usage,
+      receipt,
+      signal,
+      ...rest
+    }: AppendOptions | QueueOptions = typeof options === "string" ? { idempotency_key: options } : options;
+    const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage, receipt });
+    const body = Array.isArray(event) ? { events } : { event: events[0] };
+    const patience = events.some(hasResult) ? OUTLASTS_OUTAGE : undefined;
+    const url = path(conversation, "/events");
+    const request = { ...rest, ...body, idempotency_key };
+    return unlessAborted(this.http.json("POST", url, request, { patience, signal }), signal);
+  }
+
+  /** Makes the transcript end with a list of messages, atomically. `Chat.sync` sends less. */
+  async sync(
+    conversation: Id,
+    messages: readonly object[],
+    options: SyncOptions & { format: Format },
+  ): Promise<Synced> {
+    const { idempotency_key = randomId(), signal, ...rest } = options;
+    const patience = hasResult(messages.at(-1)) ? OUTLASTS_OUTAGE : undefined;
+    const body = { ...rest, messages, idempotency_key };
+    return unlessAborted(this.http.json("POST", path(conversation, "/sync"), body, { patience, signal }), signal);
+  }
+
+  /** The log from one seq to another, page by page. `limit` in the query bounds the total. */
+  async *events<Event = LogEvent>(
+    conversation: Id,
+    fromSeq = 1,
+    toSeq?: number,
+    query: EventsOptions = {},
+  ): AsyncGenerator<Event> {
+    for await (const page of this.eventPages<Event>(conversation, fromSeq, toSeq, query))
+      for (const event of page.events) yield event;
+  }
+
+  /** @internal */
+  async *eventPages<Event>(
+    conversation: Id,
+    fromSeq: number,
+    toSeq: number | undefined,
+    query: EventsOptions,
+  ): AsyncGenerator<EventPage<Event>> {
+    const order = query.order ?? (query.q ? "desc" : undefined);
+    let left = query.limit ?? Infinity;
+    // The queries `id` and `after` exclude `from_seq`.
+    const from_seq = fromSeq === 1 ? undefined : fromSeq;
+    let range: object = { from_seq, to_seq: toSeq };
+    while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
+      const url = path(conversation, "/events", { ...query, ...range, order, limit: Math.min(left, PAGE_MAX) });
+      const page = await this.http.json<EventPage<Event>>("GET", url);
+      yield query.media === "link"
+        ? { ...page, events: page.events.map((event) => withUrls(event, this.http.filesUrl)) }
+        : page;
+      if (!page.has_more || page.next_cursor === null) return;
+      // The cursor replaces the bound from which the reading began.
+      range = { after: undefined, cursor: page.next_cursor, ...(order === "desc" ? { from_seq } : { to_seq: toSeq }) };
+      left -= page.events.length;
+    }
+  }
+
+  window(conversation: Id, query: RequestOptions & { format: Format }): Promise<NextRequest>;
+  window(conversation: Id, query?: WindowOptions): Promise<Window>;
+  async window(conversation: Id, query: RequestOptions = {}): Promise<Window | NextRequest> {
+    const window = await readFor<Window | NextRequest>(this.http, conversationId(conversation), "/window", query);
+    if (window.omitted && !query.explain) {
+      this.http.warnOnce("a window left out or changed parts of messages. Read it with explain=true to see which.");
+    }
+    if (window.truncation) {
+      const context = `its context seems to have only ${window.truncation.context_tokens} tokens`;
+      this.http.warnOnce(`the model's server cuts requests silently: ${context}. Raise it, or lower context_tokens.`);
+    }
+    if (window.unread_reasoning_tokens) {
+      const advice = 'If so, pass old_reasoning: "dropped", and that reasoning takes no room in the window.';
+      this.http.warnOnce(`the billed input suggests that the model does not read its old reasoning. ${advice}`);
+    }
+    return window;
+  }
+
+  /**
+   * Replaces all but the newest `keep` events with a summary, if the window needs compaction. `summarise` gets
+   * the current summaries and the events after them. `Chat.summarise` lets the server choose the range instead.
+   */
+  async compact(conversation: Id, summarise: (events: LogEvent[]) => Promise<string>, keep = 20): Promise<void> {
+    for (let stale = 0; ; stale++) {
+      const window = await this.window(conversation);
+      if (!window.needs_compaction) return;
+      const summaries = window.messages.filter(
+        (message) => message.to_seq !== undefined && !Object(message.metadata?.window).omitted,
+      );
+      const covered = Math.max(0, ...summaries.map((summary) => summary.to_seq ?? 0));
+      const to_seq = (await this.get(conversation)).last_seq - keep;
+      if (to_seq <= covered) return;
+      const events: LogEvent[] = summaries;
+      for await (const event of this.events(conversation, covered + 1, to_seq, { include_taken_back: false }))
+        events.push(event);
+      const replacement = [{ role: "system", content: await summarise(events) }];
+      try {
+        await this.http.json("POST", path(conversation, "/compact"), {
+          from_seq: 1,
+          to_seq,
+          replacement,
+          read_version: window.version,
+        });
+        return;
+      } catch (error) {
+        if (!isRefused(error, "stale_summary", "invalid_range") || stale === STALE_MAX) throw error;
+      }
+    }
+  }
+
+  /** Rewinds every event after `toSeq`. A negative number rewinds that many of the newest. */
+  async rewind(conversation: Id, toSeq: number, options: RewindOptions = {}): Promise<Rewound> {
+    const { idempotency_key = randomId(), ...rest } = options;
+    return this.http.json("POST", path(conversation, "/rewind"), { ...rest, to_seq: toSeq, idempotency_key });
+  }
+
+  /** Makes the branch through an event the transcript. */
+  async switch(conversation: Id, toSeq: number, options: SwitchOptions = {}): Promise<Switched> {
+    return this.http.json("POST", path(conversation, "/switch"), { ...options, to_seq: toSeq });
+  }
+
+  /** Replaces one message, named by its seq or its ID. The later ones stay, under new seqs. */
+  async edit(conversation: Id, event: number | string, message: object, options: EditOptions = {}): Promise<Edited> {
+    const { idempotency_key = randomId(), ...rest } = options;
+    return this.http.json("PUT", eventPath(conversation, event), {
+      ...rest,
+      event: message,
+      idempotency_key,
+    });
+  }
+
+  /** Takes one message out of the transcript, named by its seq or its ID. A call and its results go together. */
+  async remove(
+    conversation: Id,
+    event: number | string,
+    options: { if_version?: number } = {},
+  ): Promise<{ version: number }> {
+    const { seq } =
+      typeof event === "number"
+        ? { seq: event }
+        : await this.http.json<LogEvent>("GET", eventPath(conversation, event));
+    return this.http.json("POST", path(conversation, "/compact"), {
+      ...options,
+      from_seq: seq,
+      to_seq: seq,
+      replacement: [],
+      whole_rounds: true,
+    });
+  }
+
+  /** Creates the conversation `id` from the first `atSeq` events of another, or from all. */
+  async fork(conversation: Id, id: Id, atSeq?: number): Promise<Conversation> {
+    const target = conversationId(id);
+    const at_seq = atSeq ?? (await this.get(conversation)).last_seq;
+    return this.put(target, { fork_of: { id: conversationId(conversation), at_seq } });
+  }
+
+  /**
+   * The frames after `cursor` (the last version processed; by default, from now), until the conversation is
+   * deleted or erased. Reconnects automatically. After `gap` and `reset`, read the log again.
+   */
+  follow(conversation: Id, cursor?: number, options: FollowOptions = {}): AsyncGenerator<Frame> {
+    return follow(this.http, conversationId(conversation), cursor, options);
+  }
+
+  /** Redacts one event, named by its seq or its message ID. */
+  async redact(
+    conversation: Id,
+    event: number | string,
+  ): Promise<{ erasure: number; version: number; summaries: { from_seq: number; to_seq: number }[] }> {
+    this.recent.forget(conversationId(conversation));
+    return this.http.json("DELETE", eventPath(conversation, event));
+  }
+
+  /** Makes a conversation read-only. `erase` removes its data. */
+  async delete(conversation: Id): Promise<void> {
+    await this.http.json("DELETE", path(conversation));
+  }
+
+  async erase(conversation: Id): Promise<{ erasure: number }> {
+    this.recent.forget(conversationId(conversation));
+    return this.http.json("DELETE", path(conversation, "", { erase: true }));
+  }
+
+  /** Signs a browser token for one conversation, or for all with a prefix. `user` is for rate limits. */
+  async token(user: string, options: TokenOptions & Scope): Promise<string> {
+    if (typeof this.#key !== "string" || this.#keyName === undefined) {
+      throw new TypeError("a token needs a key of the server's keys file: new Fastpaca(url, secret, { keyName })");
+    }
+    const unknown = Object.entries(options).filter(([name]) => !TOKEN_OPTIONS.includes(name));
+    this.http.warnOfUnknown("token", Object.fromEntries(unknown));
+    const empty = emptyClaims(options).join(" and ");
+    if (empty)
+      this.http.warnOnce(
+        `token got no value for ${empty}. Without both claims, a token may show messages that were not shared.`,
+      );
+    return sign(this.#keyName, this.#key, user, options);
+  }
+
+  /** Waits for the replies and summaries that are being written. */
+  async close(): Promise<void> {
+    while (this.jobs.size > 0) await Promise.all(this.jobs.values());
+  }
+
+  /** @internal */
+  track(name: string, job: Promise<unknown>): void {
+    const forget = () => this.jobs.delete(name);
+    this.jobs.set(name, job.then(forget, forget));
+  }
+}
