@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from .._types import Json
@@ -42,3 +44,13 @@ class Unreachable(ConnectionError):
     """No response arrived. A write may have been applied."""
 
     __module__ = "fastpaca._http"
+
+
+@contextmanager
+def ignoring(*codes: str) -> Iterator[None]:
+    """Like `suppress(Refused)`, for only these codes."""
+    try:
+        yield
+    except Refused as rejection:
+        if rejection.code not in codes:
+            raise
