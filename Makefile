@@ -84,7 +84,7 @@ test-provider: ## Run a few chats against a real model, which its provider bills
 	.ci/check/provider $(or $(SERVER),target/debug/fastpaca) '$(MODEL)' $(OPTIONS)
 
 site: ## Build the documentation site in target/site/html. SITE_URL=URL says where it will be served.
-	"$$(.ci/install/python-packages docs/site/requirements.txt site-python)" docs/site/build.py $(or $(SITE_URL),http://localhost:8000/)
+	PATH=$$(.ci/install/npm-packages) && "$$(.ci/install/python-packages docs/site/requirements.txt site-python)" docs/site/build.py $(or $(SITE_URL),http://localhost:8000/)
 
 drill: ## Three containers under load: kill, cut off, replace, restart. Nothing may be lost. Needs root, Docker, debootstrap, python3.
 	docker/test/drill

@@ -177,6 +177,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
       - id: pages
         uses: actions/configure-pages@v5
       - run: make site

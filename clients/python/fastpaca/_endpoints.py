@@ -67,6 +67,7 @@ class Client:
         """`url` and `key` default to `FASTPACA_URL` and `FASTPACA_API_KEY`.
 
         `url` may be several nodes, as a list or with commas. The client goes on to the next if one fails.
+        `timeout` is how many seconds each attempt of a request waits for the server.
 
         To sign tokens, pass a named key's secret as `key` and its name as `key_name`. With `trust_env=False`, the
         environment's proxies are ignored. `cache_bytes` bounds the memory in which adapters keep recent windows.
