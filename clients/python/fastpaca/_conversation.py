@@ -18,8 +18,10 @@ from ._data.ids import Id, conversation_id
 from ._data.messages import annotated, as_list, is_note, start_of_last_response, with_window
 from ._endpoints import Endpoints
 from ._http import ATTEMPTS_MAX, Http, Refused, Unreachable, log, path, present
+from ._http.outage import Outage
 from ._http.owner import OwnedHttp, with_owner
 from ._http.pages import full_page
+from ._http.transport import Received
 from ._model_call import budget
 from ._model_call.instructions import Instructions, as_blocks, instruct, of_messages, text_of
 from ._model_call.receipts import Requests, receipt_of
@@ -151,7 +153,7 @@ class AsyncConversation(Generic[Request]):
         appended = await self._client.append(self.id, events, **options)
         if "queued" not in appended:
             requests.stored(stamped)
-        await self._check_settings(appended)
+        self._check_settings(appended)
         return appended
 
     async def sync(
@@ -203,7 +205,7 @@ class AsyncConversation(Generic[Request]):
             positions = history.not_skipped(base)
             options = whole
             response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
-        await self._check_settings(response)
+        self._check_settings(response)
         skipped = [offset + positions[at] for at in response["skipped"]]
         removed = [positions[at] for at in response["skipped"]]
         # Each message adds one version, so a surplus may be a rewind or an erasure.
@@ -226,7 +228,7 @@ class AsyncConversation(Generic[Request]):
                 return [positions[at] for at in compared["skipped"]]
         return []
 
-    async def _check_settings(self, written: Mapping[str, object]) -> None:
+    def _check_settings(self, written: Mapping[str, object]) -> None:
         """Warns if the conversation was created with other settings than this handle's, which then have no effect."""
         checked = self._client._checked
         key = encode([self.id, self._settings])
@@ -235,12 +237,16 @@ class AsyncConversation(Generic[Request]):
         if len(checked) == CHECKED_MAX:
             checked.clear()
         checked.add(key)
-        if written.get("created"):
-            return
-        with suppress(Refused, Unreachable):
+        if not written.get("created"):
+            # No model call waits for a warning, and the write must not fail if Python can start no further thread.
+            with suppress(RuntimeError):
+                contextvars.Context().run(self._http.runtime.spawn, self._compare_settings())
+
+    async def _compare_settings(self) -> None:
+        with suppress(Refused, Unreachable), Outage(is_ending=True).shared():
             # Each read states the context size, so a budget that only defaults to it may differ.
             given = {n: value for n, value in self._settings.items() if n != "token_budget" or n in self._options}
-            if names := differences(given, await self.get()):
+            if names := differences(given, await self._root.get(self.id)):
                 advice = "Settings apply only when a conversation is created. Change them with update()."
                 self._http.warn_once(names, f"{self.id!r} exists with another {names} than was given. {advice}")
 
@@ -349,10 +355,11 @@ class AsyncConversation(Generic[Request]):
             preamble = ["" if is_described else text_of(given), is_block, query.get("preamble_id")]
             if any(preamble):
                 query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
-        window = await self._window(call, query | retry)
-        expansion = excerpts.Expansion(self._others, excerpts.in_request, "fallback" in window, set())
+        window, content, *_ = await self._window(call, query | retry)
+        find = excerpts.in_request if excerpts.may_have_reference(content) else excerpts.nowhere
+        expansion = excerpts.Expansion(self._others, find, "fallback" in window, set())
         if await expansion.needs_new_window(window["request"]):
-            window = await self._window(call, query | retry)
+            window = (await self._window(call, query | retry)).body
         window["request"] = await expansion.of(window["request"])
         if given:
             is_auto = budget.policy_of(self._settings).get("strategy") == "auto"
@@ -361,9 +368,9 @@ class AsyncConversation(Generic[Request]):
 
     async def window(self, /, **options: Unpack[WindowOptions]) -> Json:
         """The stored messages that fit the budget. Starts a summary in the background if one is due."""
-        return await self._window(*budget.split(options))
+        return (await self._window(*budget.split(options))).body
 
-    async def _window(self, call: ModelCall, query: Json, *, may_summarise: bool = True) -> Json:
+    async def _window(self, call: ModelCall, query: Json, *, may_summarise: bool = True) -> Received:
         self._call = call = self._limits | call
         self._count_for(call.get("model") or query.get("model"))
         query["family"] = query.get("family") or self._family
@@ -373,13 +380,13 @@ class AsyncConversation(Generic[Request]):
             query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         if query.get("format"):
             query["cache_ttl"] = query.get("cache_ttl") or self._cache_ttl
-        window = await self._client._read_for_call(self.id, "window", call, query)
-        if window.get("omitted") and not query.get("explain"):
+        read = await self._client._read_for_call(self.id, "window", call, query)
+        if read.body.get("omitted") and not query.get("explain"):
             message = f"The window of {self.id!r} omits or changes content. Read it with explain=True to see what."
             self._http.warn_once("omitted", message)
-        if may_summarise and window.get("compaction_due") and self._summarise is not None:
+        if may_summarise and read.body.get("compaction_due") and self._summarise is not None:
             await self._start_summary(call)
-        return window
+        return read
 
     async def _start_summary(self, call: ModelCall) -> None:
         job = Future[None]()
@@ -565,7 +572,7 @@ class AsyncConversation(Generic[Request]):
         if call:
             # These decide what takes room, so the plan needs them as the window does.
             call = cast(ModelCall, present(family=self._family, old_reasoning=self._old_reasoning) | call)
-        while plan := await self._client._read_for_call(self.id, "compaction", call, query):
+        while plan := (await self._client._read_for_call(self.id, "compaction", call, query)).body:
             if (plan["from_seq"], plan["to_seq"]) == done:
                 raise ValueError(f"the summary is too long: it may have {plan['max_tokens']} tokens")
             # Half a word for each token leaves room for other languages, and for models that count badly.

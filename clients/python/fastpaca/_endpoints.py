@@ -20,7 +20,7 @@ from ._data.ids import Id, conversation_id
 from ._data.messages import annotated, has_result, is_marker
 from ._http import ATTEMPTS_MAX, Http, Refused, links, path, patient, present, tokens
 from ._http.pages import PAGE_MAX, full_page, list_query
-from ._http.transport import node_urls, pause
+from ._http.transport import Received, node_urls, pause
 from ._model_call import budget
 from ._reply import IDLE_SECONDS, RESTART_SECONDS
 from ._runtime import Runtime, Tasks
@@ -228,7 +228,7 @@ class Endpoints(Client):
         """Creates a conversation unless it exists, and returns it either way. So only one user becomes its owner."""
         try:
             response = await self._http.exchange("PUT", path(conversation), dict(settings), {}, {"if-none-match": "*"})
-            return cast(Json, response[0])
+            return response.body
         except Refused as rejection:
             if rejection.code != "precondition_failed":
                 raise
@@ -292,13 +292,15 @@ class Endpoints(Client):
 
         Options that describe the model call, such as `context_tokens` and `tools`, make the whole call fit.
         """
-        return await self._read_for_call(conversation, "window", *budget.split(options))
+        return (await self._read_for_call(conversation, "window", *budget.split(options))).body
 
-    async def _read_for_call(self, conversation: Id, resource: str, call: ModelCall, query: Json) -> Json:
-        read = await self._http.json("POST" if call else "GET", path(conversation, resource), {**call} or None, **query)
-        if read and (truncation := read.get("truncation")):
+    async def _read_for_call(self, conversation: Id, resource: str, call: ModelCall, query: Json) -> Received:
+        read = await self._http.exchange(
+            "POST" if call else "GET", path(conversation, resource), {**call} or None, query
+        )
+        if truncation := read.body.get("truncation"):
             self._http.warn_once("truncation", budget.TRUNCATED.format(**truncation))
-        if read and read.get("unread_reasoning_tokens"):
+        if read.body.get("unread_reasoning_tokens"):
             self._http.warn_once("unread_reasoning", budget.UNREAD_REASONING)
         return read
 

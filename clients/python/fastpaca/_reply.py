@@ -344,11 +344,11 @@ class AsyncReply:
         url = self._path(action) if action else self._path()
         timeout = min(self._http.timeout, idle / 3)
         sent = self._http.exchange(method, url, body, query, timeout=timeout, patience=idle + RESTART_SECONDS)
-        return cast(Json, (await sent)[0])
+        return (await sent).body
 
     async def _begin(self, **options: Any) -> None:
         body = present(format=self._format, **{**self._options, **options})
-        begun, attempts = await self._http.exchange("PUT", self._path(), body, {})
+        begun, *_, attempts = await self._http.exchange("PUT", self._path(), body, {})
         if "writer" not in begun and attempts > 1 and begun.get("next") == 0:
             # The response to an earlier attempt was lost.
             begun = await self._http.json("PUT", self._path(), body | {"take_over": True})

@@ -12,6 +12,7 @@ import functools
 import inspect
 import logging
 import os
+import ssl
 import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine
@@ -27,16 +28,33 @@ Work = Coroutine[Any, Any, T]
 OnEnd = Callable[[bool], None]
 # How soon a waiting thread notices that an event loop has stopped.
 LOOP_CHECK_SECONDS = 0.1
+# Long enough for a user to type the next message, and below the 60 seconds after which most balancers close.
+KEEP_ALIVE_SECONDS = 50
 
 log = logging.getLogger("fastpaca")
 
 
 @functools.cache
-def pool_options(trust_env: bool) -> dict[str, Any]:
-    """Cached, because loading the certificates takes longer than many requests."""
+def certificates(trust_env: bool) -> ssl.SSLContext:
+    """Loading them takes longer than many requests."""
+    return httpx2.create_ssl_context(trust_env=trust_env)
+
+
+class LazyCertificates:
+    """For a client of `http://`, which needs them only after a redirect, or for another of its URLs."""
+
+    def __init__(self, trust_env: bool) -> None:
+        self._trust_env = trust_env
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(certificates(self._trust_env), name)
+
+
+def pool_options(trust_env: bool, first: httpx2.Request) -> dict[str, Any]:
     # Every stream holds a connection, so a bounded pool would let followers block appends.
-    limits = httpx2.Limits(max_connections=None, max_keepalive_connections=32)
-    return {"limits": limits, "trust_env": trust_env, "verify": httpx2.create_ssl_context(trust_env=trust_env)}
+    limits = httpx2.Limits(max_connections=None, max_keepalive_connections=32, keepalive_expiry=KEEP_ALIVE_SECONDS)
+    verify = certificates(trust_env) if first.url.scheme == "https" else LazyCertificates(trust_env)
+    return {"limits": limits, "trust_env": trust_env, "verify": verify}
 
 
 def finish(work: Work[T]) -> T:
@@ -97,7 +115,7 @@ class Threads:
 
     async def send(self, request: httpx2.Request) -> httpx2.Response:
         if (pool := self._pools.get(os.getpid())) is None:
-            pool = self._pools.setdefault(os.getpid(), httpx2.Client(**pool_options(self._trust_env)))
+            pool = self._pools.setdefault(os.getpid(), httpx2.Client(**pool_options(self._trust_env, request)))
         return pool.send(request, stream=True, follow_redirects=request.method == "GET")
 
     async def body(self, response: httpx2.Response) -> AsyncGenerator[bytes, None]:
@@ -183,7 +201,7 @@ class Tasks:
     async def send(self, request: httpx2.Request) -> httpx2.Response:
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
-            pool = httpx2.AsyncClient(**pool_options(self._trust_env))
+            pool = httpx2.AsyncClient(**pool_options(self._trust_env, request))
             self._pools = {loop: pool} | {other: kept for other, kept in self._pools.items() if not other.is_closed()}
         return await pool.send(request, stream=True, follow_redirects=request.method == "GET")
 

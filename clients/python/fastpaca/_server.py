@@ -24,6 +24,8 @@ import httpx2
 KEY_NAME = "embedded"
 START_SECONDS_MAX = 120
 STOP_SECONDS_MAX = 30
+# After a reload, the server of the previous process may still be stopping.
+IN_USE_SECONDS_MAX = 10
 # Smaller segments keep an almost empty folder small, and the application needs the cores too.
 DEFAULTS = {"listen": "127.0.0.1:0", "pin_workers": False, "segment_bytes": "16MiB"}
 
@@ -42,10 +44,23 @@ def open(path: str | os.PathLike[str] | None, settings: Mapping[str, object]) ->
             server.stop()
             server = None
         if server is None:
-            return Server(data, settings)
+            return start(data, settings)
         if server.settings != settings:
             raise ValueError(f"{data} is already open with the settings {server.settings}: close it first")
         return server
+
+
+def start(data: Path | None, settings: Mapping[str, object]) -> Server:
+    deadline = time.monotonic() + IN_USE_SECONDS_MAX
+    while time.monotonic() < deadline:
+        with suppress(InUse):
+            return Server(data, settings)
+        time.sleep(0.25)
+    return Server(data, settings)
+
+
+class InUse(RuntimeError):
+    """Another server has the folder."""
 
 
 class Server:
@@ -132,7 +147,7 @@ class Server:
                         return
                 time.sleep(0.02)
         if any("is in use by another process" in line for line in self._last_lines):
-            raise RuntimeError(
+            raise InUse(
                 f"Another process has {self._data} open, and only one can embed a server there. With several workers, "
                 f"run `FASTPACA_DATA_DIR={self._data} fastpaca serve` once, and connect each worker with Fastpaca(url)."
             )

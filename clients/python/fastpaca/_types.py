@@ -61,10 +61,10 @@ class ChatOptions(Settings, ModelLimits, total=False):
 class OwnerOption(TypedDict, total=False):
     # Metadata that a new conversation gets, and that an existing one must have.
     owned_by: Mapping[str, Any]
-    # The metadata of the chats that the model may search. It implies `owned_by`.
-    others: Mapping[str, Any]
-    # Chats with this metadata are not searched.
-    others_except: Mapping[str, Any]
+    # The metadata of the chats that the model may search. It implies `owned_by`. Beside that, `None` turns recall off.
+    others: Mapping[str, Any] | None
+    # Chats with this metadata are not searched. A list excludes each of its values.
+    others_except: Mapping[str, Any] | None
 
 
 class ConversationOptions(ChatOptions, OwnerOption, total=False):

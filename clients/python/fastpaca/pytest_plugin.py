@@ -13,6 +13,7 @@ import pytest
 
 from . import AsyncFastpaca, Fastpaca, Json, Refused
 from ._http import Http
+from ._http.transport import Received
 
 __all__ = ["async_fastpaca", "fastpaca", "fastpaca_server", "reuse_ids"]
 
@@ -62,7 +63,7 @@ class ReusingHttp(Http):
 
     async def exchange(
         self, method: str, path: str, body: Json | bytes | None, query: Json, *more: Any, **options: Any
-    ) -> tuple[Any, int]:
+    ) -> Received:
         conversation = "/".join(path.split("/")[:4])
         id = unquote(conversation.rpartition("/")[2])
         if query.get("erase"):

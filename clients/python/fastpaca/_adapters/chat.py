@@ -9,12 +9,12 @@ from contextlib import aclosing
 from typing import Any, TypeVar
 
 from .._conversation import AsyncConversation
-from .._data.cache import Entry, ReadFor, derived
+from .._data.cache import Entry, Origin, ReadFor, derived
 from .._http import Refused, links, path
 from .._model_call.budget import split
 from .._model_call.recovery import Recovery, first_query
 from .._recall import this_chat
-from .._recall.excerpts import Expansion, Place, in_json
+from .._recall.excerpts import Expansion, Place, in_json, may_have_reference, nowhere
 from .._runtime import Signal
 from .._types import Json, ModelCall, Settings
 from .events import answers, digest, has_reasoning, is_rewritten, says, text
@@ -31,10 +31,15 @@ class Chat(AsyncConversation[Any]):
     guard_errors: tuple[type[Exception], ...] = ()
     has_trials = True
     _last_read: tuple[ModelCall, str | None, Json | None] | None = None
+    _has_read_reference = False
 
     @property
     def has_others(self) -> bool:
         return bool(self._others.scope)
+
+    def offers_recall(self) -> bool:
+        """Whether a model may have the tool `recall_other_chats`. Warns if `others` may have been forgotten."""
+        return self._others.can_search()
 
     @property
     def has_sent_excerpts(self) -> bool:
@@ -67,7 +72,7 @@ class Chat(AsyncConversation[Any]):
     def window_since(self, moment: float) -> list[Json]:
         """The messages of the last window, if this process has read it after that `time.monotonic()`."""
         entry = self._client._cache.get(self.id)
-        return entry.messages if entry.used_at > moment else []
+        return list(entry.messages) if entry.used_at > moment else []
 
     async def check_owner(self, *, creates: bool) -> None:
         """For a run that goes on with other handles. Without `creates`, a missing conversation raises `not_found`."""
@@ -100,11 +105,14 @@ class Chat(AsyncConversation[Any]):
         self, find: Callable[[T], Iterable[Place]], window: list[Json], unavailable: set[str]
     ) -> Expansion[T]:
         """For one attempt at a model call. `find` knows the framework's messages. A run has one `unavailable`."""
-        return Expansion(self._others, find, self.has_others and any(map(is_rewritten, window)), unavailable)
+        # Only a run with `others` can add a reference that its window lacks.
+        if not (self.has_others or self._has_read_reference):
+            return Expansion(self._others, nowhere, False, unavailable)
+        return Expansion(self._others, find, any(map(is_rewritten, window)), unavailable)
 
     def warn_of_references(self, items: list[Json], remedy: str) -> None:
         """For a model's input that no expansion has seen."""
-        if Expansion(self._others, in_json, False, set()).references(items):
+        if not self._others.is_off and self.expansion(in_json, [], set()).references(items):
             self._others.warn_unexpanded("unfiltered", remedy)
 
     async def read_again(self, version: int) -> Json | None:
@@ -203,12 +211,14 @@ class Chat(AsyncConversation[Any]):
         cache = self._client._cache
         last = cache.get(self.id)
         try:
-            window = await self._window(call, query | {"delta": last.delta}, may_summarise=may_summarise)
+            window, content, *_ = await self._window(call, query | {"delta": last.delta}, may_summarise=may_summarise)
         except Refused as rejection:
             if rejection.code == "not_found":
                 cache.forget(self.id)
             raise
-        entry = Entry(window["next_delta"], last.completed(window), read_for or last.read_for)
+        origin = Origin(len(content), may_have_reference(content))
+        entry = Entry(window["next_delta"], last.completed(window, origin), read_for or last.read_for)
+        self._has_read_reference = any(each.may_have_reference for each in entry.origins)
         window["messages"] = list(entry.messages)
         if "family" not in window:
             model = self._call.get("model") or query.get("model") or ""

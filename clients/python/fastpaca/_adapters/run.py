@@ -149,8 +149,11 @@ class Run:
 
     @contextmanager
     def probing(self) -> Iterator[Probe]:
-        """The requests inside find out whether the lock still holds. Pass the result to a `check` that follows."""
-        asking = Probe(path(self.chat.id), self.reply.id if self.reply and self._is_lock else None)
+        """The requests inside find out whether the reply is still open.
+
+        Pass the result to a `check` that follows, unless code of the application has run in between.
+        """
+        asking = Probe(path(self.chat.id), self.reply.id if self.reply and self.has_begun else None)
         token = probe.set(asking)
         try:
             yield asking

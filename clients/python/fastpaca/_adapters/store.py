@@ -17,11 +17,11 @@ from .._blocking import Fastpaca, Reply
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
 from .._data.ids import adapters_id, id_prefix
-from .._http import Refused, patient
+from .._http import Refused, patient, present
 from .._http.outage import Outage
 from .._http.owner import has_owner
 from .._model_call.budget import policy_of, split
-from .._recall.other_chats import required_owner, values_of
+from .._recall.other_chats import exclusions, is_off, required_owner, values_of
 from .._reply import IDLE_SECONDS, AsyncReply, current
 from .._runtime import Threads, Work, finish, running_loop
 from .._types import ConversationOptions, Json, ReplyOptions
@@ -74,6 +74,7 @@ class Store:
         self._blocks = isinstance(client, Fastpaca)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._outages = weakref.WeakValueDictionary[str, Outage]()
+        self._checked_owners = weakref.WeakKeyDictionary[object, set[bytes]]()
         self.cache_bytes = self.client._cache.bytes_max
         # Without it, the budget covers only the messages, and no call is described or billed.
         self.context_tokens = options.get("context_tokens")
@@ -99,20 +100,24 @@ class Store:
 
     def owner(self, of_run: Mapping[str, Any] | None) -> Json:
         """What `owned_by` and `others` require, in the adapter's options and in those `of_run`. It may be empty."""
-        given = required_owner(of_run or {})
+        given = required_owner(of_run or {}, "owned_by" in self._options)
         owner = given | self._owner
         if not has_owner(owner, given):
             raise Refused(403, {"error": "not_owner", "message": "the run's owner contradicts the adapter's"})
         return owner
 
-    def conversation(self, id: str, of_run: Mapping[str, Any] | None = None) -> Chat:
-        options: Json = dict(self._options)
-        if owner := self.owner(of_run):
-            options["owned_by"] = owner
-        for name, own in self._scopes.items():
-            if of_run and name in of_run:
-                options[name] = own | values_of(of_run, name)
+    def conversation(self, id: str, of_run: Mapping[str, Any] | None = None, invocation: object = None) -> Chat:
+        """The handles of one `invocation`, which must allow weak references, check each owner only once."""
+        of_run = of_run or {}
+        options: Json = {name: value for name, value in self._options.items() if name not in self._scopes}
+        scope = self._scopes["others"] | values_of(of_run, "others")
+        excluded = exclusions(self._scopes["others_except"], values_of(of_run, "others_except"))
+        options |= present(owned_by=self.owner(of_run) or None, others=scope or None, others_except=excluded or None)
+        if is_off({**self._options, **of_run}):
+            options["others"] = None
         chat = Chat(self.client, id, None, self._summarise, cast(ConversationOptions, options))
+        if chat._owned and invocation is not None:
+            chat._owned.checked = self._checked_owners.setdefault(invocation, set())
         chat.redacts_guarded = self._redact_guarded
         chat.guard_errors = self.guard_errors
         chat.has_trials = self.has_trials

@@ -35,15 +35,23 @@ MODEL_SLOTS = {"__dict__", "__pydantic_fields_set__", "__pydantic_extra__", "__p
 set_slot = object.__setattr__
 
 
+@dataclass(eq=False)
+class Origin:
+    """The response that has brought some messages. What is known of it saves a look at each of them."""
+
+    size: int
+    may_have_reference: bool
+
+
 class Message(dict[str, Any]):
     """A message that several reads share. Nobody may change it, or anything that is `derived` from it."""
 
-    __slots__ = ("derived", "size")
+    __slots__ = ("derived", "origin")
 
-    def __init__(self, message: Json) -> None:
+    def __init__(self, message: Json, origin: Origin) -> None:
         super().__init__(message)
         self.derived: dict[Hashable, Any] = {}
-        self.size = OVERHEAD_BYTES + len(encode(message))
+        self.origin = origin
 
 
 def derived(message: Json, make: Callable[..., T], *arguments: Hashable) -> T:
@@ -102,7 +110,7 @@ class Entry:
     """What this process has last seen of a conversation."""
 
     delta: str = "start"
-    messages: list[Json] = dataclasses.field(default_factory=list)
+    messages: list[Message] = dataclasses.field(default_factory=list)
     read_for: ReadFor | None = None
     # The version at which a run has left the conversation with a finished turn.
     finished_at: int | None = None
@@ -111,11 +119,18 @@ class Entry:
     size: int = 0
     used_at: float = 0
 
-    def completed(self, window: Json) -> list[Json]:
+    @functools.cached_property
+    def origins(self) -> set[Origin]:
+        return {message.origin for message in self.messages}
+
+    def completed(self, window: Json, origin: Origin) -> list[Message]:
         """The messages of a window that was read with this entry's `delta`."""
-        messages: list[Json] = []
+        messages: list[Message] = []
         for sent in window["messages"]:
-            messages += self.messages[sent[0] : sent[0] + sent[1]] if isinstance(sent, list) else [Message(sent)]
+            if isinstance(sent, list):
+                messages += self.messages[sent[0] : sent[0] + sent[1]]
+            else:
+                messages.append(Message(sent, origin))
         return messages
 
 
@@ -133,7 +148,9 @@ class Cache:
         return entry if entry and entry.used_at > time.monotonic() - IDLE_SECONDS else Entry()
 
     def put(self, id: str, entry: Entry) -> None:
-        entry.size = OVERHEAD_BYTES + len(encode(entry.read_for)) + sum(getattr(m, "size", 0) for m in entry.messages)
+        # A response counts in full until its last message has left the window.
+        texts = len(encode(entry.read_for)) + sum(origin.size for origin in entry.origins)
+        entry.size = texts + OVERHEAD_BYTES * (1 + len(entry.messages))
         entry.used_at = time.monotonic()
         with self._lock:
             self._remove(id)

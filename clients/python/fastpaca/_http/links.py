@@ -26,8 +26,8 @@ async def download(http: Http, link: str, *, by_signature: bool = False) -> tupl
         raise ValueError(f"{link!r:.80} is not a link to a file in Fastpaca")
     # A key outlasts the link's signature.
     query = {} if "authorization" in http.headers and not by_signature else dict(parse_qsl(found["query"] or ""))
-    file: tuple[bytes, str] = (await http.exchange("GET", found["path"], None, query, is_file=True))[0]
-    return file
+    file = await http.exchange("GET", found["path"], None, query, is_file=True)
+    return file.content, file.media_type
 
 
 def is_foreign(url: str, conversation: str) -> bool:

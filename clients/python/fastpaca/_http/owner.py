@@ -14,7 +14,7 @@ from .._data.formats import encode
 from .._data.ids import is_missing
 from .._types import Json
 from .errors import Refused
-from .transport import Http, path
+from .transport import Http, Received, path
 
 
 def owner_of(given: object) -> Json:
@@ -50,7 +50,13 @@ class OwnedHttp:
         self._http = http
         self._id = id
         self.owner = owner
-        self.is_checked = False
+        # The conversations and owners that were found to match. The handles of one invocation may share it.
+        self.checked: set[bytes] = set()
+        self._key = encode([id, owner])
+
+    @property
+    def is_checked(self) -> bool:
+        return self._key in self.checked
 
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_http"), name)
@@ -60,24 +66,26 @@ class OwnedHttp:
         if self.is_checked:
             return
         try:
-            metadata = (await self._http.json("GET", path(self._id)))["metadata"]
+            self._verify(await self._http.json("GET", path(self._id)))
         except Refused as rejection:
             if rejection.code != "not_found" or create is None:
                 raise
-            return await self._create(create)
-        if not has_owner(metadata, self.owner):
+            await self._create(create)
+
+    def _verify(self, conversation: Json) -> None:
+        if not has_owner(conversation["metadata"], self.owner):
             raise Refused(403, {"error": "not_owner", "message": f"{self._id!r} has another owner than `owned_by`"})
-        self.is_checked = True
+        self.checked.add(self._key)
 
     async def _create(self, settings: Mapping[str, Any]) -> None:
         """Creates it empty, as another user may be first. A `PUT` would also bring back one that was just erased."""
         body = {"format": "openai-chat", "messages": [], "create": with_owner(settings, self.owner)}
         if (await self._http.json("POST", path(self._id, "sync"), body)).get("created"):
-            self.is_checked = True
+            self.checked.add(self._key)
         await self.check()
 
     async def json(self, method: str, path: str, body: Json | bytes | None = None, **query: Any) -> Any:
-        return (await self.exchange(method, path, body, query))[0]
+        return (await self.exchange(method, path, body, query)).body
 
     async def exchange(
         self,
@@ -87,8 +95,13 @@ class OwnedHttp:
         query: Json,
         headers: dict[str, str] | None = None,
         **options: Any,
-    ) -> tuple[Any, int]:
+    ) -> Received:
         is_own = url == path(self._id)
+        if is_own and method == "GET" and not self.is_checked:
+            # This is the request that the check would send.
+            response = await self._http.exchange(method, url, body, query, headers, **options)
+            self._verify(response.body)
+            return response
         try:
             await self.check(body.get("create") if isinstance(body, dict) else None)
         except Refused as rejection:
@@ -99,7 +112,7 @@ class OwnedHttp:
         response = await self._http.exchange(method, url, body, query, headers, **options)
         if is_own and method == "DELETE":
             # Somebody else may use the ID next.
-            self.is_checked = False
+            self.checked.clear()
         return response
 
     async def server_sent_events(self, url: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:

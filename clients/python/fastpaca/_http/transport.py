@@ -10,7 +10,7 @@ import re
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 from urllib.request import getproxies, proxy_bypass
 
@@ -40,6 +40,15 @@ CONFIRMATIONS = ("version", "next", "erasure")
 log = logging.getLogger("fastpaca")
 
 
+class Received(NamedTuple):
+    """A successful response. The `body` of a file is empty."""
+
+    body: Json
+    content: bytes
+    media_type: str
+    attempts: int
+
+
 @dataclass
 class Probe:
     """Has requests ask whether a reply is open, which saves the heartbeat that would tell."""
@@ -52,6 +61,11 @@ class Probe:
 
 probe: contextvars.ContextVar[Probe | None] = contextvars.ContextVar("fastpaca_probe", default=None)
 least_patience: contextvars.ContextVar[float] = contextvars.ContextVar("fastpaca_patience", default=0)
+
+
+def probe_header(path: str) -> dict[str, str]:
+    asking = probe.get()
+    return {"fastpaca-reply": asking.reply} if asking and asking.reply and path.startswith(f"{asking.path}/") else {}
 
 
 @contextmanager
@@ -75,6 +89,10 @@ def path(conversation: Id, *rest: str | int) -> str:
     # Dots are escaped too, or the segments `.` and `..` would lead to another resource.
     segments = (quote(str(segment), safe="") for segment in (conversation_id(conversation), *rest))
     return "/v1/conversations/" + "/".join(s if s.strip(".") else s.replace(".", "%2E") for s in segments)
+
+
+def conversation_in(path: str) -> str:
+    return path.split("/")[3] if path.startswith("/v1/conversations/") else ""
 
 
 def present(**fields: Any) -> Json:
@@ -118,8 +136,7 @@ class Http:
 
     async def json(self, method: str, path: str, body: Json | bytes | None = None, **query: Any) -> Json:
         """The response's body, which is empty for `204`."""
-        response: Json = (await self.exchange(method, path, body, query))[0]
-        return response
+        return (await self.exchange(method, path, body, query)).body
 
     async def exchange(
         self,
@@ -132,8 +149,8 @@ class Http:
         timeout: float | None = None,
         patience: float = 0,
         is_file: bool = False,
-    ) -> tuple[Any, int]:
-        """The response's body, and the number of attempts that it took. Retries for at least `patience` seconds."""
+    ) -> Received:
+        """Retries for at least `patience` seconds."""
         content = encode(body) if isinstance(body, dict) else body
         headers = {"content-type": "application/json", **(headers or {})}
         timeout = timeout or self.timeout
@@ -141,41 +158,44 @@ class Http:
         failover = min(timeout, FAILOVER_SECONDS + len(content or b"") / BYTES_PER_SECOND)
         attempt = 1
         retries = Retries(max(patience, least_patience.get()))
-        conversation = path.split("/")[3] if path.startswith("/v1/conversations/") else ""
-        if (asking := probe.get()) and asking.reply and path.startswith(f"{asking.path}/"):
-            headers["fastpaca-reply"] = asking.reply
+        conversation = conversation_in(path)
         while True:
             url = self._leaders.choose(self.urls, conversation)
-            wait = 0.0
-            # Each round tries every node once.
-            rounds, tried = divmod(attempt, len(self.urls))
             limit = retries.timeout(failover if attempt < len(self.urls) else timeout) + long_poll
             try:
-                response = await self._open(method, url + path, query, headers, limit, content)
+                response = await self._open(method, url + path, query, headers | probe_header(path), limit, content)
                 if method != "GET":
                     retries.note_written()
-                if conversation and len(self.urls) > 1:
-                    self._leaders.learn(url, conversation, response.headers)
-                if asking:
-                    asking.is_open = response.headers.get("fastpaca-reply-status") == "open"
-                if is_file:
-                    return await self._file(response), attempt
-                return await self._read(method, path, response), attempt
+                self._learn(url, conversation, response.headers)
+                received, media_type = await self._file(response)
+                fields = {} if is_file else self._confirmed(method, path, response, received)
+                return Received(fields, received, media_type, attempt)
             except (Refused, httpx2.TransportError) as error:
-                if isinstance(error, Refused) and not error.is_transient():
-                    raise
-                self.leave(url, error)
-                if retries.gives_up(rounds):
-                    if isinstance(error, Refused):
-                        raise
-                    urls = ", ".join(map(without_password, self.urls))
-                    raise Unreachable(f"no response from Fastpaca at {urls}: {error!r}{self._proxy(url)}") from error
-                if isinstance(error, Refused):
-                    wait = error.retry_after
-            if tried == 0 or self._leaders.choose(self.urls, conversation) == url:
-                # A writer must notice soon that its node is back.
-                await self.runtime.sleep(max(wait, min(pause(rounds), 1) if retries.is_patient else pause(rounds)))
+                await self._await_retry(error, url, conversation, attempt, retries)
             attempt += 1
+
+    def _learn(self, url: str, conversation: str, headers: httpx2.Headers) -> None:
+        if conversation and len(self.urls) > 1:
+            self._leaders.learn(url, conversation, headers)
+        if asking := probe.get():
+            asking.is_open = headers.get("fastpaca-reply-status") == "open"
+
+    async def _await_retry(self, error: Exception, url: str, conversation: str, attempt: int, retries: Retries) -> None:
+        """Raises if no attempt follows this failed one."""
+        if isinstance(error, Refused) and not error.is_transient():
+            raise error
+        # Each round tries every node once.
+        rounds, tried = divmod(attempt, len(self.urls))
+        self.leave(url, error)
+        if retries.gives_up(rounds):
+            if isinstance(error, Refused):
+                raise error
+            urls = ", ".join(map(without_password, self.urls))
+            raise Unreachable(f"no response from Fastpaca at {urls}: {error!r}{self._proxy(url)}") from error
+        if tried == 0 or self._leaders.choose(self.urls, conversation) == url:
+            # A writer must notice soon that its node is back.
+            backoff = min(pause(rounds), 1) if retries.is_patient else pause(rounds)
+            await self.runtime.sleep(max(getattr(error, "retry_after", 0), backoff))
 
     def leave(self, url: str, error: Exception) -> None:
         """Goes on to the next node, unless another request has done so, or the error is a rate limit."""
@@ -257,8 +277,7 @@ class Http:
         content = b"".join([piece async for piece in self.runtime.body(response)])
         return content, response.headers.get("content-type", "").partition(";")[0]
 
-    async def _read(self, method: str, path: str, response: httpx2.Response) -> Json:
-        content, _ = await self._file(response)
+    def _confirmed(self, method: str, path: str, response: httpx2.Response, content: bytes) -> Json:
         body = {} if response.status_code == 204 else parsed(content)
         if body is None or not is_confirmed(method, path, response.status_code, body):
             message = self._foreign(response, content)

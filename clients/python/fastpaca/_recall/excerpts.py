@@ -17,7 +17,7 @@ from .._data.cache import clone
 from .._data.messages import messages_of
 from .._http import log
 from .._types import Json
-from .other_chats import NAME, Others
+from .other_chats import NAME, OFF, Others
 
 T = TypeVar("T")
 
@@ -66,40 +66,54 @@ class Expansion(Generic[T]):
         self._has_records = has_records
         self._unavailable = unavailable
         self._texts: dict[str, str] = {}
+        self._scanned: T | None = None
+        self._references: list[str] = []
 
     async def needs_new_window(self, messages: T) -> bool:
         """Whether a source has gone or returned. The next window then lacks the reasoning that was bound to it."""
         before = self._others.lacks
-        self._others.lacks = await self._read(self.references(messages))
+        if self._others.scope:
+            self._others.lacks = await self._read(self.references(messages))
         return self._others.lacks != before
 
     async def of(self, messages: T) -> T:
         """What the model gets. It is a copy if it has excerpts."""
-        texts = list(self._texts_in(messages))
-        if any(map(is_misplaced, texts)):
-            remedy = f"A result of `{NAME}` must begin with its reference, so no hook may wrap it."
-            self._others.warn_unexpanded("moved", remedy)
-        if not (references := references_in(texts)):
-            if self._others.scope and self._has_misnamed(messages):
-                self._others.warn_unexpanded("name", f"If you have renamed the tool, name it `{NAME}` again.")
+        if not (references := self.references(messages)):
             return messages
-        if not self._others.scope:
+        if self._others.is_off:
+            self._texts = dict.fromkeys(references, OFF)
+        elif self._others.scope:
+            if not self._texts.keys() >= set(references):
+                await self._read(references)
+            self._others.has_expanded = True
+            if reply := observer.get():
+                reply._note_expansion()
+        else:
             remedy = "Pass `others` to every handle or run of this chat. LangChain also needs `recall_others_tool`."
             self._others.warn_unexpanded("others", remedy)
             return messages
-        if not self._texts.keys() >= set(references):
-            await self._read(references)
-        self._others.has_expanded = True
-        if reply := observer.get():
-            reply._note_expansion()
         copy = clone(messages)
-        for holder, key, is_result, _ in self._texts_in(copy):
+        for holder, key, is_result, _ in self._texts_in(self._find(copy)):
             holder[key] = self._expanded(holder[key], is_result)
         return copy
 
+    def references(self, messages: T) -> list[str]:
+        """Scans each list of messages once, and warns of the references that cannot be expanded."""
+        if messages is not self._scanned:
+            places = list(self._find(messages))
+            texts = list(self._texts_in(places))
+            self._scanned = messages
+            self._references = references_in(texts)
+            if any(map(is_misplaced, texts)):
+                remedy = f"A result of `{NAME}` must begin with its reference, so no hook may wrap it."
+                self._others.warn_unexpanded("moved", remedy)
+            if self._others.scope and not self._references and has_misnamed(places):
+                self._others.warn_unexpanded("name", f"If you have renamed the tool, name it `{NAME}` again.")
+        return self._references
+
     async def _read(self, references: list[str]) -> str | None:
         """Returns which hits are missing."""
-        if not (references and self._others.scope):
+        if not references:
             return None
         # A new reference shows that the server responds again.
         if not self._unavailable.issuperset(references):
@@ -120,19 +134,26 @@ class Expansion(Generic[T]):
         # An excerpt must not end its record.
         return IN_RECORD.sub(lambda found: re.sub(r"(?<=[\n\r])\[", " [", self._texts[found[0]]), text)
 
-    def references(self, messages: T) -> list[str]:
-        return references_in(self._texts_in(messages))
-
-    def _texts_in(self, messages: T) -> Iterator[Place]:
-        for place in self._find(messages):
+    def _texts_in(self, places: Iterable[Place]) -> Iterator[Place]:
+        for place in places:
             if place.tool == NAME:
                 yield from islice(texts_at(place), 1)
             elif self._has_records and not place.is_result:
                 yield from texts_at(place)
 
-    def _has_misnamed(self, messages: T) -> bool:
-        texts = (text for place in self._find(messages) if place.is_result for text in islice(texts_at(place), 1))
-        return any(IN_RESULT.match(text.holder[text.key]) for text in texts)
+
+def may_have_reference(response: bytes) -> bool:
+    """Saves the scan of most windows, since searching their JSON is far cheaper than visiting each message."""
+    return b"excerpts of other chats, " in response
+
+
+def nowhere(messages: object) -> Iterable[Place]:
+    return ()
+
+
+def has_misnamed(places: list[Place]) -> bool:
+    texts = (text for place in places if place.is_result for text in islice(texts_at(place), 1))
+    return any(IN_RESULT.match(text.holder[text.key]) for text in texts)
 
 
 def references_in(texts: Iterable[Place]) -> list[str]:
@@ -166,17 +187,18 @@ def in_json(messages: list[Json]) -> Iterator[Place]:
         key = "parts" if "parts" in message else "content"
         if message.get("role") == "user" and key in message:
             yield Place(message, key, is_result=False)
-        parts = message[key] if isinstance(message.get(key), list) else ()
-        for part in (message, *parts, *(message.get("tool_calls") or ())):
-            if not isinstance(part, dict):
-                continue
-            kind = part.get("type")
-            if kind in ("function", "function_call", "tool_use") or "toolUse" in part:
+        for part in with_parts(message, message.get(key)):
+            if part.get("type") in ("function", "function_call", "tool_use") or "toolUse" in part:
                 call = part.get("toolUse", part)
                 tools[id_of(call)] = call.get("function", call).get("name")
             elif result := result_in(part):
                 name = tools.get(id_of(result)) or result.get("toolName") or result.get("name")
                 yield from (Place(result, key, True, name) for key in CONTENTS if key in result)
+
+
+def with_parts(message: Json, content: object) -> list[Json]:
+    parts = content if isinstance(content, list) else ()
+    return [part for part in (message, *parts, *(message.get("tool_calls") or ())) if isinstance(part, dict)]
 
 
 def in_request(request: Json) -> Iterator[Place]:
@@ -213,6 +235,5 @@ async def search(others: Others, arguments: Mapping[str, Any] | str | None, max_
 
 
 async def sources(others: Others, result: str) -> list[Json]:
-    others.check_scope()
     references = IN_RESULT.findall(result)
-    return list((await others.expand(references))["hits"][0]) if references else []
+    return list((await others.expand(references))["hits"][0]) if others.can_search() and references else []

@@ -13,7 +13,7 @@ from .._data.formats import encode
 from .._http import Http, Refused, Unreachable, log, path
 from .._http.outage import Outage
 from .._http.owner import has_owner, is_empty, owner_of
-from .._http.pages import filter_text, list_query
+from .._http.pages import filter_text
 from .._types import Json
 from . import this_chat
 
@@ -33,6 +33,7 @@ ARGUMENTS = {
     "older": ("string", "Search older chats, as the last result says."),
 }
 CANNOT_SEARCH = "The other chats cannot be searched at the moment."
+OFF = "Recall of other chats is off for this conversation."
 # Longer than the server lets a search wait and run.
 SEARCH_SECONDS = 15
 EXPANSION_SECONDS = 5
@@ -43,21 +44,38 @@ def schema() -> Json:
 
 
 def values_of(options: Mapping[str, Any], name: str) -> Json:
-    """The option `others` or `others_except` as JSON. It is empty if it was not passed."""
-    if name not in options:
+    """The option `others` or `others_except` as JSON. It is empty if it was not passed, or if recall is off."""
+    given = options.get(name)
+    if name not in options or (given is None and is_off(options)):
         return {}
-    given = options[name]
     if not isinstance(given, Mapping) or is_empty(given):
         raise ValueError(f"`{name}` needs metadata without missing or empty values, such as {{'user': '42'}}")
     values: Json = json.loads(encode(given))
-    for value in values.values():
-        if any(isinstance(item, dict | list) for item in (value if isinstance(value, list) else [value])):
-            raise ValueError(f"the values of `{name}` must be texts, numbers, booleans or lists of these")
+    if any(isinstance(item, dict | list) for value in values.values() for item in elements(value)):
+        raise ValueError(f"the values of `{name}` must be texts, numbers, booleans or lists of these")
     return values
 
 
-def required_owner(options: Mapping[str, Any]) -> Json:
+def elements(value: object) -> list[Any]:
+    return value if isinstance(value, list) else [value]
+
+
+def exclusions(*given: Json) -> Json:
+    """For each key, all values that these `others_except` have. Each element of a list excludes chats on its own."""
+    united: Json = {}
+    for values in given:
+        united |= {key: united.get(key, []) + elements(value) for key, value in values.items()}
+    return united
+
+
+def is_off(options: Mapping[str, Any]) -> bool:
+    return options.get("others", {}) is None
+
+
+def required_owner(options: Mapping[str, Any], has_owned_by: bool = False) -> Json:
     """`owned_by`, with the values of `others`. So a wrong ID opens nobody's history."""
+    if is_off(options) and not (has_owned_by or "owned_by" in options):
+        raise ValueError("`others=None` needs `owned_by`, since it would also lift the check of the owner")
     owner = owner_of(options["owned_by"]) if "owned_by" in options else {}
     scope = values_of(options, "others")
     if not has_owner(scope | owner, scope):
@@ -72,9 +90,12 @@ class Others:
         self.http = http
         self.id = id
         self.scope = {f"metadata.{key}": filter_text(value) for key, value in values_of(options, "others").items()}
-        self._excluded = list_query({"not_metadata": values_of(options, "others_except")})
+        excluded = exclusions(values_of(options, "others_except"))
+        self._excluded = {f"not.metadata.{key}": list(map(filter_text, values)) for key, values in excluded.items()}
+        # The application has said so, as opposed to leaving the option out.
+        self.is_off = is_off(options)
         # Which hits the last expansion has lacked. Windows are read for that, as they are for their instructions.
-        self.lacks: str | None = None
+        self.lacks = "off" if self.is_off else None
         # From then on, a provider's error may quote excerpts.
         self.has_expanded = False
 
@@ -83,8 +104,16 @@ class Others:
         """By a reply's error. Its request may be from another handle."""
         return self.has_expanded or bool(self.scope)
 
+    def can_search(self) -> bool:
+        """Warns if the application may have forgotten the option."""
+        if not (self.scope or self.is_off):
+            remedy = "Pass others={'user': user_id}, or others=None beside `owned_by` if that is intended."
+            self.http.warn_once("no_others", f"The model of {self.id!r} cannot search other chats. {remedy}")
+        return bool(self.scope)
+
     async def search(self, arguments: Mapping[str, Any] | str | None, max_tokens: int | None) -> str:
-        self.check_scope()
+        if not self.can_search():
+            return OFF
         try:
             query = this_chat.query_of(arguments, ARGUMENTS)
         except ValueError as error:
@@ -103,10 +132,6 @@ class Others:
             "POST", path(self.id, "others", "expand"), {"references": references}, {}, EXPANSION_SECONDS
         )
 
-    def check_scope(self) -> None:
-        if not self.scope:
-            raise ValueError("name the chats that may be searched, as in others={'user': user_id}")
-
     def warn_unexpanded(self, topic: str, remedy: str) -> None:
         self.http.warn_once(topic, f"The model cannot read the excerpts in {self.id!r}. {remedy}")
 
@@ -121,6 +146,5 @@ class Others:
         """Tries each node once, since the turn can go on without other chats."""
         timeout = min(self.http.timeout, seconds)
         with Outage(is_ending=True).shared():
-            sent = await self.http.exchange(method, url, body, query | self._excluded | self.scope, timeout=timeout)
-        response: Json = sent[0]
-        return response
+            query = query | self._excluded | self.scope
+            return (await self.http.exchange(method, url, body, query, timeout=timeout)).body
