@@ -174,6 +174,17 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
     log.warning(message, chat.id, verdict.seq, advice)
 
 
+async def remove_blocked(chat: Chat, framework: str, error: Exception, *, has_input: bool, is_whole: bool) -> None:
+    """Without trials, after a guard's error before a model call: removes a waiting message if nothing else was new."""
+    new = [event for event in unseen(await last_turn(chat)) if not is_note(event)]
+    waiting = unguarded(framework, new)
+    if len(waiting) == 1 and waiting == new and not has_input:
+        await carry_out(chat, [Verdict(waiting[0]["seq"], None, stop=Stop(error), is_certain=is_whole)])
+    elif waiting:
+        message = "A guard has stopped a run of %r, perhaps at one of the events %s. Without trials, these stay."
+        log.warning(message, chat.id, [event["seq"] for event in waiting])
+
+
 def unchecked(chat: Chat, error: Exception, parts: list[Json]) -> Json:
     """The metadata of a notice, after a hook around a tool has failed. Tokens and share links do not see `window`."""
     # An inner hook may have masked the result, and `redact_guarded` promises that the log lacks such an original.
