@@ -1,4 +1,5 @@
-//! How a replica takes part again after its node may have lost entries or votes. Decision 031 has the proof.
+//! How a replica takes part again after its node may have lost entries or votes. Decision 031 has the
+//! alternatives.
 //!
 //! 1. The replica is *silent*: it serves no call of Raft, and calls no election. To its group it has crashed.
 //! 2. Its node asks the leader to commit a *barrier*, a blank entry. That takes a majority without this
@@ -6,7 +7,22 @@
 //!    was committed with its help lies before the barrier.
 //! 3. The replica adopts that leader's vote, and *catches up*. It acknowledges entries as usual. But it is no
 //!    candidate, and votes for no candidate that lacks the barrier.
-//! 4. Once the barrier is on its disk, it is whole.
+//! 4. Once the barrier is on its disk, it is whole. A restart before all groups are whole begins at step 1.
+//!
+//! If the node is no member at the barrier, nothing that it promised counts, and it skips steps 3 and 4.
+//!
+//! # Why that is safe
+//!
+//! Until step 3, the group has run as Raft allows, with one crashed replica. The barrier was proposed after
+//! the restart, so a majority *without* this replica has it. That settles both kinds of promise:
+//!
+//! - **Entries.** The leader has every committed entry, and all that the replica may have acknowledged to it
+//!   lies before the barrier. From step 3 on, the replica votes as if it had the leader's log up to there.
+//! - **Votes.** Suppose that it has forgotten a vote for a candidate that ranks above this leader. That
+//!   candidate needs a vote from the barrier's majority. A replica that gave that vote first would have
+//!   rejected the barrier. One that got the barrier first rejects the candidate, whose log is older. So the
+//!   candidate never wins, and the vote binds nobody. A vote for a candidate that ranks lower is implied by
+//!   the leader's.
 
 use std::time::Duration;
 
