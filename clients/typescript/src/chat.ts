@@ -155,7 +155,7 @@ export class Chat {
 
   private async checked<Written extends { created?: boolean }>(write: Promise<Written>): Promise<Written> {
     const written = await write;
-    await warnOfIgnored(this.client, this.id, this.settings, written.created);
+    warnOfIgnored(this.client, this.id, this.settings, written.created);
     return written;
   }
 
@@ -314,7 +314,7 @@ export class Chat {
 
   /** A tool with which the model searches the chats of `others`, as an entry of the format's list of tools. */
   recallOthersTool({ format = this.format, ...options }: RecallOthersOptions & { format?: Format } = {}): any {
-    this.others.checkIsOn();
+    this.others.checkIsGiven();
     return toolFor(format, OTHERS_DEFINITION, (input) => this.recallOthers(input, options));
   }
 
@@ -344,10 +344,10 @@ export class Chat {
     options: WindowOptions,
     send: (query: WindowOptions) => Promise<W>,
   ): Promise<W> {
-    await warnOfIgnored(this.client, this.id, this.settings);
     const [given, query] = splitRoom(options);
     this.room = this.roomWith(given);
     const window = await send({ ...query, ...this.room });
+    warnOfIgnored(this.client, this.id, this.settings);
     if (window.compaction_due && !this.client.jobs.has(`summary ${this.id}`)) void this.summariseOrWarn();
     return window;
   }

@@ -12,6 +12,8 @@ import { Fastpaca } from "./client.js";
 import { randomId, sleep } from "./http/transport.js";
 
 const START_MAX_MS = 60_000;
+/** After a reload, the server of the previous process may still be stopping. */
+const IN_USE_MAX_MS = 10_000;
 /** How many of the server's last lines explain why it did not start. */
 const LOG_LINES_MAX = 10;
 const KEY_NAME = "embedded";
@@ -30,23 +32,27 @@ const opened = new Map<string, Promise<Fastpaca>>();
  * process. Without a `path`, its data is then removed. Opening a path again returns the same client.
  */
 export function embedded(path?: string, options: EmbeddedOptions = {}): Promise<Fastpaca> {
-  if (path === undefined) return start(new Server(undefined, options));
+  if (path === undefined) return start(undefined, options);
   const dataDir = resolve(path);
   let client = opened.get(dataDir);
-  if (client === undefined) {
-    const server = new Server(dataDir, options);
-    opened.set(dataDir, (client = start(server)));
-    void server.exited.then(() => opened.delete(dataDir));
-  }
+  if (client === undefined) opened.set(dataDir, (client = start(dataDir, options)));
   return client;
 }
 
-async function start(server: Server): Promise<Fastpaca> {
-  try {
-    return new Embedded(await server.ready(), server);
-  } catch (error) {
-    await server.stop("SIGKILL");
-    throw error;
+async function start(dataDir: string | undefined, options: EmbeddedOptions): Promise<Fastpaca> {
+  const forget = () => dataDir !== undefined && opened.delete(dataDir);
+  for (const deadline = Date.now() + IN_USE_MAX_MS; ; await sleep(250)) {
+    const server = new Server(dataDir, options);
+    try {
+      const client = new Embedded(await server.ready(), server);
+      void server.exited.then(forget);
+      return client;
+    } catch (error) {
+      await server.stop("SIGKILL");
+      if (String(error).includes("is in use by another process") && Date.now() < deadline) continue;
+      forget();
+      throw error;
+    }
   }
 }
 

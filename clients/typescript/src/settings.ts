@@ -2,10 +2,13 @@
 
 import { encode } from "./data/json.js";
 import type { Endpoints } from "./endpoints.js";
+import { path, Patience } from "./http/transport.js";
 import type { Conversation, Settings } from "./types.js";
 
 /** Bounds the memory of which conversations were compared. */
 const CHECKED_MAX = 10_000;
+/** A warning must not keep the process alive during an outage. */
+const ONCE: Patience = { totalMs: 0, attemptMs: 5_000 };
 
 /** For a new conversation. A context size chooses the budget and the policy, unless they are given. */
 export function withDefaults(settings: Settings, context_tokens?: number): Settings {
@@ -38,14 +41,21 @@ export function missingMetadata({ metadata = {} }: Settings, conversation: Conve
   return Object.entries(metadata).filter(([key, value]) => value != null && !Object.hasOwn(conversation.metadata, key));
 }
 
-/** Warns if a handle's settings have no effect. Reads each conversation once, and never rejects. */
-export async function warnOfIgnored(client: Endpoints, id: string, settings: Settings, isNew = false): Promise<void> {
+/** Warns if a handle's settings have no effect. Reads each conversation once, and no model call waits for that. */
+export function warnOfIgnored(client: Endpoints, id: string, settings: Settings, isNew = false): void {
   const key = encode([id, settings]);
   if (Object.keys(settings).length === 0 || client.checked.has(key)) return;
-  const conversation = isNew ? undefined : await client.get(id).catch(() => undefined);
   if (client.checked.size === CHECKED_MAX) client.checked.clear();
-  if (isNew || conversation) client.checked.add(key);
-  if (conversation === undefined) return;
+  client.checked.add(key);
+  if (isNew) return;
+  const compared = client.http.json<Conversation>("GET", path(id), undefined, { patience: ONCE }).then(
+    (conversation) => warnOfDifferences(client, settings, conversation),
+    () => client.checked.delete(key),
+  );
+  client.track(`settings ${key}`, compared);
+}
+
+function warnOfDifferences(client: Endpoints, settings: Settings, conversation: Conversation): void {
   const names = [
     ...Object.keys(differences(settings, conversation)),
     ...missingMetadata(settings, conversation).map(([key]) => `metadata.${key}`),

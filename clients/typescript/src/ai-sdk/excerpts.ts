@@ -46,12 +46,14 @@ export class Excerpts {
 
   /** Adds the expansion to the result of the application's `prepareStep`. */
   async prepare(step: Step, own?: { model?: Step["model"] }): Promise<object | undefined> {
-    return this.others.isOn ? { ...own, model: this.wrap(await resolved(own?.model ?? step.model, step.model)) } : own;
+    return this.others.isGiven
+      ? { ...own, model: this.wrap(await resolved(own?.model ?? step.model, step.model)) }
+      : own;
   }
 
   /** `isPlain` says whether the run's own results have become records. */
   wrap(model: Model, isPlain = () => false): Model {
-    if (!this.others.isOn) return model;
+    if (!this.others.isGiven) return model;
     const expanding = (method: "doStream" | "doGenerate") => async (call: ModelCall) => {
       const prompt = await this.expand(call.prompt, isPlain());
       const result = await model[method]({ ...call, prompt });
@@ -65,7 +67,7 @@ export class Excerpts {
   check({ type, output }: Chunk): void {
     this.hasReferences ||= referenceOf(output) !== undefined;
     if (type !== "start-step" || !this.hasReferences || this.hasBeenCalled) return;
-    const remedy = this.others.isOn ? "Give your `prepareStep` to `turn`" : "Pass the option `others`";
+    const remedy = this.others.isGiven ? "Give your `prepareStep` to `turn`" : "Pass the option `others`";
     this.warn(`${UNEXPANDED} ${remedy}.`);
   }
 

@@ -22,7 +22,8 @@ export class Shortcut {
       body,
       options: { create, rewind, estimator, convertDataPart },
     } = this;
-    const { end } = client.recent.get(body.id);
+    const { end, wasOvertaken } = client.recent.get(body.id);
+    if (wasOvertaken) return undefined;
     const sent = messagesOf(body);
     const last = sent.at(-1);
     if (end?.settings !== JSON.stringify(create) || !isMessage(last) || last.role !== "user") return undefined;

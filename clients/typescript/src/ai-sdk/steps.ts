@@ -49,7 +49,7 @@ export async function unfitted(
   const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
   const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
   const expanding = async (step: Step) => excerpts.prepare(step, await prepareStep?.(step));
-  const prepare = excerpts.others.isOn ? expanding : prepareStep;
+  const prepare = excerpts.others.isGiven ? expanding : prepareStep;
   const callbacks = {
     ...(prepare && { prepareStep: prepare }),
     ...(onStart && { onStart, experimental_onStart: onStart }),

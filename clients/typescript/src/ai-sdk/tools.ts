@@ -23,7 +23,7 @@ export function recallTool(client: Fastpaca, id: string, options: RecallOptions 
 export function recallOthersTool(
   client: Fastpaca,
   id: string,
-  { max_tokens, ...scope }: RecallOthersOptions & OwnerOptions & { others: Metadata },
+  { max_tokens, ...scope }: RecallOthersOptions & OwnerOptions & { others: Metadata | null },
 ): any {
   return client.conversation(id, { ...scope, format: "ai-sdk" }).recallOthersTool({ max_tokens });
 }

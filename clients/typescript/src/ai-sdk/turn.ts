@@ -91,7 +91,7 @@ export type FittedTurn<T extends Tools | undefined = undefined> = Turn<T> & { re
 export function turn<T extends Tools | undefined = undefined>(
   client: Fastpaca,
   body: TurnBody,
-  options: TurnOptions<T> & ({ context_tokens: number } | { others: Metadata }),
+  options: TurnOptions<T> & ({ context_tokens: number } | { others: Metadata | null }),
 ): Promise<FittedTurn<T>>;
 export function turn<T extends Tools | undefined = undefined>(
   client: Fastpaca,
@@ -137,8 +137,11 @@ export async function turn<T extends Tools | undefined = undefined>(
   const storing = { create, if_replying, rewind, estimator, convertDataPart };
   const shortcut = new Shortcut(client, body, storing);
   const store = async (): Promise<Stored> => {
-    client.recent.update(chat.id, { end: undefined, calls: undefined });
-    return new Store(client, body, await withSettings(chat, settings), storing).run();
+    const { end } = client.recent.get(chat.id);
+    const conversation = await withSettings(chat, settings);
+    const wasOvertaken = end !== undefined && end.version !== conversation?.version;
+    client.recent.update(chat.id, { end: undefined, wasOvertaken, calls: undefined });
+    return new Store(client, body, conversation, storing).run();
   };
 
   for (let attempt = 1; ; attempt++) {

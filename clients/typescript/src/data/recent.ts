@@ -9,6 +9,8 @@ const IDLE_MAX_MS = 600_000;
 export interface Memory {
   /** How the last reply left the conversation, if the next user message can simply follow it. */
   end?: { version: number; replyId: string; settings: string; page?: string };
+  /** Whether that was outdated at the last turn, as behind a balancer. It probably is at the next one too. */
+  wasOvertaken?: boolean;
   /** The messages of the last window, and the token that names them to the server. */
   window?: { delta: string; messages: { message: object; characters: number }[] };
   /** The stored call behind each of that window's results that a tool converts, or "" if there is none. */

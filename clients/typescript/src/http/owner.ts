@@ -9,9 +9,12 @@ import { Http, isRefused, path, Refused } from "./transport.js";
 export interface OwnerOptions {
   /** Metadata that a new conversation gets. One that exists without these values throws `not_owner`. */
   owned_by?: Metadata;
-  /** Lets the model recall the other chats that have this metadata, such as `{ user: "42" }`. It implies `owned_by`. */
-  others?: Metadata;
-  /** Excludes chats from `others`, as `{ temporary: true }` does. */
+  /**
+   * Lets the model recall the other chats that have this metadata, such as `{ user: "42" }`. It implies `owned_by`.
+   * Beside `owned_by`, `null` turns recall off.
+   */
+  others?: Metadata | null;
+  /** Excludes chats from `others`, as `{ temporary: true }` does. A list excludes each of its values. */
   others_except?: Metadata;
 }
 
@@ -27,7 +30,9 @@ export class Owner<Client extends { http: Http }> {
   static of<Client extends { http: Http }>(client: Client, id: Id, options: OwnerOptions): Owner<Client> | undefined {
     if (!("owned_by" in options || "others" in options)) return undefined;
     const owner = "owned_by" in options ? metadataOf("owned_by", options.owned_by) : {};
-    const scope = "others" in options ? scopeOf("others", options.others) : {};
+    if (options.others === null && !("owned_by" in options))
+      throw new TypeError("`others: null` needs `owned_by`, since it would also lift the check of the owner");
+    const scope = "others" in options && options.others !== null ? scopeOf("others", options.others) : {};
     const conflict = Object.keys(scope).find((key) => Object.hasOwn(owner, key) && !isEqual(owner[key], scope[key]));
     if (conflict !== undefined)
       throw new TypeError(`\`others\` and \`owned_by\` have different values for "${conflict}"`);
@@ -58,6 +63,10 @@ export class Owner<Client extends { http: Http }> {
       .json<Conversation>("GET", this.path)
       .catch((error) => (create && isRefused(error, "not_found") ? undefined : Promise.reject(error)));
     if (conversation === undefined) return this.create({ ...create });
+    this.verify(conversation);
+  }
+
+  private verify(conversation: Conversation): void {
     if (!Object.entries(this.metadata).every(([key, value]) => isEqual(value, conversation.metadata[key])))
       throw new Refused(403, "not_owner", `"${conversation.id}" has another owner than \`owned_by\``);
     this.isChecked = true;
@@ -74,6 +83,12 @@ export class Owner<Client extends { http: Http }> {
   private async json<T>(...request: Parameters<Http["json"]>): Promise<T> {
     const [method, url, body] = request;
     const isOwn = url.split("?")[0] === this.path;
+    if (isOwn && method === "GET" && !this.isChecked) {
+      // This is the request that the check would send.
+      const conversation = await this.http.json<T & Conversation>(...request);
+      this.verify(conversation);
+      return conversation;
+    }
     try {
       await this.check(Object(body).create);
     } catch (error) {

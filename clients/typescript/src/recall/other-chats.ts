@@ -6,7 +6,7 @@ import { messagesIn } from "../data/messages.js";
 import { OwnerOptions, scopeOf } from "../http/owner.js";
 import { Http, path, Patience, queryString, Refused } from "../http/transport.js";
 import type { NextRequest } from "../types.js";
-import { hasMisnamed, hasMisplaced, OTHERS_TOOL, referenceOf, referencesIn, withReplaced } from "./references.js";
+import { hasMisnamed, OTHERS_TOOL, referenceOf, scan, withReplaced } from "./references.js";
 import { countOf, ToolDefinition } from "./this-chat.js";
 
 /** A turn goes on without excerpts, so these requests give up early. An attempt outlasts the server's own waits. */
@@ -16,6 +16,8 @@ const ARGUMENT_CHARACTERS_MAX = 1_000;
 /** These mean that the application has asked for something wrong. */
 const OWN_FAULTS = [400, 401, 403];
 const UNAVAILABLE = "[not available at the moment]";
+const OFF = "Recall of other chats is off for this conversation.";
+const NO_SCOPE = 'recall across chats needs a scope, such as `others: { user: "42" }`, or `null` to turn it off';
 /** A warning, which its remedy follows. */
 export const UNEXPANDED = "a model gets a reference in place of the excerpts of other chats.";
 
@@ -67,13 +69,16 @@ export class Others {
   hasExpanded = false;
   /** The query's parameters. `undefined` without the option. */
   private readonly scope?: object;
+  /** What every expansion lacks if `others` is `null`. */
+  private readonly lacks?: "off";
 
   constructor(
     private readonly http: Http,
     private readonly id: string,
     options: OwnerOptions,
   ) {
-    if (!("others" in options || "others_except" in options)) return;
+    if (options.others === null) this.lacks = "off";
+    if (this.lacks || !("others" in options || "others_except" in options)) return;
     const stated = Object.entries(scopeOf("others", options.others));
     const excluded = "others_except" in options ? Object.entries(scopeOf("others_except", options.others_except)) : [];
     this.scope = Object.fromEntries([
@@ -86,8 +91,13 @@ export class Others {
     return this.scope !== undefined;
   }
 
-  checkIsOn(): void {
-    if (!this.isOn) throw new TypeError('recall across chats needs a scope, such as `others: { user: "42" }`');
+  /** Whether the option was passed, even as `null`. No model then gets a reference. */
+  get isGiven(): boolean {
+    return this.isOn || this.lacks !== undefined;
+  }
+
+  checkIsGiven(): void {
+    if (!this.isGiven) throw new TypeError(NO_SCOPE);
   }
 
   /** Calls `notify` when any handle expands a reference of this conversation. Returns the function that ends that. */
@@ -99,6 +109,8 @@ export class Others {
 
   /** Runs a call. `input` is what the model wrote, as an object or as JSON. */
   async search(input: unknown, { max_tokens }: RecallOthersOptions): Promise<string> {
+    if (!this.isGiven) this.http.warnOnce(NO_SCOPE);
+    if (!this.isOn) return OFF;
     const { query, after, before, offset, at, older } = Object(typeof input === "string" ? parsed(input) : input);
     const texts = Object.entries({ q: query, after, before, at, older }).map(([name, value]) => [name, textOf(value)]);
     const url = this.path("/others", { ...Object.fromEntries(texts), offset: countOf(offset), max_tokens });
@@ -113,9 +125,9 @@ export class Others {
 
   /** The sources of a result that are still available, the best first. */
   async sources(result: string): Promise<ExcerptSource[]> {
-    this.checkIsOn();
+    this.checkIsGiven();
     const reference = referenceOf(result);
-    return reference ? (await this.post([reference])).hits[0] : [];
+    return reference && this.isOn ? (await this.post([reference])).hits[0] : [];
   }
 
   /**
@@ -127,9 +139,9 @@ export class Others {
     failed = new Set<string>(),
   ): Promise<Expanded<object[]> & { window: NextRequest }> {
     const expand = (window: NextRequest) => this.expand(messagesIn(window.request), Boolean(window.fallback), failed);
-    const first = await read();
+    const first = await read(this.lacks);
     const { messages, lacks } = await expand(first);
-    if (lacks === undefined) return { window: first, messages };
+    if (lacks === this.lacks) return { window: first, messages, lacks };
     const window = await read(lacks);
     return { window, messages: (await expand(window)).messages, lacks };
   }
@@ -143,12 +155,13 @@ export class Others {
     isPlain: boolean,
     failed: Set<string>,
   ): Promise<Expanded<Messages>> {
-    const references = referencesIn(messages, isPlain);
-    if (!isPlain && hasMisplaced(messages))
+    const { references, hasMisplaced } = scan(messages, isPlain);
+    if (!isPlain && hasMisplaced)
       this.http.warnOnce(`a result of ${OTHERS_TOOL} does not begin with its reference. Store it unchanged.`);
     if (this.isOn && references.length === 0 && hasMisnamed(messages))
       this.http.warnOnce(`${UNEXPANDED} Name the tool \`${OTHERS_TOOL}\`.`);
-    if (references.length === 0) return { messages };
+    if (references.length === 0) return { messages, lacks: this.lacks };
+    if (this.lacks) return { messages: withReplaced(messages, isPlain, () => OFF), lacks: this.lacks };
     if (!this.isOn) {
       this.http.warnOnce(`${UNEXPANDED} Pass the option \`others\`.`);
       return { messages };
@@ -175,7 +188,6 @@ export class Others {
   }
 
   private path(route: string, query: object = {}): string {
-    this.checkIsOn();
     return path(this.id, route) + queryString(query, this.scope!);
   }
 }

@@ -20,11 +20,22 @@ const NOT_CONTENT = ["type", "cache_control", "providerOptions"];
 /** Where a text is. */
 type Place = [holder: any, key: string];
 
-/** With `isPlain`, a fallback may have rewritten the messages. */
+/**
+ * With `isPlain`, a fallback may have rewritten the messages. A reference is misplaced if it is elsewhere than at the
+ * start of its result, as after `JSON.stringify`.
+ */
+export function scan(messages: readonly object[], isPlain: boolean): { references: string[]; hasMisplaced: boolean } {
+  const places = [...placesIn(messages, isPlain)];
+  return {
+    references: places.flatMap(([[holder, key], pattern]) =>
+      [...holder[key].matchAll(pattern)].map((match) => match[2]),
+    ),
+    hasMisplaced: places.some(([[holder, key]]) => holder[key].search(REFERENCE) > 0),
+  };
+}
+
 export function referencesIn(messages: readonly object[], isPlain: boolean): string[] {
-  return [...placesIn(messages, isPlain)].flatMap(([[holder, key], pattern]) =>
-    [...holder[key].matchAll(pattern)].map((match) => match[2]),
-  );
+  return scan(messages, isPlain).references;
 }
 
 /** A copy of the messages. */
@@ -37,11 +48,6 @@ export function withReplaced<Messages extends readonly object[]>(
   for (const [[holder, key], pattern] of placesIn(copied, isPlain))
     holder[key] = holder[key].replace(pattern, (_: string, before: string, found: string) => before + textOf(found));
   return copied;
-}
-
-/** Whether a result has its reference elsewhere than at its start, as after `JSON.stringify`. */
-export function hasMisplaced(messages: readonly object[]): boolean {
-  return [...placesIn(messages, false)].some(([[holder, key]]) => holder[key].search(REFERENCE) > 0);
 }
 
 /** Whether the result of any tool begins with a reference, as when the tool has got another name. */
