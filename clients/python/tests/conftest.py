@@ -73,7 +73,7 @@ def proxy(fastpaca_server):
 @pytest.fixture
 def proxied(fp, proxy, monkeypatch):
     """The client, behind the proxy and without pauses between attempts."""
-    for module in ("_http", "_client"):
+    for module in ("_http.transport", "_endpoints"):
         monkeypatch.setattr(f"fastpaca.{module}.pause", lambda attempt: 0.01)
     getattr(fp, "inner", fp).url = proxy.url
     return fp
