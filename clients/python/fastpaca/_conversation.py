@@ -183,18 +183,10 @@ class AsyncConversation(Generic[Request]):
         options = {"format": self.format, "create": self._settings, "estimator": self._estimator, **options}
         if options.get("format") is None:
             raise ValueError("a sync needs a format, as in conversation(id, format='openai-chat')")
-        positions = list(range(len(history.messages)))
-        offset = len(history.instructions)
         options.setdefault("fingerprint", True)
         whole = options
-        if base is not None:
-            positions, described = history.to_send(base)
-            options = {**options, **described, "base_fingerprint": base.get("fingerprint")}
-        elif (count := options.get("base_count")) is not None:
-            options["base_count"] = count = max(0, count - offset)
-            if count <= len(positions) and not options.get("rewind"):
-                positions = positions[count:]
-                options.update({"partial": True, "base_count": None})
+        positions, described = history.to_send(base, options)
+        options = {**options, **described}
         try:
             response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
         except Refused as rejection:
@@ -206,14 +198,11 @@ class AsyncConversation(Generic[Request]):
             options = whole
             response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
         self._check_settings(response)
-        skipped = [offset + positions[at] for at in response["skipped"]]
+        skipped = [len(history.instructions) + positions[at] for at in response["skipped"]]
         removed = [positions[at] for at in response["skipped"]]
         # Each message adds one version, so a surplus may be a rewind or an erasure.
-        if (
-            base
-            and options.get("partial")
-            and response["version"] != base["version"] + len(positions) + response["unseen"]
-        ):
+        before = response["version"] - len(positions) - response["unseen"]
+        if base and options.get("partial") and before != base["version"]:
             removed += await self._removed_since(history, base, options["format"])
         return {**response, "skipped": skipped, "base": history.base_after(base, removed, response)}
 

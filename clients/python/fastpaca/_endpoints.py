@@ -19,6 +19,7 @@ from ._data.cache import CACHE_BYTES, Cache
 from ._data.ids import Id, conversation_id
 from ._data.messages import annotated, has_result, is_marker
 from ._http import ATTEMPTS_MAX, Http, Refused, links, path, patient, present, tokens
+from ._http.errors import ignoring
 from ._http.pages import PAGE_MAX, full_page, list_query
 from ._http.transport import Received, node_urls, pause
 from ._model_call import budget
@@ -226,12 +227,9 @@ class Endpoints(Client):
 
     async def create(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
         """Creates a conversation unless it exists, and returns it either way. So only one user becomes its owner."""
-        try:
+        with ignoring("precondition_failed"):
             response = await self._http.exchange("PUT", path(conversation), dict(settings), {}, {"if-none-match": "*"})
             return response.body
-        except Refused as rejection:
-            if rejection.code != "precondition_failed":
-                raise
         return await self.get(conversation)
 
     async def get(self, conversation: Id) -> Json:

@@ -90,6 +90,7 @@ class AsyncReply:
         self._requests: Requests | None = None
         self._receipt: Receipt | None = None
         self._has_output = False
+        self._automatic = AutomaticCalls[Chunk]()
         # The length of the queue at a search of other chats, until a request has expanded its result.
         self._searched_at: int | None = None
         # For agents: the text since their last message, what of that message is still to arrive, and the messages
@@ -169,32 +170,10 @@ class AsyncReply:
             step.done.set_exception(Refused(409, self._outcome | {"error": "reply_ended", "message": message}))
 
     async def _read(self, stream: Any) -> None:
-        automatic = AutomaticCalls[Chunk]()
-
-        def take(value: Any) -> bool:
-            self._queue_receipt()
-            self._has_output = self._has_output or is_output(value)
-            if self._has_output and self._requests is not None:
-                self._requests.retry = {}
-            is_late = isinstance(value, str) and value != "" and self._late_text.startswith(value)
-            if isinstance(value, str):
-                self._late_text = self._late_text[len(value) :] if is_late or not value else ""
-                self._text += "" if is_late else value
-            chunk = Chunk(value, None if is_late else encode_chunk(value, self._format))
-            if self._chat._others.may_be_quoted and self._format != "json":
-                chunk.json = reduced_chunk(chunk.json)
-            if self._format == "gemini" and (messages := automatic.finished_round(value)):
-                self._queue += [Chunk(held.value, None) for held in automatic.release()]
-                self._step(lambda: self._store(messages))
-            if not self._has_ended and not (self._format == "gemini" and automatic.hold(value, chunk)):
-                self._queue.append(chunk)
-                self._changed.notify()
-            return not self._has_ended
-
         try:
             current.set(self)
             excerpts.observer.set(self)
-            await self._consume(stream, take)
+            await self._consume(stream)
             if self._searched_at is not None and self._searched_at < len(self._queue):
                 self._chat._others.warn_of_bypass()
         except BaseException as error:
@@ -203,8 +182,38 @@ class AsyncReply:
             if not isinstance(error, Exception):
                 raise
         finally:
-            self._queue += automatic.release()
+            self._queue += self._automatic.release()
             self._end_of_stream()
+
+    def _add(self, value: Any) -> bool:
+        """Queues an item of the provider's stream. Returns whether to read on."""
+        self._queue_receipt()
+        self._has_output = self._has_output or is_output(value)
+        if self._has_output and self._requests is not None:
+            self._requests.retry = {}
+        is_late = isinstance(value, str) and self._note_text(value)
+        chunk = Chunk(value, None if is_late else encode_chunk(value, self._format))
+        if self._chat._others.may_be_quoted and self._format != "json":
+            chunk.json = reduced_chunk(chunk.json)
+        is_held = self._format == "gemini" and self._holds(chunk)
+        if not (self._has_ended or is_held):
+            self._queue.append(chunk)
+            self._changed.notify()
+        return not self._has_ended
+
+    def _holds(self, chunk: Chunk) -> bool:
+        """Keeps back the calls that Gemini's SDK makes automatically, and stores each with its result."""
+        if messages := self._automatic.finished_round(chunk.value):
+            self._queue += [Chunk(held.value, None) for held in self._automatic.release()]
+            self._step(lambda: self._store(messages))
+        return not self._has_ended and self._automatic.hold(chunk.value, chunk)
+
+    def _note_text(self, text: str) -> bool:
+        """Returns whether it belongs to a message that an agent has stored already."""
+        is_late = text != "" and self._late_text.startswith(text)
+        self._late_text = self._late_text[len(text) :] if is_late or not text else ""
+        self._text += "" if is_late else text
+        return is_late
 
     def _note_search(self) -> None:
         self._searched_at = len(self._queue)
@@ -225,7 +234,7 @@ class AsyncReply:
             if receipt := self._receipt.get("receipt"):
                 self._queue.append(Chunk(None, encode({"fastpaca_receipt": receipt}), is_shown=False))
 
-    async def _consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
+    async def _consume(self, stream: Any) -> None:
         """Reads the provider's stream. A function that opens it is called again if its request is rejected."""
         runtime = self._http.runtime
         requests = self._requests or Requests()
@@ -233,7 +242,7 @@ class AsyncReply:
         while True:
             query = requests.retry = recovery.query if callable(stream) else {}
             try:
-                await runtime.consume(await runtime.call(stream) if callable(stream) else stream, take)
+                await runtime.consume(await runtime.call(stream) if callable(stream) else stream, self._add)
                 break
             except Exception as error:
                 # The caller may report the error too.

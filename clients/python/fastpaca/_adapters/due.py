@@ -10,7 +10,7 @@ import uuid
 from typing import cast
 
 from .._data.messages import is_note
-from .._http import Refused
+from .._http.errors import ignoring
 from .._types import Json, ReplyOptions
 from .chat import Chat
 from .events import text_of
@@ -37,11 +37,8 @@ class Due:
     @classmethod
     async def read(cls, chat: Chat, framework: str, options: ReplyOptions) -> Due:
         due = cls(chat, framework, options)
-        try:
+        with ignoring("not_found"):
             await due._read()
-        except Refused as rejection:
-            if rejection.code != "not_found":
-                raise
         return due
 
     @property
@@ -95,10 +92,7 @@ def has_answered_outsider(framework: str, log: list[Json]) -> bool:
     is_awaited = False
     for event, following in itertools.zip_longest(log, log[1:]):
         is_new = "copy_of" not in event
-        # What a guard has removed and redacted looks like a note. A run's own message has an ID and a response.
-        is_answered = following and following["role"] != "user" and (is_response(following) or "erased" in following)
-        is_removed = event.get("erased") and event.get("taken_back") and not ("id" in event and is_answered)
-        if event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))):
+        if is_user_message(event, following):
             is_awaited |= is_new and framework not in event["metadata"]
         elif is_awaited and is_response(event):
             if is_new and event["metadata"].keys() & {"reply", framework}:
@@ -106,6 +100,13 @@ def has_answered_outsider(framework: str, log: list[Json]) -> bool:
             # The Agents SDK stores reasoning, text and calls apart, and marks only the last item of a run.
             is_awaited = not text_of(event["parts"]) or has_calls(event) or bool(following and has_calls(following))
     return is_awaited
+
+
+def is_user_message(event: Json, following: Json | None) -> bool:
+    """What a guard has removed and redacted looks like a note. It counts, unless it was a run's own input."""
+    is_answered = following and following["role"] != "user" and (is_response(following) or "erased" in following)
+    is_removed = event.get("erased") and event.get("taken_back") and not ("id" in event and is_answered)
+    return bool(event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))))
 
 
 async def claim(chat: Chat, framework: str, options: ReplyOptions) -> NamedReply:

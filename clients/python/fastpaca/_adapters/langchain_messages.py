@@ -75,25 +75,32 @@ def to_event(message: BaseMessage) -> Json:
 
 
 def to_parts(message: BaseMessage) -> list[Json]:
-    parts = []
+    blocks = jsonable(message.content_blocks)
     # `content_blocks` takes data URLs apart, but a file is stored once only if both forms have the same string.
     urls = {url.partition(",")[2]: url for _, url in shared.long_strings(message.content, []) if url[:5] == "data:"}
-    for block in jsonable(message.content_blocks):
-        if block["type"] in ("text", "text-plain") and block.get("text"):
-            parts.append(shared.text(block["text"]))
-        elif block["type"] == "reasoning" or block.get("value", {}).get("type") == "redacted_thinking":
-            parts.append(shared.text(block.get("reasoning", ""), "reasoning"))
-        elif data := block.get("base64") or block.get("url"):
-            media_type = block.get("mime_type") or ("image/*" if block["type"] == "image" else "application/pdf")
-            parts.append(file(urls.get(data) or data, media_type))
+    parts = [part for block in blocks if (part := to_part(block, urls))]
     if isinstance(message, ToolMessage):
         return [shared.tool_result(message.tool_call_id, message.name or "tool", parts, message.status == "error")]
     if isinstance(message, AIMessage):
-        calls = jsonable([*message.tool_calls, *message.invalid_tool_calls])
-        parts += [shared.tool_call(call["id"] or "", call["name"] or "tool", call["args"]) for call in calls]
-    if not parts and role_of(message) == "user" and any(b["type"] != "text" for b in message.content_blocks):
+        parts += map(to_call, jsonable([*message.tool_calls, *message.invalid_tool_calls]))
+    if not parts and role_of(message) == "user" and any(block["type"] != "text" for block in blocks):
         return [shared.attachment()]
     return parts or [shared.text("")]
+
+
+def to_part(block: Json, urls: dict[str, str]) -> Json | None:
+    if block["type"] in ("text", "text-plain") and block.get("text"):
+        return shared.text(block["text"])
+    if block["type"] == "reasoning" or block.get("value", {}).get("type") == "redacted_thinking":
+        return shared.text(block.get("reasoning", ""), "reasoning")
+    if data := block.get("base64") or block.get("url"):
+        media_type = block.get("mime_type") or ("image/*" if block["type"] == "image" else "application/pdf")
+        return file(urls.get(data) or data, media_type)
+    return None
+
+
+def to_call(call: Json) -> Json:
+    return shared.tool_call(call["id"] or "", call["name"] or "tool", call["args"])
 
 
 def jsonable(value: Any) -> Any:
@@ -133,17 +140,17 @@ def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
         tool_calls = [{"id": call["toolCallId"], "name": call["toolName"], "args": call["input"]} for call in calls]
         data = kept["data"] if kept else {}
         return [rebuilt_reply(words, data, shared.has_reasoning(event), id=id, tool_calls=tool_calls)]
-    messages: list[BaseMessage] = []
-    for part in parts:
-        if part["type"] == "tool-result":
-            call = part["toolCallId"]
-            status = "error" if part["failed"] else "success"
-            # Its ID keeps a shortened result at its position among those of its round.
-            content = content_of(part["text"], part["files"])
-            messages.append(ToolMessage(content, id=id, tool_call_id=call, name=part["toolName"], status=status))
+    messages: list[BaseMessage] = [rebuilt_result(part, id) for part in parts if part["type"] == "tool-result"]
     if content := content_of(words, files_of(parts)):
         messages.append(SystemMessage(content) if role == "system" else HumanMessage(content, id=id))
     return messages
+
+
+def rebuilt_result(part: Json, id: str | None) -> ToolMessage:
+    """Its ID keeps a shortened result at its position among those of its round."""
+    content = content_of(part["text"], part["files"])
+    status = "error" if part["failed"] else "success"
+    return ToolMessage(content, id=id, tool_call_id=part["toolCallId"], name=part["toolName"], status=status)
 
 
 def content_of(words: str, files: list[Json]) -> str | list[Any]:

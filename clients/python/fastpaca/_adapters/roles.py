@@ -57,30 +57,46 @@ class Layout:
 
     def arrange(self, messages: Iterable[T], dialect: Dialect[T]) -> list[T]:
         """Changes no message in place. Leading system messages are left to the caller."""
-        alternates = self.rule == "alternating"
         # Until the first cut, the order is the application's own.
-        joins = alternates or self.is_cut
-        if self.rule is None or (self.rule == "joined" and not joins):
-            return opened(list(messages), dialect) if self.needs_opening else list(messages)
-        arranged: list[T] = []
+        joins = self.rule == "alternating" or (self.rule is not None and self.is_cut)
+        arranged = (
+            self._with_one_system(messages, dialect) if joins or self.rule not in (None, "joined") else list(messages)
+        )
+        if joins:
+            arranged = self._joined(arranged, dialect)
+        return opened(arranged, dialect) if joins or self.needs_opening else arranged
+
+    def _with_one_system(self, messages: Iterable[T], dialect: Dialect[T]) -> list[T]:
+        """Makes user messages of the later system messages that the model would reject."""
+        changed: list[T] = []
         has_begun = False
         for message in messages:
             role = dialect.role(message)
-            before = dialect.role(arranged[-1]) if arranged else None
-            if role == "system" and has_begun and (self.rule != "joined" or dialect.text(message) in self.gaps):
-                role = "user"
+            if role == "system" and has_begun:
                 text = dialect.text(message)
-                message = dialect.make(
-                    role, SYSTEM.format(text) if self.is_fallback and text not in self.gaps else text
-                )
-            if joins and role == before in ("user", "assistant") and (both := dialect.join(arranged[-1], message)):
-                arranged[-1] = both
-                continue
-            if role == "user" and before == "tool" and (alternates or dialect.text(message) in self.gaps):
-                arranged.append(dialect.make("assistant", NO_REPLY))
+                if text in self.gaps:
+                    message = dialect.make("user", text)
+                elif self.rule != "joined":
+                    message = dialect.make("user", SYSTEM.format(text) if self.is_fallback else text)
             has_begun = has_begun or role not in ("system", None)
-            arranged.append(message)
-        return opened(arranged, dialect) if joins or self.needs_opening else arranged
+            changed.append(message)
+        return changed
+
+    def _joined(self, messages: list[T], dialect: Dialect[T]) -> list[T]:
+        """Joins neighbours of the same role, and puts a reply between a tool's result and a user message."""
+        joined: list[T] = []
+        for message in messages:
+            role = dialect.role(message)
+            before = dialect.role(joined[-1]) if joined else None
+            if role == before in ("user", "assistant") and (both := dialect.join(joined[-1], message)):
+                joined[-1] = both
+                continue
+            if (before, role) == ("tool", "user") and (
+                self.rule == "alternating" or dialect.text(message) in self.gaps
+            ):
+                joined.append(dialect.make("assistant", NO_REPLY))
+            joined.append(message)
+        return joined
 
 
 def opened(messages: list[T], dialect: Dialect[T]) -> list[T]:

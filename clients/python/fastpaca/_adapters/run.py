@@ -14,6 +14,7 @@ from .. import _reply
 from .._data.history import History
 from .._data.messages import has_result, is_models, is_note, with_window
 from .._http import ATTEMPTS_MAX, Probe, Refused, path, patient, present, probe
+from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
@@ -102,11 +103,8 @@ class Run:
     async def _settle_and_append(self, events: Sequence[Json], options: Json) -> Appended | None:
         if self.if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
             # `_settle` keeps a stopped run out of the next turn. Here the version does, and the probe tells of a stop.
-            try:
+            with ignoring("conflict"):
                 return await self._append(events, {"if_version": self._last_version})
-            except Refused as rejection:
-                if rejection.code != "conflict":
-                    raise
         await self._settle(events)
         return await self._append(events, options)
 

@@ -41,18 +41,25 @@ def steps(event: Json) -> list[Json]:
     found: list[Json] = []
     said: list[Json] = []
     results: list[Json] = []
-    for part in [*parts_of(event), None]:
-        kind = part["type"] if part else None
-        if kind in (None, STEERING) or (is_reply and results and kind in ("step-start", *TEXTS)):
-            own = [event | {"parts": said}] if said or not (results or found) else []
-            answers = [event | {"role": "tool", "parts": [result]} for result in results]
-            found += own + answers if is_reply else answers + own
-            said = []
-            results = []
-        if part and kind == STEERING:
+
+    def end_step() -> None:
+        own = [event | {"parts": said.copy()}] if said or not (results or found) else []
+        answers = [event | {"role": "tool", "parts": [result]} for result in results]
+        found.extend(own + answers if is_reply else answers + own)
+        said.clear()
+        results.clear()
+
+    for part in parts_of(event):
+        kind = part["type"]
+        if kind == STEERING:
+            end_step()
             found.append(event | {"role": "user", "parts": steering_parts(part)})
-        elif part and kind != "step-start":
+            continue
+        if is_reply and results and kind in ("step-start", *TEXTS):
+            end_step()
+        if kind != "step-start":
             (results if kind == "tool-result" else said).append(part)
+    end_step()
     # An ID names one message.
     return [step | {"id": None} for step in found[:-1]] + found[-1:]
 
@@ -94,17 +101,21 @@ def parts_of(event: Json) -> Iterator[Json]:
         id = first(fields, *IDS, "id")
         name = first(fields, *NAMES)
         if is_use(part):
-            if part["state"] in FINISHED:
-                name = name or kind.removeprefix("tool-")
-                failed = part["state"] != "output-available"
-                yield call(id, name, part.get("input"))
-                yield result(id, name, part.get("errorText", DENIED) if failed else part.get("output"), failed)
+            yield from finished_use(part, id, name)
         elif kind in CALLS and kind != "tool-call":
             yield call(id or f"call_{event['seq']}_{at}", name, first(fields, "arguments", "input", "args"))
         elif kind in RESULTS:
             yield result(id, name, *outcome(kind, fields))
         else:
             yield part
+
+
+def finished_use(part: Json, id: str, name: str | None) -> Iterator[Json]:
+    if part["state"] in FINISHED:
+        name = name or part["type"].removeprefix("tool-")
+        failed = part["state"] != "output-available"
+        yield call(id, name, part.get("input"))
+        yield result(id, name, part.get("errorText", DENIED) if failed else part.get("output"), failed)
 
 
 def is_use(part: Json) -> bool:

@@ -117,11 +117,6 @@ def sdk_arguments(request: Json, format: Format) -> Json:
 
 def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
     """The messages of a model's whole response, and its usage unless they have it. A blocked prompt has none."""
-
-    def field(value: Any, *names: str) -> Any:
-        found = (value.get(name) if isinstance(value, Mapping) else getattr(value, name, None) for name in names)
-        return next((item for item in found if item is not None), None)
-
     usage = field(response, "usage", "usage_metadata", "usageMetadata")
     if format == "anthropic" and field(response, "content") is not None:
         return [response], None
@@ -137,6 +132,12 @@ def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
     raise TypeError(
         f"expected a whole response in the format {format!r}, but got {response!r:.80}. Streams need reply()."
     )
+
+
+def field(value: Any, *names: str) -> Any:
+    """The first of these keys or attributes that has a value."""
+    found = (value.get(name) if isinstance(value, Mapping) else getattr(value, name, None) for name in names)
+    return next((item for item in found if item is not None), None)
 
 
 def decode_bytes(value: Any) -> None:

@@ -39,8 +39,20 @@ class History:
     def extends(self, base: Base) -> bool:
         return self.unchanged(base) == len(base["digests"].split())
 
-    def to_send(self, base: Base) -> tuple[list[int], SyncOptions]:
+    def to_send(self, base: Base | None, given: SyncOptions) -> tuple[list[int], SyncOptions]:
         """The positions of the messages that the server needs, and the fields that describe them."""
+        if base is not None:
+            positions, described = self._since(base)
+            return positions, {**described, "base_fingerprint": base.get("fingerprint")}
+        positions = list(range(len(self.messages)))
+        if (count := given.get("base_count")) is None:
+            return positions, {}
+        count = max(0, count - len(self.instructions))
+        if count <= len(positions) and not given.get("rewind"):
+            return positions[count:], {"partial": True, "base_count": None}
+        return positions, {"base_count": count}
+
+    def _since(self, base: Base) -> tuple[list[int], SyncOptions]:
         known = base["digests"].split()
         unchanged = self.unchanged(base)
         if unchanged == len(known):

@@ -66,16 +66,7 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
     request = window["request"]
     instructions = with_breakpoint(given, format, window.get("instructions_breakpoint"))
     # Under `auto`, the prefix must keep its shape, whether or not a breakpoint is left for the system prompt.
-    stays_apart = is_auto and (format == "anthropic" or window.get("binds_reasoning"))
-
-    def before(prompt: str | Json | list[Json] | None) -> Instructions:
-        if isinstance(instructions, str) and format != "bedrock":
-            if not prompt:
-                return instructions
-            if isinstance(prompt, str) and not stays_apart:
-                return f"{instructions}\n\n{prompt}"
-        return as_blocks(instructions, format) + as_blocks(prompt, format)
-
+    stays_apart = is_auto and (format == "anthropic" or window.get("binds_reasoning", False))
     if format == "openai-responses" and not isinstance(instructions, str) and any(map(is_marked, instructions)):
         # The field `instructions` takes only text, so it cannot have a breakpoint.
         content = [block | {"type": "input_text"} for block in instructions]
@@ -89,6 +80,15 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
         messages = request["messages"]
         if not messages or messages[0]["role"] not in ("system", "developer"):
             messages.insert(0, {"role": "system"})
-        messages[0]["content"] = before(messages[0].get("content"))
+        messages[0]["content"] = joined(instructions, messages[0].get("content"), format, stays_apart)
     else:
-        request["system"] = before(request.get("system"))
+        request["system"] = joined(instructions, request.get("system"), format, stays_apart)
+
+
+def joined(instructions: Instructions, prompt: Any, format: Format, stays_apart: bool) -> Instructions:
+    if isinstance(instructions, str) and format != "bedrock":
+        if not prompt:
+            return instructions
+        if isinstance(prompt, str) and not stays_apart:
+            return f"{instructions}\n\n{prompt}"
+    return as_blocks(instructions, format) + as_blocks(prompt, format)
