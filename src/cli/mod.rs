@@ -52,7 +52,7 @@ const EXIT_INCOMPLETE: u8 = 3;
 /// Every setting is a FASTPACA_* variable or a key of the file given by --config; the environment wins.
 /// Commands that ask a node send the first of FASTPACA_API_KEY.
 #[derive(Debug, Parser)]
-#[command(version = version::text(), max_term_width = 100)]
+#[command(version = version::text(), max_term_width = 100, help_template = reference::help_template())]
 pub struct Cli {
     /// Read settings from this TOML file.
     #[arg(long, global = true, value_name = "PATH")]
@@ -316,6 +316,14 @@ mod tests {
     #[test]
     fn the_command_line_is_well_formed() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_help_lists_every_command() {
+        let help = Cli::command().render_help().to_string();
+        for command in Cli::command().get_subcommands() {
+            assert!(help.contains(&format!("\n  {} ", command.get_name())), "{help}");
+        }
     }
 
     #[test]

@@ -1,15 +1,25 @@
-//! `fastpaca completions` and `fastpaca man`: shell completions and manual pages, generated from the
-//! definitions that parse the command line.
+//! The list of commands in `--help`, shell completions and manual pages, generated from the definitions that
+//! parse the command line.
 
 use std::fs;
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory};
+use clap::{Args, CommandFactory, Subcommand};
 use clap_complete::Shell;
 
-use super::Cli;
+use super::{Cli, Command};
 
 const NAME: &str = "fastpaca";
+
+/// The headings of `--help`, each with its commands.
+const GROUPS: [(&str, &str); 6] = [
+    ("Server and cluster", "serve config health cluster advise token"),
+    ("Read conversations", "list get events tail window"),
+    ("Write conversations", "put append reply compact rewind switch fork delete"),
+    ("Move and erase conversations", "export import erase erasures"),
+    ("Backups, the archive and disks", "backup restore archive migrate scrub repair salvage"),
+    ("Shell", "completions man"),
+];
 
 #[derive(Debug, Args)]
 pub(super) struct CompletionsArgs {
@@ -22,6 +32,20 @@ pub(super) struct ManArgs {
     /// Write them into this directory, which must exist.
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
+}
+
+/// The layout of `fastpaca --help`. clap itself lists all commands under one heading.
+pub(super) fn help_template() -> String {
+    let all = Command::augment_subcommands(clap::Command::new(NAME));
+    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        text.push_str(&format!("\n{heading}:\n"));
+        for command in names.split(' ').filter_map(|name| all.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            text.push_str(&format!("  {:<12} {about}\n", command.get_name()));
+        }
+    }
+    text + "\nOptions:\n{options}"
 }
 
 /// Returns the completion script for a shell.
