@@ -2,7 +2,7 @@
 //!
 //! A restored cluster has a new id and archives everything again, next to the rows of the original. An
 //! erasure is not done while such a copy exists. The server never deletes it, because the other cluster may
-//! be alive: either that cluster erases the conversation too, or an operator [retires](retire) it.
+//! be alive: either that cluster erases the conversation too, or an operator [retires](super::retire) it.
 //!
 //! Unrelated clusters may share a database and use the same conversation ids. So two clusters count as
 //! related only once a conversation is found in both with the same id and creation time. That needs no help
@@ -13,14 +13,8 @@ use sqlx::Row;
 use sqlx::postgres::PgConnection;
 use uuid::Uuid;
 
-use super::erased::{self, Columns, LoggedErasure};
-use super::postgres::{Postgres, WriteError};
+use super::erased::{Columns, LoggedErasure};
 use super::{read, transaction};
-
-/// Conversations that [`retire`] handles at a time.
-const PAGE: i64 = 500;
-/// Conversations that an error names.
-const NAMED_MAX: usize = 5;
 
 /// Compares the given conversations and a sample of the others.
 const RELATE: &str = "INSERT INTO fastpaca.related_clusters (cluster_id, other_id)
@@ -116,108 +110,4 @@ pub(super) async fn first(
     transaction.rollback().await?;
     let Some(row) = row else { return Ok(None) };
     Ok(Some(ForeignCopy { index: row.try_get::<i64, _>(0)?.unsigned_abs(), cluster: row.try_get(1)? }))
-}
-
-/// A page of the retired cluster's conversations, each with whether the successor has archived it as far, or
-/// one of the two has erased it. Creation times only ever move back.
-const SUCCEEDED: &str = "SELECT retired.id, coalesce((
-            SELECT c.archived_version >= retired.archived_version AND c.created_at <= retired.created_at
-            FROM fastpaca.conversations AS c WHERE c.cluster_id = $2 AND c.id = retired.id), false)
-        OR EXISTS (
-            SELECT FROM (VALUES ($1, retired.version), ($2, 0)) AS r (cluster_id, version)
-            JOIN fastpaca.erased AS e ON e.cluster_id = r.cluster_id AND e.digest = fastpaca.id_digest(retired.id)
-                AND e.seq = 0 AND e.below_version > r.version)
-    FROM fastpaca.conversations AS retired
-    WHERE retired.cluster_id = $1 AND retired.id > $3 COLLATE \"C\" ORDER BY retired.id LIMIT $4";
-
-/// What is left after the conversations are gone, including rows that a manual repair has orphaned.
-const DELETE_REST: [&str; 5] = [
-    "DELETE FROM fastpaca.events WHERE cluster_id = $1",
-    "DELETE FROM fastpaca.changes WHERE cluster_id = $1",
-    "DELETE FROM fastpaca.erased WHERE cluster_id = $1",
-    "DELETE FROM fastpaca.related_clusters WHERE $1 IN (cluster_id, other_id)",
-    "DELETE FROM fastpaca.pending_vacuum WHERE cluster_id = $1",
-];
-
-/// Deletes all rows of a cluster that is gone for good. Unless `force` is set, deletes nothing if the archive
-/// of `successor` lacks any of its history. Safe to repeat after an interruption. Returns the number of
-/// deleted conversations.
-pub async fn retire(url: &str, retired: u128, successor: u128, force: bool) -> Result<u64, String> {
-    if retired == successor {
-        return Err("that is the id of the running cluster: name the cluster that is gone".to_owned());
-    }
-    let text = |error: WriteError| error.to_string();
-    let postgres = Postgres::new(url, 1).map_err(|error| error.to_string())?;
-    postgres.prepare(false).await.map_err(text)?;
-    let mut connection = postgres.connection().await.map_err(text)?;
-    let mut retiring = Retiring {
-        connection: &mut connection,
-        retired: Uuid::from_u128(retired),
-        successor: Uuid::from_u128(successor),
-    };
-    if !force {
-        let (count, first) = retiring.not_succeeded().await.map_err(text)?;
-        if count > 0 {
-            return Err(format!(
-                "nothing was deleted: {count} conversations have history that the running cluster has not \
-                 archived, such as {first:?}. Wait until its archive has caught up, or discard that history \
-                 with --force"
-            ));
-        }
-    }
-    let conversations = retiring.delete().await.map_err(text)?;
-    postgres.vacuum().await.map_err(text)?;
-    Ok(conversations)
-}
-
-struct Retiring<'a> {
-    connection: &'a mut PgConnection,
-    retired: Uuid,
-    successor: Uuid,
-}
-
-impl Retiring<'_> {
-    /// The number of conversations that only the retired cluster has in full, and the first few of them.
-    async fn not_succeeded(&mut self) -> Result<(u64, Vec<String>), WriteError> {
-        let mut after = String::new();
-        let mut count = 0;
-        let mut first = Vec::new();
-        loop {
-            let page = self.page(&after).await?;
-            let Some((last, _)) = page.last() else { return Ok((count, first)) };
-            after = last.clone();
-            for (id, _) in page.into_iter().filter(|(_, is_succeeded)| !is_succeeded) {
-                count += 1;
-                if first.len() < NAMED_MAX {
-                    first.push(id);
-                }
-            }
-        }
-    }
-
-    async fn delete(&mut self) -> Result<u64, WriteError> {
-        let mut after = String::new();
-        let mut conversations = 0;
-        loop {
-            let ids: Vec<String> = self.page(&after).await?.into_iter().map(|(id, _)| id).collect();
-            let Some(last) = ids.last() else { break };
-            after = last.clone();
-            erased::delete_below(self.connection, self.retired, &ids, &vec![i64::MAX; ids.len()]).await?;
-            conversations += ids.len() as u64;
-        }
-        let mut transaction = transaction::maintenance(self.connection).await?;
-        for sql in DELETE_REST {
-            sqlx::query(sql).persistent(false).bind(self.retired).execute(&mut *transaction).await?;
-        }
-        transaction.commit().await?;
-        Ok(conversations)
-    }
-
-    async fn page(&mut self, after: &str) -> Result<Vec<(String, bool)>, sqlx::Error> {
-        let query = sqlx::query_as(SUCCEEDED).persistent(false).bind(self.retired).bind(self.successor);
-        let mut transaction = transaction::read(self.connection).await?;
-        let page = query.bind(after).bind(PAGE).fetch_all(&mut *transaction).await?;
-        transaction.rollback().await?;
-        Ok(page)
-    }
 }

@@ -16,8 +16,8 @@
 //! the archive back, for `verify` and `restore`. `trimmer` trims from the log what the archive holds, `gaps`
 //! checks first that it does, and `cold` reads trimmed messages back for clients. `eraser` removes what was
 //! erased, and `erased` keeps batches that are under way from bringing it back. `copies`, `statistics` and
-//! `vacuum` deal with what deleting a cluster's own rows leaves behind. `service` starts and stops all of
-//! them.
+//! `vacuum` deal with what deleting a cluster's own rows leaves behind, and `retire` deletes those of
+//! another cluster. `service` starts and stops all of them.
 
 mod backoff;
 mod batch;
@@ -36,6 +36,7 @@ mod queue;
 mod read;
 mod reconciler;
 mod restore;
+mod retire;
 mod rows;
 mod service;
 mod statistics;
@@ -48,11 +49,11 @@ mod write;
 
 use self::backoff::Backoff;
 pub use self::cold::cold_store;
-pub use self::copies::retire;
 pub use self::migrations::SchemaError;
 use self::postgres::WriteError;
 pub use self::read::ArchivedErasure;
-pub use self::restore::{RestoreError, Restored, Target, restore};
+pub use self::restore::{RestoreError, Restored, Target, erasures, restore};
+pub use self::retire::retire;
 pub use self::service::{Archive, ArchiveSettings, ClusterView, InvalidUrl};
 pub use self::verify::{Findings, Log, verify};
 

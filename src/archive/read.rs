@@ -12,8 +12,8 @@ use uuid::Uuid;
 use super::rows::AFTER_BODY;
 use super::{queue, transaction};
 use crate::conversation::{
-    ChangeKind, ConversationId, EventId, Expiry, IdDigest, Patches, Policy, Queued, Relation, RelationKind,
-    Settings, ToolLinks,
+    ChangeKind, ConversationId, EventId, Expiry, IdDigest, Identity, Patches, Policy, Queued, Relation,
+    RelationKind, Settings, ToolLinks,
 };
 use crate::formats::redacted::is_redacted;
 use crate::shards::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
@@ -44,6 +44,18 @@ pub(super) struct Archived {
     pub(super) expiry: Option<Expiry>,
     pub(super) patches: Patches,
     pub(super) queued: Vec<Queued>,
+    /// When its first event was stored, if the archive has one.
+    first_event_ms: Option<u64>,
+}
+
+impl Archived {
+    pub(super) fn identity(&self) -> Identity {
+        Identity {
+            created_ms: self.created_at_ms,
+            first_event_ms: self.first_event_ms.unwrap_or(0),
+            event_ms: 0,
+        }
+    }
 }
 
 /// A version, with the digest stored in its row.
@@ -82,12 +94,14 @@ pub(super) async fn cluster(connection: &mut PgConnection, wanted: Option<u128>)
     }
 }
 
-const ERASURES: &str =
-    "SELECT digest, seq, below_version, log_group, rows_gone FROM fastpaca.erased WHERE cluster_id = $1";
+const ERASURES: &str = "SELECT digest, seq, below_version, log_group, rows_gone, log_index
+    FROM fastpaca.erased WHERE cluster_id = $1";
 
 /// Something that was erased in the cluster.
 pub struct ArchivedErasure {
     pub group: u16,
+    /// The index of its entry in the log of the group.
+    pub log_index: u64,
     pub id: IdDigest,
     /// The redacted event, or 0 if the whole conversation was erased.
     pub seq: u64,
@@ -119,6 +133,7 @@ pub(super) async fn erasures(
                 seq: row.try_get::<i64, _>(1)?.unsigned_abs(),
                 below_version: row.try_get::<i64, _>(2)?.unsigned_abs(),
                 group: row.try_get::<i32, _>(3)? as u16,
+                log_index: row.try_get::<i64, _>(5)?.unsigned_abs(),
                 is_pending: !row.try_get::<bool, _>(4)?,
             });
         }
@@ -130,7 +145,9 @@ pub(super) async fn erasures(
 const CONVERSATIONS: &str = "SELECT id, version, archived_version, metadata_text,
         (extract(epoch FROM created_at) * 1000)::bigint, (extract(epoch FROM updated_at) * 1000)::bigint,
         (extract(epoch FROM (every ->> 'expires_at')::timestamptz) * 1000)::bigint,
-        (every ->> 'expires_after_ms')::bigint, every ->> 'event_metadata', every ->> 'queue'
+        (every ->> 'expires_after_ms')::bigint, every ->> 'event_metadata', every ->> 'queue',
+        (SELECT (extract(epoch FROM inserted_at) * 1000)::bigint FROM fastpaca.events
+            WHERE cluster_id = $1 AND conversation_id = c.id AND seq = 1)
     FROM fastpaca.conversations AS c CROSS JOIN LATERAL to_jsonb(c) AS every
     WHERE cluster_id = $1 AND id > $2 COLLATE \"C\" ORDER BY id LIMIT $3";
 
@@ -167,6 +184,7 @@ fn archived(row: &PgRow) -> Result<Archived, ReadError> {
         expiry: due.map(|due| Expiry { due_ms: due.unsigned_abs(), after_ms }),
         patches: patches.map_err(|error| bad(format!("event_metadata: {error}")))?,
         queued: queued.map_err(|error| bad(format!("queue: {error}")))?,
+        first_event_ms: row.try_get::<Option<i64>, _>(10)?.map(i64::unsigned_abs),
     })
 }
 

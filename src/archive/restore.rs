@@ -7,7 +7,9 @@ use sqlx::postgres::PgConnection;
 
 use super::postgres::Postgres;
 use super::read::{self, Archived, ArchivedErasure};
-use crate::conversation::{Action, ChangeKind, Command, ConversationId, Expiry, Lookahead, RestoreEnd};
+use crate::conversation::{
+    Action, ChangeKind, Command, ConversationId, Expiry, Lookahead, RestoreEnd, Saved,
+};
 use crate::shards::{Piece, Pieces, StoredKind};
 
 /// Versions read in one query.
@@ -37,8 +39,8 @@ pub trait Target: Send + Sync {
     fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, RestoreError>>;
     /// Takes over what was erased. What the archive still has of it must not come back.
     fn take_erasures(&mut self, erasures: Vec<ArchivedErasure>) -> LocalBoxFuture<'_, Result<(), String>>;
-    /// Whether the conversation that was created at this version was erased. Then it is not restored.
-    fn is_erased(&self, id: &ConversationId, first_version: u64) -> bool;
+    /// Whether the conversation was erased. Then it is not restored. Called once for each.
+    fn leaves_out(&mut self, id: &ConversationId, saved: &Saved) -> bool;
     /// The expiry that a conversation gets in the cluster. `None` if it has expired. Then it is not restored.
     fn renew(&self, expiry: Expiry) -> Option<Expiry>;
     /// A conversation is restored up to this version, and gets no more.
@@ -48,10 +50,10 @@ pub trait Target: Send + Sync {
 /// Number of restored conversations and versions.
 #[derive(Debug, Default)]
 pub struct Restored {
+    /// The cluster that had archived them.
+    pub cluster: u128,
     pub conversations: u64,
     pub versions: u64,
-    /// Conversations that were not restored, because they were erased.
-    pub erased: u64,
     /// Conversations that were not restored, because they have expired.
     pub expired: u64,
     /// Conversations that could not be restored, or only in part, each with the reason.
@@ -74,7 +76,7 @@ pub async fn restore(
     let cluster = read::cluster(&mut connection, cluster).await.map_err(|error| error.to_string())?;
     let erasures = read::erasures(&mut connection, cluster).await.map_err(|error| error.to_string())?;
     target.take_erasures(erasures).await?;
-    let mut sum = Restored::default();
+    let mut sum = Restored { cluster, ..Restored::default() };
     let mut after = String::new();
     loop {
         let page = read::conversations(&mut connection, cluster, &after).await;
@@ -93,14 +95,21 @@ pub async fn restore(
     }
 }
 
+/// The erasures of a cluster that the archive remembers.
+pub async fn erasures(url: &str, cluster: u128) -> Result<Vec<ArchivedErasure>, String> {
+    let postgres = Postgres::new(url, 1).map_err(|error| error.to_string())?;
+    let mut connection = postgres.connection().await.map_err(|error| error.to_string())?;
+    read::erasures(&mut connection, cluster).await.map_err(|error| error.to_string())
+}
+
 /// Restores one conversation, and counts it.
-async fn one(mut rows: Rows<'_>, target: &dyn Target, sum: &mut Restored) -> Result<(), RestoreError> {
+async fn one(mut rows: Rows<'_>, target: &mut dyn Target, sum: &mut Restored) -> Result<(), RestoreError> {
     let Archived { id, expiry, .. } = rows.archived;
     let first_page = rows.next_page().await;
     // Checked first, since an erasure that is under way may have deleted some of the rows.
     let first_version = rows.position.first_version.unwrap_or(0);
-    if !matches!(first_page, Err(RestoreError::Fatal(_))) && target.is_erased(id, first_version) {
-        sum.erased += 1;
+    let saved = Saved { first_version, identity: rows.archived.identity() };
+    if !matches!(first_page, Err(RestoreError::Fatal(_))) && target.leaves_out(id, &saved) {
         return Ok(());
     }
     let expiry = expiry.map(|expiry| target.renew(expiry));

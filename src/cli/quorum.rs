@@ -14,6 +14,12 @@ use super::show::on_one_line;
 
 pub(super) const STATUS_PATH: &str = "/v1/cluster";
 
+/// The ID of the node's cluster.
+pub(super) async fn cluster_id(client: &Client) -> Result<String, String> {
+    let status: serde_json::Value = client.read(STATUS_PATH).await?;
+    Ok(status["cluster_id"].as_str().ok_or("the node belongs to no cluster yet")?.to_owned())
+}
+
 /// A node that has just started needs a moment to connect to the others.
 const GRACE: Duration = Duration::from_secs(3);
 

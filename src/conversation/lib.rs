@@ -7,7 +7,8 @@
 //!
 //! ```text
 //! commands
-//! fork, restore, retention
+//! retention
+//! fork, restore
 //! window
 //! record
 //! replies
@@ -32,7 +33,7 @@ mod window;
 pub use codec::{CodecError, Reader, Writer};
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::checkpoints::WriteCheckpoints;
-pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_17, Put};
+pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_18, Put};
 pub use commands::contents::Contents;
 pub use commands::copies::{CopiedRange, Copies, FromBodies};
 pub use commands::dry_run::DryRun;
@@ -114,9 +115,10 @@ pub use restore::{
     Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredCheckpoints, RestoredKeys, RestoredSummary,
     RestoredVersion, ToolLinks,
 };
-pub use retention::done_erasures::{DoneErasures, DonePortion};
+pub use retention::done_erasures::{DoneErasures, DonePortion, ERASURES_KEPT_MS};
 pub use retention::due::Due;
 pub use retention::erasure::{Erasure, ErasureRecord, Erasures, ErasuresDone, MAX_LEFT_WITH};
+pub use retention::identity::{Identity, Likeness, Saved};
 pub use retention::overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
 pub use retention::restored_erasures::{MAX_RESTORED_ERASURES, RestoredErasure, RestoredErasures};
 pub use retention::trims::{MAX_TRIMS, Trim, Trims};

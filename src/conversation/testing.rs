@@ -98,14 +98,14 @@ impl Harness {
             conversation: None,
             index: 0,
             now_ms: 1_700_000_000_000,
-            rules: Rules::Protocol16,
+            rules: Rules::Protocol18,
             latest_clock_ms: None,
         }
     }
 
     /// A harness whose conversation will begin at this version, as after an erasure.
     pub(super) fn of_generation(first_version: u64) -> Harness {
-        let erasure = Erasure { next_version: first_version, index: 0, at_ms: 0, expired: false };
+        let erasure = Erasure { next_version: first_version, ..Erasure::default() };
         let erasure = (first_version > 0).then_some(erasure);
         let store = MemoryStore { erasure, ..MemoryStore::default() };
         Harness { store, ..Harness::new() }
@@ -119,8 +119,11 @@ impl Harness {
     /// The command that a proposer would make.
     pub(super) fn command(&self, guard: Guard, action: Action) -> Command {
         let command = Command { guard, ..Command::new(self.id.clone(), self.now_ms, action) };
-        let mut command = command.under(self.rules);
+        let mut command = command.under(self.rules.min(Rules::Protocol16));
         self.latest_clock_ms.inspect(|latest_ms| command.count_expiry_from(*latest_ms));
+        if self.rules == Rules::Protocol18 {
+            command.identify_erased();
+        }
         command
     }
 

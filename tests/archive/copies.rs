@@ -3,7 +3,8 @@
 use std::process::Output;
 
 use reqwest::Method;
-use support::client::Client;
+use serde_json::json;
+use support::client::{Client, message};
 use support::process::Process;
 use support::{small_node, test_dir, until, word};
 use tempfile::TempDir;
@@ -90,6 +91,41 @@ async fn an_erasure_after_a_restore_waits_until_the_old_cluster_is_retired() {
     new.is_done(&erasure).await;
     assert_eq!([&erased, &kept].map(|word| events_with(&world, word)), ["0", "1"]);
     assert!(new.run(&world, &["archive", "verify"]).status.success());
+}
+
+/// After the restore, the new cluster reaches the same versions with other contents.
+#[tokio::test(flavor = "multi_thread")]
+async fn retiring_deletes_no_lost_summary_or_queued_message() {
+    let Some(mut world) = World::start() else { return };
+    let queue = async |client: &Client, id: &str, text: &str| {
+        client.put(&format!("/v1/conversations/{id}/replies/r1"), &json!({"format": "text"})).await.expect(201);
+        let queued = json!({"event": message(text), "if_replying": "queue"});
+        client.post(&format!("/v1/conversations/{id}/events"), &queued).await.expect(202);
+    };
+    let go_on = async |client: &Client, text: &str| {
+        queue(client, "queued", text).await;
+        let summary = json!({"to_seq": 1, "replacement": [message(text)]});
+        client.post("/v1/conversations/summarised/compact", &summary).await.expect(200);
+    };
+    for id in ["joined", "queued", "summarised"] {
+        chat(&world.client, id).await;
+    }
+    queue(&world.client, "joined", "saved").await;
+    let dir = test_dir();
+    let backup = dir.path().join("backup").display().to_string();
+    assert!(fastpaca(&["backup", &backup, "--url", &world.process.url("")], &world.url).status.success());
+    go_on(&world.client, "lost").await;
+    world.caught_up().await;
+    let old = world.cluster_id().await;
+    world.process.kill();
+
+    let new = Neighbour::start(&world);
+    assert!(new.run(&world, &["restore", "--from-backup", &backup]).status.success());
+    go_on(&new.client, "next").await;
+    new.client.append("joined", "after the queued one").await.expect(201);
+    new.caught_up().await;
+    let rejected = new.run(&world, &["archive", "retire", &old]);
+    assert!(text(&rejected.stderr).contains(r#"such as ["queued", "summarised"]"#), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

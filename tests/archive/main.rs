@@ -5,6 +5,7 @@
 mod commands;
 mod contents;
 mod copies;
+mod disaster;
 mod erasing;
 mod faults;
 mod leaders;

@@ -88,13 +88,17 @@ pub(crate) async fn erasures(
     let ErasurePage { erased, next, forgotten_ms, applied_entries, has_lost_entries, source } =
         scope.app.shards.erasures(query).await?;
     let mut json = Json::with_capacity(64 + 128 * erased.len());
-    json.raw(r#"{"erasures":"#).list(&erased, |json, Erased { id, seq, below_version, at_ms }| {
+    json.raw(r#"{"erasures":"#).list(&erased, |json, Erased { id, seq, below_version, at_ms, identity }| {
         json.raw(format!(r#"{{"digest":"{:032x}""#, u128::from_be_bytes(*id)));
         if *seq > 0 {
             json.raw(r#","seq":"#).number(*seq);
         }
         json.raw(r#","below_version":"#).number(*below_version);
-        json.raw(r#","erased_at":"#).time(*at_ms).raw("}");
+        json.raw(r#","erased_at":"#).time(*at_ms);
+        if let Some(identity) = identity {
+            json.raw(r#","identity":"#).raw(json!(identity).to_string());
+        }
+        json.raw("}");
     });
     json.raw(r#","next":"#).optional(next).raw(r#","forgotten_ms":"#).number(forgotten_ms);
     json.raw(r#","applied_entries":"#).optional(applied_entries);
@@ -189,16 +193,15 @@ fn node(hex: &str) -> Result<u128, ApiError> {
     u128::from_str_radix(hex, 16).map_err(|_| ApiError::InvalidRequest("a source must be a node's ID".into()))
 }
 
-/// `?group=&after=&since_ms=&consistency=`.
+/// `?group=&after=&consistency=`.
 pub(crate) struct ErasuresSince(ErasuresQuery);
 
 impl FromQuery for ErasuresSince {
     fn from_query(params: &Query<'_>) -> Result<ErasuresSince, ApiError> {
         let group = group(params)?;
         let after = number(params, "after")?;
-        let since_ms = number(params, "since_ms")?;
         let is_local = ReadOptions::from_query(params)?.consistency == Consistency::Local;
-        Ok(ErasuresSince(ErasuresQuery { group, after, since_ms, is_local }))
+        Ok(ErasuresSince(ErasuresQuery { group, after, since_ms: 0, is_local }))
     }
 }
 

@@ -15,11 +15,9 @@ use super::event_name::EventName;
 use crate::cli::arguments::pair;
 use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::Listing;
-use crate::cli::missing::Missing;
 use crate::cli::operator::backup::erased;
-use crate::cli::rescue::Rescue;
 use crate::cli::responses::parse;
-use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
+use crate::cli::{Failed, remark, show};
 use crate::config::Config;
 
 /// How often to ask whether an erasure is done. That can take hours.
@@ -60,8 +58,8 @@ pub(crate) struct ErasuresArgs {
     /// The number that `erase` printed.
     #[arg(required_unless_present = "since")]
     number: Option<u64>,
-    /// Instead, list everything that was erased since this time, for `restore --erasures`. The list has
-    /// hashed IDs.
+    /// Instead, list all erasures that the cluster remembers, for `restore --erasures`. Exits with 3 if any
+    /// since this time may be missing. The list has hashed IDs.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with_all = ["number", "wait", "json"])]
     since: Option<Timestamp>,
     /// Wait until it is done.
@@ -213,16 +211,8 @@ fn told(client: &Client, id: &str, erasure: Option<u64>) -> Result<u64, String> 
 pub(crate) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let Some(number) = args.number else {
-        let rescue = Rescue::begin(&client).await?;
-        let since = args.since.unwrap_or_default();
-        let remembered = erased::since(&rescue, since).await?;
-        let missing = Missing::of_groups(rescue.lost(|_| true));
-        let forgotten = remembered.forgotten_after(since);
-        show::put(erased::file_of(&remembered.erasures, missing.clone(), forgotten.clone()).as_bytes())?;
-        missing.check("the list")?;
-        let Some(until) = forgotten else { return Ok(String::new()) };
-        let why = format!("the list is incomplete: {}", erased::why_forgotten(&until));
-        return Err(Failed { why, code: EXIT_INCOMPLETE });
+        erased::list::print(&client, args.since.unwrap_or_default()).await?;
+        return Ok(String::new());
     };
     if args.wait {
         return Ok(done(&client, number).await?);

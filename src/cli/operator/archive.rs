@@ -4,19 +4,17 @@
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use futures_util::future::{BoxFuture, LocalBoxFuture};
-use http::Method;
 
-use super::backup::erased::Erased;
-use super::backup::inherited::Inherited;
+use super::backup::erased::{self, Erased};
 use super::digests;
 use super::restoring;
 use super::restoring::{Expiries, Omitted};
 use crate::archive::{self, ArchivedErasure, Log, RestoreError, Restored, Target};
 use crate::cli::client::{Client, NodeArgs};
 use crate::cli::listing::Listing;
-use crate::cli::{Failed, progress};
+use crate::cli::{Failed, progress, quorum, remark};
 use crate::config::Config;
-use crate::conversation::{ConversationId, Expiry};
+use crate::conversation::{ConversationId, Expiry, Saved};
 use crate::shards::DigestPage;
 
 const NO_URL: &str = "FASTPACA_POSTGRES_URL is not set";
@@ -62,7 +60,12 @@ pub(crate) async fn run(args: &ArchiveArgs, config: &Config) -> Result<String, F
         ArchiveCommand::Verify { conversation } => verify(&node, conversation.as_deref(), config).await,
         ArchiveCommand::Retire { cluster, force } => {
             let successor = node.cluster().await?;
-            let deleted = archive::retire(postgres(config)?, *cluster, successor, *force).await?;
+            let mut erased = Erased::default();
+            if !force && let Err(why) = erased.add_target(&node.0).await {
+                remark(&format!("warning: erased conversations count as missing: {why}"));
+            }
+            let was_erased = |id: &_, saved: &_| erased.has_exactly(id, saved);
+            let deleted = archive::retire(postgres(config)?, *cluster, successor, *force, was_erased).await?;
             Ok(format!("deleted {deleted} conversations of cluster {cluster:032x}\n"))
         }
     }
@@ -84,18 +87,22 @@ pub(crate) async fn restore(
     client: Client,
     cluster: Option<u128>,
     erased: Erased,
-    inherited: Inherited,
     expiries: Expiries,
     config: &Config,
 ) -> Result<String, String> {
     let bar = progress::counting("restoring", None);
     let mut progress = |restored: &Restored| bar.set_position(restored.versions);
-    let mut target = Filled { node: Node(client), erased, inherited, expiries };
+    let mut target = Filled { node: Node(client), erased, expiries, omitted: Omitted::default() };
     let restored = archive::restore(postgres(config)?, cluster, &mut target, &mut progress).await?;
     bar.finish_and_clear();
-    let Restored { conversations, versions, erased, expired, failed } = restored;
+    let Restored { cluster, conversations, versions, expired, failed } = restored;
+    let Filled { node, erased, omitted, .. } = target;
+    erased.bequeath(&node.0).await?;
+    let cluster_id = format!("{cluster:032x}");
+    let archive =
+        erased::Restored { name: "the archive", cluster_id, complete_until: None, with_archive: false };
     let restored = format!("{conversations} conversations with {versions} versions");
-    Omitted { erased, expired, failed }.report(&restored, expiries)
+    Omitted { expired, failed, ..omitted }.report(&restored, &erased.undone(&archive), expiries)
 }
 
 fn postgres(config: &Config) -> Result<&str, String> {
@@ -111,8 +118,7 @@ struct Node(Client);
 
 impl Node {
     async fn cluster(&self) -> Result<u128, String> {
-        let status = self.0.ask(Method::GET, "/v1/cluster").await?;
-        cluster_id(status["cluster_id"].as_str().ok_or("the node belongs to no cluster yet")?)
+        cluster_id(&quorum::cluster_id(&self.0).await?)
     }
 }
 
@@ -143,8 +149,8 @@ impl Log for Node {
 struct Filled {
     node: Node,
     erased: Erased,
-    inherited: Inherited,
     expiries: Expiries,
+    omitted: Omitted,
 }
 
 impl Target for Filled {
@@ -153,20 +159,14 @@ impl Target for Filled {
     }
 
     fn take_erasures(&mut self, erasures: Vec<ArchivedErasure>) -> LocalBoxFuture<'_, Result<(), String>> {
-        Box::pin(async move {
-            for pending in erasures.iter().filter(|erasure| erasure.is_pending) {
-                self.erased.leave_out(pending.id, pending.seq, pending.below_version);
-            }
-            let erased_there = Erased::of_cluster(&self.node.0).await?;
-            self.inherited.add_archive(&erasures);
-            std::mem::take(&mut self.inherited).send(&self.node.0, &erased_there).await?;
-            self.erased.extend(erased_there);
-            Ok(())
-        })
+        self.erased.add_restored_archive(&erasures);
+        Box::pin(self.erased.add_target(&self.node.0))
     }
 
-    fn is_erased(&self, id: &ConversationId, first_version: u64) -> bool {
-        self.erased.has(id, first_version)
+    fn leaves_out(&mut self, id: &ConversationId, saved: &Saved) -> bool {
+        let verdict = self.erased.judge(id, saved);
+        self.omitted.note(id, &verdict);
+        verdict.leaves_out()
     }
 
     fn renew(&self, expiry: Expiry) -> Option<Expiry> {

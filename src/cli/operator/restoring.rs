@@ -8,13 +8,14 @@ use http::Method;
 use serde::Deserialize;
 use tokio::time::sleep;
 
+use super::backup::erased::Verdict;
 use crate::archive::RestoreError;
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
 use crate::cli::remark;
 use crate::cli::responses::parse;
 use crate::cli::show::on_one_line;
 use crate::clock::now_ms;
-use crate::conversation::Expiry;
+use crate::conversation::{ConversationId, Expiry};
 
 pub(super) const PATH: &str = "/internal/restore";
 
@@ -54,8 +55,23 @@ pub(crate) struct Omitted {
 }
 
 impl Omitted {
-    /// Names each conversation that has failed. Returns the text to print, as an error if there is one.
-    pub(crate) fn report(mut self, restored: &str, expiries: Expiries) -> Result<String, String> {
+    /// Counts a conversation that is left out, and names one that was not identified.
+    pub(in crate::cli) fn note(&mut self, id: &ConversationId, verdict: &Verdict) {
+        self.erased += u64::from(verdict.leaves_out());
+        if let Some(text) = verdict.remark() {
+            remark(&on_one_line(&format!("{id}: {text}")));
+        }
+    }
+
+    /// Says what is `undone`, and names each conversation that has failed. Returns the text to print, as an
+    /// error if there is one.
+    pub(crate) fn report(
+        mut self,
+        restored: &str,
+        undone: &[String],
+        expiries: Expiries,
+    ) -> Result<String, String> {
+        undone.iter().for_each(|warning| remark(&on_one_line(warning)));
         let mut text = format!("restored {restored}");
         for (why, count) in [("erased", self.erased), ("expired", self.expired)] {
             if count > 0 {

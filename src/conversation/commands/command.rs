@@ -24,10 +24,10 @@ use crate::record::state::Counted;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
-/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.5.0.
-pub const OLDEST_PROTOCOL: u16 = 16;
-/// The peer protocol of all commands, reads and calls that nodes of release 0.5.0 do not know.
-pub const PROTOCOL_17: u16 = 17;
+/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.6.0.
+pub const OLDEST_PROTOCOL: u16 = 17;
+/// The peer protocol of all commands, reads and calls that nodes of release 0.6.0 do not know.
+pub const PROTOCOL_18: u16 = 18;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
@@ -79,7 +79,14 @@ impl Command {
     /// For a proposer that does not know whether its own clock or a later one is right.
     pub fn count_expiry_from(&mut self, latest_ms: u64) {
         self.latest_clock_ms = Some(latest_ms);
-        self.rules = Rules::Protocol16;
+        self.rules = self.rules.max(Rules::Protocol16);
+    }
+
+    /// Makes an erasure or a redaction record the [identity](crate::Identity) of what it destroys.
+    pub fn identify_erased(&mut self) {
+        if matches!(self.action, Action::Erase | Action::Expire | Action::Redact { .. }) {
+            self.rules = Rules::Protocol18;
+        }
     }
 
     /// The time from which an expiry counts, for a change that is dated `at_ms`.
@@ -89,7 +96,7 @@ impl Command {
 
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub fn required_protocol(&self) -> u16 {
-        if self.latest_clock_ms.is_some() { PROTOCOL_17 } else { self.action.required_protocol() }
+        if self.rules >= Rules::Protocol18 { PROTOCOL_18 } else { self.action.required_protocol() }
     }
 
     /// Whether the command may have another effect under [`Rules::Protocol8`].

@@ -8,7 +8,7 @@
 //! first outcome.
 
 use super::apply::{Applying, ChangeTo, Effects};
-use super::command::Action;
+use super::command::{Action, Command};
 use super::outcome::Outcome;
 use crate::Conversation;
 use crate::messages::message::NewMessage;
@@ -17,6 +17,7 @@ use crate::record::idempotency::IdempotencyRecord;
 use crate::record::rejection::{Rejection, Stopped};
 use crate::record::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
 use crate::retention::erasure::{Erasure, ErasureRecord};
+use crate::retention::identity::Identity;
 
 /// Applies `Erase` and `Expire`: the store removes the conversation. A retry gets the same outcome.
 pub(crate) fn erase(
@@ -31,7 +32,13 @@ pub(crate) fn erase(
     };
     // A conversation that was restored may have lower versions than one that was erased before.
     let next_version = before.map_or(0, |before| before.next_version).max(conversation.version() + 1);
+    let identity = if conversation.is_hidden() {
+        before.and_then(|before| before.identity)
+    } else {
+        entry.identity_of(conversation)?
+    };
     let erasure = Erasure {
+        identity,
         next_version: next_version.min(MAX_COUNT),
         index: entry.index,
         at_ms: entry.command.now_ms,
@@ -47,6 +54,14 @@ pub(crate) fn erase(
         erased: Some(erasure),
         ..Effects::of(Outcome::Erased { index: entry.index })
     })
+}
+
+impl Applying<'_> {
+    /// What an erasure records of the conversation.
+    fn identity_of(&self, conversation: &Conversation) -> Result<Option<Identity>, HistoryError> {
+        let Command { id, rules, .. } = self.command;
+        rules.identifies_erased().then(|| conversation.identity(id, self.outside)).transpose()
+    }
 }
 
 impl ChangeTo<'_> {
@@ -66,6 +81,8 @@ impl ChangeTo<'_> {
         let outside = entry.outside;
         let first_open = self.conversation.open_first_seq();
         let mut events = self.log().events();
+        let event_ms = events.get(instances[0])?.inserted_at_ms;
+        let identity = entry.identity_of(self.conversation)?.map(|of| Identity { event_ms, ..of });
         let mut placeholders = Vec::new();
         let mut runs = Vec::<EventRun>::new();
         let mut idempotency_put = Vec::new();
@@ -121,13 +138,13 @@ impl ChangeTo<'_> {
             full_changes,
             idempotency_put,
             event_ids,
-            ..self.redacted_outcome(instances)
+            ..self.redacted_outcome(instances, identity)
         })
     }
 
     /// The outcome of a redaction. It names the summaries that may still repeat some of the message. The
     /// erasure names the original, since every backup that has the message has that instance.
-    fn redacted_outcome(&self, instances: &[u64]) -> Effects {
+    fn redacted_outcome(&self, instances: &[u64], identity: Option<Identity>) -> Effects {
         let Applying { index, command, .. } = *self.entry;
         let at_ms = command.now_ms;
         let conversation = &*self.conversation;
@@ -140,7 +157,7 @@ impl ChangeTo<'_> {
         let record = ErasureRecord {
             id: command.id.digest(),
             seq: instances[0],
-            erasure: Erasure { next_version: version, index, at_ms, expired: false },
+            erasure: Erasure { next_version: version, index, at_ms, expired: false, identity },
             named_ms: at_ms,
             is_archived: conversation.archived_version.is_some(),
         };
@@ -189,8 +206,8 @@ mod tests {
     use super::*;
     use crate::testing::{Harness, append, put, text};
     use crate::{
-        ConversationId, EVENT_RUN, ErasuresDone, FrameLocation, GroupCommand, Idempotency, PartKind, Write,
-        Written,
+        ConversationId, EVENT_RUN, ErasuresDone, FrameLocation, GroupCommand, Idempotency, PartKind, Rules,
+        Write, Written,
     };
 
     #[test]
@@ -202,7 +219,7 @@ mod tests {
         for len in 0..encoded.len() {
             assert!(GroupCommand::decode(encoded.slice(..len), FrameLocation::default()).is_err(), "{len}");
         }
-        let erasure = Erasure { next_version: 300, index: 7, at_ms: 9, expired: false };
+        let erasure = Erasure { next_version: 300, index: 7, at_ms: 9, ..Erasure::default() };
         let record = ErasureRecord { id: [5; 16], seq: 0, erasure, named_ms: 10, is_archived: true };
         let encoded = record.encode();
         assert_eq!(encoded, [&[1][..], &[5; 16], b"\x00\xac\x02\x07\x09\x0a\x01"].concat());
@@ -210,6 +227,10 @@ mod tests {
         let expired = ErasureRecord { erasure: Erasure { expired: true, ..erasure }, ..record };
         assert_eq!(expired.encode().last(), Some(&3));
         assert_eq!(ErasureRecord::decode(expired.encode()), Ok(expired));
+        let identity = Some(Identity { created_ms: 1, first_event_ms: 2, event_ms: 3 });
+        let identified = ErasureRecord { erasure: Erasure { identity, ..erasure }, ..record };
+        assert!(identified.encode().ends_with(b"\x0a\x05\x01\x02\x03"));
+        assert_eq!(ErasureRecord::decode(identified.encode()), Ok(identified));
         assert!((0..encoded.len()).all(|len| ErasureRecord::decode(encoded.slice(..len)).is_err()));
         let abc = ConversationId::parse("abc").unwrap().digest();
         assert_eq!(abc, 0xba78_16bf_8f01_cfea_4141_40de_5dae_2223_u128.to_be_bytes(), "FIPS 180-2, B.1");
@@ -233,6 +254,19 @@ mod tests {
             // Whatever comes late changes nothing.
             assert_eq!(real.apply(Action::Erase), Outcome::Erased { index });
             assert_eq!(real.apply(append(vec![text(1)])), Outcome::Rejected(Rejection::NotFound));
+        }
+    }
+
+    #[test]
+    fn only_the_newest_rules_record_what_was_erased() {
+        let identity = Identity { created_ms: 7, first_event_ms: 7, event_ms: 0 };
+        for (rules, expected) in [(Rules::Protocol16, None), (Rules::Protocol18, Some(identity))] {
+            let mut real = Harness { rules, now_ms: 7, ..Harness::new() };
+            real.apply(put());
+            real.apply(append(vec![text(1)]));
+            real.now_ms += 1;
+            real.apply(Action::Erase);
+            assert_eq!(real.store.erasure.unwrap().identity, expected);
         }
     }
 

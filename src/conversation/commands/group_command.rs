@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, Command, OLDEST_PROTOCOL};
+use super::command::{Action, Command, OLDEST_PROTOCOL, PROTOCOL_18};
+use crate::ConversationId;
 use crate::codec::CodecError;
 use crate::messages::codec::FrameLocation;
 use crate::messages::message::Location;
@@ -34,6 +35,8 @@ impl GroupCommand {
     pub fn required_protocol(&self) -> u16 {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
+            GroupCommand::RestoredErasures(restored) if restored.has_identities() => PROTOCOL_18,
+            GroupCommand::Overdue(overdue) if overdue.identifies_erased() => PROTOCOL_18,
             GroupCommand::RestoredErasures(_)
             | GroupCommand::Watermarks(_)
             | GroupCommand::Trims(_)
@@ -59,11 +62,11 @@ impl GroupCommand {
             Some(&(trims::FORMAT | trims::FORMAT_PLANNED | trims::FORMAT_WITH_SYSTEM)) => {
                 Trims::decode(bytes).map(GroupCommand::Trims)
             }
-            Some(&(overdue::FORMAT | overdue::FORMAT_ERASING)) => {
+            Some(&(overdue::FORMAT | overdue::FORMAT_ERASING | overdue::FORMAT_IDENTIFYING)) => {
                 OverdueConversations::decode(bytes).map(GroupCommand::Overdue)
             }
             Some(&erasure::FORMAT_DONE) => ErasuresDone::decode(bytes).map(GroupCommand::ErasuresDone),
-            Some(&restored_erasures::FORMAT) => {
+            Some(&(restored_erasures::FORMAT | restored_erasures::FORMAT_IDENTIFIED)) => {
                 RestoredErasures::decode(bytes).map(GroupCommand::RestoredErasures)
             }
             Some(&chunks::FORMAT) => ChunkWrite::decode(bytes, base).map(GroupCommand::Chunks),
@@ -74,8 +77,13 @@ impl GroupCommand {
 }
 
 impl OverdueConversations {
-    /// What ends each of the conversations.
-    pub fn action(&self) -> Action {
-        if self.erases() { Action::Erase } else { Action::Expire }
+    /// The command that ends one of the conversations.
+    pub fn command(&self, id: &ConversationId) -> Command {
+        let action = if self.erases() { Action::Erase } else { Action::Expire };
+        let mut command = Command::new(id.clone(), self.now_ms(), action);
+        if self.identifies_erased() {
+            command.identify_erased();
+        }
+        command
     }
 }

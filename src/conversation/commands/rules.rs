@@ -13,8 +13,10 @@ pub enum Rules {
     Protocol8,
     /// Release 0.4.0.
     Protocol15,
-    /// Since release 0.5.0.
+    /// Releases 0.5.0 and 0.6.0.
     Protocol16,
+    /// Since release 0.7.0.
+    Protocol18,
 }
 
 impl Rules {
@@ -67,5 +69,10 @@ impl Rules {
     /// The history records a reply to queued messages that ends without output.
     pub(super) fn records_empty_replies(self) -> bool {
         self >= Rules::Protocol16
+    }
+
+    /// The record of an erasure or a redaction has the identity of what was destroyed.
+    pub(super) fn identifies_erased(self) -> bool {
+        self >= Rules::Protocol18
     }
 }

@@ -409,7 +409,7 @@ mod tests {
     fn what_was_erased_a_moment_ago_is_not_created_again() {
         let mut real = Harness::of_generation(1_000);
         let at_ms = real.now_ms - 1_000;
-        real.store.erasure = Some(Erasure { next_version: 1_000, index: 0, at_ms, expired: false });
+        real.store.erasure = Some(Erasure { next_version: 1_000, at_ms, ..Erasure::default() });
         let retry_after_ms = STAYS_ERASED_MS - 1_000;
         let rejected = Outcome::Rejected(Rejection::Erased { retry_after_ms });
         assert_eq!(apply_to(&mut real, &creating()), rejected);

@@ -11,7 +11,7 @@ use super::erasure::ErasuresDone;
 use crate::codec::{CodecError, Reader, Writer};
 
 /// How long an erasure is remembered once it is done.
-const KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
+pub const ERASURES_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
 /// Most done erasures that a group remembers, unless more were done in one step.
 const KEPT_MAX: u64 = 16_384;
 /// Most portions. If there are more, the oldest are joined.
@@ -83,7 +83,7 @@ impl DoneErasures {
 
     /// Whether an entry with this time would forget some erasures.
     pub fn can_forget(&self, now_ms: u64) -> bool {
-        let is_old = |oldest: &DonePortion| oldest.at_ms.saturating_add(KEPT_MS) < now_ms;
+        let is_old = |oldest: &DonePortion| oldest.at_ms.saturating_add(ERASURES_KEPT_MS) < now_ms;
         let total: u64 = self.portions.iter().map(|portion| portion.count).sum();
         self.portions.first().is_some_and(is_old) || (total > KEPT_MAX && self.portions.len() > 1)
     }
@@ -179,12 +179,14 @@ mod tests {
         assert_eq!(erasures.portion_of(9).map(|portion| portion.left_with.len()), Some(1));
         assert_eq!(DoneErasures::decode(erasures.encode()).as_ref(), Ok(&erasures));
 
-        assert!(!erasures.can_forget(1_000 + KEPT_MS) && erasures.can_forget(1_001 + KEPT_MS));
-        erasures.finish(40, &done(25, 1_001 + KEPT_MS), 0);
+        assert!(
+            !erasures.can_forget(1_000 + ERASURES_KEPT_MS) && erasures.can_forget(1_001 + ERASURES_KEPT_MS)
+        );
+        erasures.finish(40, &done(25, 1_001 + ERASURES_KEPT_MS), 0);
         assert_eq!((erasures.forgotten(), erasures.upto(), erasures.changed_index()), (10, 25, 40));
         assert_eq!(erasures.forgotten_ms(), 1_000);
         assert_eq!([10, 11].map(|index| at(&erasures, index)), [None, Some(2_000)]);
-        erasures.finish(50, &done(25, 9_000 + KEPT_MS), 0);
+        erasures.finish(50, &done(25, 9_000 + ERASURES_KEPT_MS), 0);
         assert_eq!((erasures.forgotten(), erasures.upto()), (25, 25));
         assert!(!erasures.is_empty());
     }

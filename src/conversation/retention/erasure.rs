@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 
+use super::identity::Identity;
 use crate::ConversationId;
 use crate::codec::{CodecError, Reader, Writer};
 use crate::id::IdDigest;
 use crate::record::runs::HistoryError;
 
 /// What an erased conversation leaves behind.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Erasure {
     /// The first version of the id's next generation. All versions of earlier generations are below it.
     pub next_version: u64,
@@ -17,6 +18,8 @@ pub struct Erasure {
     pub at_ms: u64,
     /// Its time was over: no client asked for the erasure.
     pub expired: bool,
+    /// What was destroyed. `None` under the rules of release 0.6.0 and earlier.
+    pub identity: Option<Identity>,
 }
 
 /// What a group keeps of an erasure, under the Raft index of an entry.
@@ -38,9 +41,11 @@ pub struct ErasureRecord {
 }
 
 const RECORD_FORMAT: u8 = 1;
-/// Bits of the last byte of a record.
+/// Bits of the flags of a record.
 const ARCHIVED: u8 = 1;
 const EXPIRED: u8 = 1 << 1;
+/// The identity follows the flags.
+const IDENTIFIED: u8 = 1 << 2;
 
 impl ErasureRecord {
     /// The record for a later entry that names the same conversation.
@@ -50,7 +55,7 @@ impl ErasureRecord {
 
     /// The record for a command that brings the message of a redacted event once more.
     pub(crate) fn of_repeated_event(id: &ConversationId, seq: u64, at_ms: u64) -> ErasureRecord {
-        let erasure = Erasure { next_version: 0, index: 0, at_ms, expired: false };
+        let erasure = Erasure { at_ms, ..Erasure::default() };
         ErasureRecord { id: id.digest(), seq, erasure, named_ms: at_ms, is_archived: false }
     }
 
@@ -73,7 +78,9 @@ impl ErasureRecord {
         out.varint(self.erasure.at_ms);
         out.varint(self.named_ms);
         let of = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        out.u8(of(self.is_archived, ARCHIVED) | of(self.erasure.expired, EXPIRED));
+        let Erasure { expired, identity, .. } = self.erasure;
+        out.u8(of(self.is_archived, ARCHIVED) | of(expired, EXPIRED) | of(identity.is_some(), IDENTIFIED));
+        identity.inspect(|identity| identity.write_to(&mut out));
         out.finish()
     }
 
@@ -86,11 +93,12 @@ impl ErasureRecord {
         let at_ms = input.varint()?;
         let named_ms = input.varint()?;
         let flags = input.u8()?;
-        if flags & !(ARCHIVED | EXPIRED) != 0 {
+        if flags & !(ARCHIVED | EXPIRED | IDENTIFIED) != 0 {
             return Err(CodecError::Invalid("flags"));
         }
+        let identity = (flags & IDENTIFIED != 0).then(|| Identity::read_from(&mut input)).transpose()?;
         input.expect_end()?;
-        let erasure = Erasure { next_version, index, at_ms, expired: flags & EXPIRED != 0 };
+        let erasure = Erasure { next_version, index, at_ms, expired: flags & EXPIRED != 0, identity };
         Ok(ErasureRecord { id, seq, erasure, named_ms, is_archived: flags & ARCHIVED != 0 })
     }
 }

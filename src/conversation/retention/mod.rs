@@ -3,6 +3,7 @@
 pub(crate) mod done_erasures;
 pub(crate) mod due;
 pub(crate) mod erasure;
+pub(crate) mod identity;
 pub(crate) mod overdue;
 pub(crate) mod restored_erasures;
 pub(crate) mod trims;

@@ -14,6 +14,8 @@ pub const MAX_OVERDUE: usize = 512;
 pub(crate) const FORMAT: u8 = 0x86;
 /// First byte of an entry that a node of an earlier build wrote. `Erase` ends the conversations.
 pub(crate) const FORMAT_ERASING: u8 = 0x84;
+/// As [`FORMAT`], and the erasures record identities. It came with peer protocol 18.
+pub(crate) const FORMAT_IDENTIFYING: u8 = 0x8b;
 
 /// A conversation whose time is over.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,6 +53,15 @@ impl OverdueConversations {
         self.format == FORMAT_ERASING
     }
 
+    /// Makes the erasures record the [identities](crate::Identity) of the conversations.
+    pub fn identify_erased(&mut self) {
+        self.format = FORMAT_IDENTIFYING;
+    }
+
+    pub(crate) fn identifies_erased(&self) -> bool {
+        self.format == FORMAT_IDENTIFYING
+    }
+
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
@@ -72,7 +83,10 @@ impl OverdueConversations {
     }
 
     pub fn decode(bytes: Bytes) -> Result<OverdueConversations, CodecError> {
-        let format = if bytes.first() == Some(&FORMAT_ERASING) { FORMAT_ERASING } else { FORMAT };
+        let format = match bytes.first() {
+            Some(&format @ (FORMAT_ERASING | FORMAT_IDENTIFYING)) => format,
+            _ => FORMAT,
+        };
         let mut input = Reader::new(bytes, format)?;
         let now_ms = input.varint()?;
         let count = input.count()?;
@@ -117,10 +131,14 @@ mod tests {
         let older = Bytes::from_static(b"\x84\x09\x01\x01a\x05");
         let read = OverdueConversations::decode(older.clone()).unwrap();
         assert_eq!(
-            (read.as_slice(), read.now_ms(), read.action()),
+            (read.as_slice(), read.now_ms(), read.command(&read.as_slice()[0].id).action),
             (&[overdue("a", 5)][..], 9, Action::Erase)
         );
         assert_eq!(read.encode(), older);
+        let mut identifying = OverdueConversations::new(9, vec![overdue("a", 5)]);
+        identifying.identify_erased();
+        assert_eq!(&identifying.encode()[..], b"\x8b\x09\x01\x01a\x05");
+        assert_eq!(OverdueConversations::decode(identifying.encode()), Ok(identifying));
     }
 
     proptest! {

@@ -188,9 +188,7 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
     model.rewound = match real.rules {
         // A summary over a rewound message kept its ID taken.
         Rules::Protocol7 => rewound.map(|summary| (summary.from_seq, summary.to_seq)).collect(),
-        Rules::Protocol8 | Rules::Protocol15 | Rules::Protocol16 => {
-            real.current().transcript_at(&real.id, &real.store, u64::MAX).unwrap().skipped.ranges().to_vec()
-        }
+        _ => real.current().transcript_at(&real.id, &real.store, u64::MAX).unwrap().skipped.ranges().to_vec(),
     };
 }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use super::host::SaidQuery;
 use super::{Listed, Others};
-use crate::conversation::{ConversationId, PROTOCOL_17};
+use crate::conversation::ConversationId;
 use crate::formats::others::{Chat, ChatKey, Coverage, Place, Said};
 use crate::shards::reads::turns::CONCURRENT;
 use crate::shards::routing::placement::{GROUPS, group_of};
@@ -121,8 +121,6 @@ impl Shards {
         &self,
         others: &Others,
     ) -> Result<(OwnedSemaphorePermit, SemaphorePermit<'_>), ReadError> {
-        // An older node would count a reference as its few characters.
-        self.require_protocol(PROTOCOL_17).await?;
         let turns = async {
             let own = self.0.scan_turns.of_searcher(others.searcher).await;
             (own, self.0.others.searches.acquire().await.expect("it is never closed"))

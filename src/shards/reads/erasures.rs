@@ -87,13 +87,12 @@ impl Attached {
 
 fn page(replica: &dyn LocalReplica, query: ErasuresQuery) -> Result<ErasurePage, StoreError> {
     let store = replica.store();
-    let ErasuresQuery { after, since_ms, .. } = query;
-    let records = store.erasures_from(after.saturating_add(1), PAGE)?;
+    let records = store.erasures_from(query.after.saturating_add(1), PAGE)?;
     let erased = records.iter().filter(|(_, record)| !record.is_repeated_event());
     let erased = erased.map(|(_, record)| Erased::from(record));
     Ok(ErasurePage {
         next: records.last().map(|(at, _)| *at),
-        erased: erased.filter(|erased| erased.at_ms >= since_ms).collect(),
+        erased: erased.collect(),
         forgotten_ms: store.done_erasures()?.forgotten_ms(),
         applied_entries: Some(store.applied().map_or(0, |at| at.index + 1)),
         has_lost_entries: replica.has_lost_entries(),

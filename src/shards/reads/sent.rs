@@ -55,13 +55,7 @@ impl Shards {
         options: ReadOptions,
     ) -> Result<Option<SentPage>, ReadError> {
         match self.ask(id, options, ReadRequest::Sent(query)).await? {
-            Some(ReadResponse::Sent(mut page)) => {
-                // A node of release 0.5.0 leaves such ranges as they are.
-                for (.., fate) in page.ranges.iter_mut().filter(|(.., fate)| fate.is_folded()) {
-                    *fate = Fate::Unknown;
-                }
-                Ok(Some(page))
-            }
+            Some(ReadResponse::Sent(page)) => Ok(Some(page)),
             other => none(other),
         }
     }

@@ -262,7 +262,7 @@ fn the_state_of_an_erasure_survives_a_round_trip() {
 
 #[test]
 fn a_page_of_erasures_survives_a_round_trip() {
-    let erased = Erased { id: [7; 16], seq: 0, below_version: 85, at_ms: 1 };
+    let erased = Erased { id: [7; 16], seq: 0, below_version: 85, at_ms: 1, identity: None };
     let page = ErasurePage {
         erased: vec![erased],
         next: Some(9),

@@ -9,7 +9,7 @@ use super::attempt::Deadline;
 use super::placement::group_of;
 use super::search::Search;
 use crate::clock::{TOLERANCE, later_ms, now_ms};
-use crate::conversation::{Action, Command, GroupCommand, PROTOCOL_17};
+use crate::conversation::{Action, Command, GroupCommand, PROTOCOL_18};
 use crate::shards::{Shards, Unavailable};
 
 impl Shards {
@@ -23,11 +23,11 @@ impl Shards {
             Box::pin(attached.await_time(group, Deadline::after(self.0.request_timeout))).await?;
         }
         command.now_ms = now_ms();
-        match later_ms() {
-            None => {}
-            Some(later_ms) if self.requires_protocol(PROTOCOL_17) => command.count_expiry_from(later_ms),
-            // Older nodes know only one time for each command.
-            Some(later_ms) => command.now_ms = later_ms,
+        if let Some(later_ms) = later_ms() {
+            command.count_expiry_from(later_ms);
+        }
+        if self.requires_protocol(PROTOCOL_18) {
+            command.identify_erased();
         }
         Ok(command.encode())
     }

@@ -120,7 +120,6 @@ async fn any_node_lists_what_was_erased() {
         assert!(page.applied_entries > before.applied_entries);
         let local = list(node, ErasuresQuery { is_local: true, ..query }).await;
         assert_eq!(local.erased.is_empty(), local.applied_entries < page.applied_entries, "{local:?}");
-        assert!(list(node, ErasuresQuery { since_ms: u64::MAX, ..query }).await.erased.is_empty());
     }
     // An older leader knows no erasures. Any other rejection says nothing.
     let fail = |fault| cluster.net.faults.lock().push_back((Method::Erasures, fault));

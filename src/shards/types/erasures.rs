@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::errors::Unavailable;
-use crate::conversation::{ConversationId, ErasureRecord, IdDigest, MAX_LEFT_WITH};
+use crate::conversation::{ConversationId, Erasure, ErasureRecord, IdDigest, Identity, MAX_LEFT_WITH};
 use crate::shards::routing::placement::group_of;
 use crate::store::WipeReport;
 
@@ -62,7 +62,7 @@ pub struct ErasuresQuery {
     pub group: u16,
     /// Only those by entries of the group's log after this index.
     pub after: u64,
-    /// Only those since this time.
+    /// Always 0, and ignored. Nodes of release 0.6.0 leave out what is dated earlier.
     pub since_ms: u64,
     /// No leader is needed: a replica responds with what it has applied.
     #[serde(default)]
@@ -80,8 +80,7 @@ pub struct ErasurePage {
     /// How many entries of the group's log the replica had applied. Older nodes do not report it.
     #[serde(default)]
     pub applied_entries: Option<u64>,
-    /// Whether the replica knows that it may lack entries that it had acknowledged. Release 0.5.0 does not
-    /// report it.
+    /// Whether the replica knows that it may lack entries that it had acknowledged.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_lost_entries: bool,
     /// The node whose replica was chosen, for a query that needs no leader.
@@ -100,11 +99,14 @@ pub struct Erased {
     /// event, the version that redacted it.
     pub below_version: u64,
     pub at_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
 }
 
 impl From<&ErasureRecord> for Erased {
     fn from(ErasureRecord { id, seq, erasure, .. }: &ErasureRecord) -> Self {
-        Self { id: *id, seq: *seq, below_version: erasure.next_version, at_ms: erasure.at_ms }
+        let Erasure { next_version, at_ms, identity, .. } = *erasure;
+        Self { id: *id, seq: *seq, below_version: next_version, at_ms, identity }
     }
 }
 

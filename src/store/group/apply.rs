@@ -237,8 +237,7 @@ impl GroupStore {
         for OverdueConversation { id, .. } in overdue.as_slice() {
             self.load(&mut state, id)?;
             if !state.records.get(id).is_some_and(has_time) {
-                let erase = Command::new(id.clone(), overdue.now_ms(), overdue.action());
-                let outcome = self.execute(&mut state, at.index, &erase, &[])?;
+                let outcome = self.execute(&mut state, at.index, &overdue.command(id), &[])?;
                 conversations += u32::from(outcome == Some(Outcome::Erased { index: at.index }));
             }
         }

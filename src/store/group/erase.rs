@@ -139,12 +139,19 @@ impl GroupStore {
         let mut state = self.begin_entry([])?;
         let log = &mut state.erasures;
         let must_wait = log.open().next().is_some_and(|(oldest, _)| oldest < at.index);
-        for record in restored.records() {
-            let is_outdated = |(known_at, known): (u64, ErasureRecord)| {
-                known_at > at.index || known.erasure.next_version >= record.erasure.next_version
-            };
-            if record.seq == 0 && log.newest_of_digest(&record.id, &self.index)?.is_some_and(is_outdated) {
-                continue;
+        for mut record in restored.records() {
+            if record.seq == 0
+                && let Some((known_at, known)) = log.newest_of_digest(&record.id, &self.index)?
+            {
+                // A record with an identity stands only for its own conversation, so no other one replaces
+                // it.
+                let is_covered = record.erasure.identity.is_none()
+                    && known.erasure.next_version >= record.erasure.next_version;
+                if known_at > at.index || is_covered {
+                    continue;
+                }
+                // The newest record says where the next generation begins.
+                record.erasure.next_version = record.erasure.next_version.max(known.erasure.next_version);
             }
             if must_wait {
                 self.note_erasure(log, at.index, record);

@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        let erasure = Erasure { next_version: 3, index: 4, at_ms: 5, expired: false };
+        let erasure = Erasure { next_version: 3, index: 4, at_ms: 5, ..Erasure::default() };
         let record = ErasureRecord { id: [9; 16], seq: 0, erasure, named_ms: 6, is_archived: true };
         let erasures = Block::Erasures { done: DoneErasures::default(), records: vec![(4, record)] };
         let done = DoneErasures::default().encode();

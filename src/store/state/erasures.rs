@@ -246,7 +246,7 @@ mod tests {
     }
 
     fn record(name: u8, next_version: u64) -> ErasureRecord {
-        let erasure = Erasure { next_version, index: 0, at_ms: 5, expired: false };
+        let erasure = Erasure { next_version, at_ms: 5, ..Erasure::default() };
         ErasureRecord { id: [name; 16], seq: 0, erasure, named_ms: 5, is_archived: false }
     }
 

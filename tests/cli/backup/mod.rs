@@ -1,6 +1,7 @@
 //! Backups: taken under load, interrupted, damaged, and restored.
 
 mod chains;
+mod erasures;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -459,93 +460,6 @@ async fn interrupted_backups_and_restores_are_resumed() {
 
 async fn erase(client: &Client, path: &str) {
     client.request(Method::DELETE, &format!("/v1/conversations/{path}"), None).await.unwrap().expect(202);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_brings_back_nothing_that_was_erased() {
-    let dirs = [(); 2].map(|()| test_dir());
-    let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
-    let [client, restored] = [&old, &new].map(Client::of);
-    for id in ["anna", "bert", "carl"] {
-        client.create(id).await;
-        client.append(id, "my passport").await.expect(201);
-        client.append(id, "thank you").await.expect(201);
-    }
-    let backup = dirs[0].path().join("backup");
-    let erasures = dirs[0].path().join("erasures");
-    succeeds(&mut back_up(&old, &backup));
-    erase(&client, "anna?erase=true").await;
-    erase(&client, "bert/events/1").await;
-    // The backup does not have this one.
-    client.append("bert", "my address").await.expect(201);
-    erase(&client, "bert/events/3").await;
-    let list = succeeds(&mut asking(&old, &["erasures", "--since", "2026-01-01"]));
-    assert!(list.lines().count() == 4 && !list.contains("anna"), "{list}");
-    fs::write(&erasures, &list).unwrap();
-
-    let restore_all = || succeeds(restore(&new, &backup).arg("--erasures").arg(&erasures));
-    let said = "restored 2 conversations with 6 versions and 0 idempotency keys; left out as erased: 1\n";
-    // The second one compares what the first one has written.
-    for _ in 0..2 {
-        assert_eq!(restore_all(), said);
-    }
-    assert_eq!(restored.get("/v1/conversations/anna").await.status, 404);
-    let log = restored.log("bert").await;
-    assert_eq!((&log[0]["erased"], text_of(&log[1])), (&json!(true), "thank you"));
-    assert_eq!(restored.everything("carl").await, client.everything("carl").await);
-    assert_eq!(restored.get("/v1/conversations/bert").await.json["version"], 3, "it is erased once");
-
-    // What the new cluster has itself erased stays erased.
-    erase(&restored, "carl?erase=true").await;
-    assert!(restore_all().ends_with("left out as erased: 2\n"));
-    assert_eq!(restored.get("/v1/conversations/carl").await.status, 404);
-    // Another event than the one that was erased.
-    restored.append("bert", "hello").await.expect(201);
-    let said = fails(restore(&new, &backup).arg("--erasures").arg(&erasures), 1);
-    assert!(said.contains("bert: it was written to") && said.contains("[3]"), "{said}");
-    assert_eq!(text_of(&restored.log("bert").await[2]), "hello");
-    // A list that was cut off might lack somebody.
-    fs::write(&erasures, list.lines().next().unwrap()).unwrap();
-    let said = fails(restore(&new, &backup).arg("--erasures").arg(&erasures), 1);
-    assert!(said.contains("erasures: it is cut off"), "{said}");
-}
-
-/// The cluster is lost and restored from Tuesday's backup. Later, Monday's is needed.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restored_cluster_remembers_the_erasures() {
-    let dirs = [(); 3].map(|()| test_dir());
-    let second_node = small_node(&dirs[1]);
-    let first = small_node(&dirs[0]).start().unwrap();
-    let client = Client::of(&first);
-    for id in ["anna", "bert"] {
-        client.create(id).await;
-        client.append(id, "my passport").await.expect(201);
-        client.append(id, "my address").await.expect(201);
-    }
-    let [monday, tuesday, later] = ["monday", "tuesday", "later"].map(|name| dirs[0].path().join(name));
-    succeeds(&mut back_up(&first, &monday));
-    for path in ["anna?erase=true", "bert/events/1", "bert/events/2"] {
-        erase(&client, path).await;
-    }
-    succeeds(&mut back_up(&first, &tuesday));
-    let list = |server: &Process| succeeds(&mut asking(server, &["erasures", "--since", "2026-01-01"]));
-
-    let mut second = second_node.start().unwrap();
-    for _ in 0..2 {
-        succeeds(&mut restore(&second, &tuesday));
-    }
-    second.kill();
-    let second = second_node.start().unwrap();
-    let sorted = |list: String| std::collections::BTreeSet::from_iter(list.lines().map(str::to_owned));
-    assert_eq!(sorted(list(&second)), sorted(list(&first)));
-    let again = Client::of(&second).put("/v1/conversations/anna", &json!({})).await.expect(201);
-    assert_eq!(again.json["version"], 3, "the versions of the ID continue");
-
-    fs::write(&later, list(&second)).unwrap();
-    let third = small_node(&dirs[2]).start().unwrap();
-    succeeds(restore(&third, &monday).arg("--erasures").arg(&later));
-    assert_eq!(Client::of(&third).get("/v1/conversations/anna").await.status, 404);
-    assert!(Client::of(&third).log("bert").await.iter().all(|event| event["erased"] == true));
 }
 
 /// Takes a backup of two conversations, and does something once it has read the beginning of the first.

@@ -84,7 +84,7 @@ pub(super) struct Destination<'a> {
 
 impl<'a> Destination<'a> {
     pub(super) fn new(client: &'a Client, options: &'a Options) -> Result<Destination<'a>, String> {
-        let (erased, _) = Erased::of_files(&options.erasures)?;
+        let erased = Erased::of_files(&options.erasures)?;
         Ok(Destination { client, options, erased, asks_for_erasures: !options.include_erased })
     }
 

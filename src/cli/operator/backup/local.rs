@@ -64,6 +64,11 @@ impl Gaps {
         Missing::of_groups(groups.map(|group| (*group, NO_REPLICA.to_owned())).collect())
     }
 
+    /// Whether writes from before the backup began may be missing.
+    pub(super) fn may_lack_writes(&self) -> bool {
+        !self.stale_groups.is_empty() || !self.lost_groups.is_empty()
+    }
+
     /// Fails if a source was known to have lost entries.
     pub(super) fn check(&self, path: &Path) -> Result<(), Failed> {
         if self.damaged_groups.is_empty() {

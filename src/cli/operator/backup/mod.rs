@@ -2,8 +2,7 @@
 //! cluster from it.
 //!
 //! Reading order: `file` is the format on disk, `walk` checks that the contents are complete and in order,
-//! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased,
-//! and `inherited` passes that knowledge on to the restored cluster.
+//! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased.
 //! An incremental backup compares an `inventory` with the previous one, and is read as part of a `chain`.
 //! `local` writes a backup of a cluster that has lost its quorum, with the help of an `earlier` one.
 //! `salvage` writes one from the files of a node that cannot start.
@@ -12,7 +11,6 @@ mod chain;
 mod earlier;
 pub(crate) mod erased;
 mod file;
-pub(crate) mod inherited;
 mod inventory;
 mod local;
 mod restore;
@@ -78,7 +76,8 @@ enum BackupCommand {
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// From this file, which `fastpaca backup` wrote, or from all files of a chain.
+    /// From this file, which `fastpaca backup` wrote, or from all files of a chain. With
+    /// FASTPACA_POSTGRES_URL, the erasures that the archive has received since then are applied too.
     #[arg(long, value_name = "PATH", num_args = 1..)]
     from_backup: Vec<PathBuf>,
     /// From the archive in FASTPACA_POSTGRES_URL.
@@ -118,11 +117,11 @@ pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
 /// Returns the text to print.
 pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    let (erased, inherited) = Erased::of_files(&args.erasures)?;
+    let erased = Erased::of_files(&args.erasures)?;
     let expiries = Expiries { restart: args.restart_expiry };
     Ok(match &args.from_backup[..] {
-        [] => super::archive::restore(client, args.cluster, erased, inherited, expiries, config).await?,
-        paths => restore::run(client, paths, erased, inherited, expiries).await?,
+        [] => super::archive::restore(client, args.cluster, erased, expiries, config).await?,
+        paths => restore::run(client, paths, erased, expiries, config).await?,
     })
 }
 

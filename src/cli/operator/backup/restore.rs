@@ -8,25 +8,28 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 
 use super::chain::Chain;
-use super::erased::Erased;
+use super::erased::{Erased, Restored, Verdict};
 use super::file::Reader;
-use super::inherited::Inherited;
+use super::local::Gaps;
 use super::survey::{Survey, edited};
 use super::walk::Sum;
-use crate::archive::RestoreError;
+use crate::archive::{self, RestoreError};
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
 use crate::cli::missing::Missing;
+use crate::cli::operator::archive::cluster_id;
 use crate::cli::operator::digests;
 use crate::cli::operator::restoring;
 use crate::cli::operator::restoring::{Expiries, Omitted};
 use crate::cli::responses::Described;
 use crate::cli::{progress, remark};
-use crate::conversation::{ConversationId, Replay};
+use crate::config::Config;
+use crate::conversation::{Action, Command, ConversationId, FrameLocation, Replay};
 use crate::shards::placement::group_of;
 use crate::shards::{DigestPage, Excerpt, RestoringCommand, digest_of_digests};
 
@@ -56,46 +59,30 @@ fn jobs(id: ConversationId, excerpt: Excerpt) -> impl Iterator<Item = Job> {
 
 /// The cluster that is filled.
 struct Target {
-    client: Client,
+    client: Arc<Client>,
     erased: Erased,
 }
 
-/// Tells of the excerpts of a backup, in order, which belong to erased conversations.
-struct Selection<'a> {
-    erased: &'a Erased,
-    is_erased: bool,
-}
-
-impl Selection<'_> {
-    fn leaves_out(&mut self, id: &ConversationId, excerpt: &Excerpt) -> bool {
-        // Only the first excerpt creates the conversation.
-        if let Some(RestoringCommand { after: None, first_version, .. }) = excerpt.commands.first() {
-            self.is_erased = self.erased.has(id, *first_version);
-        }
-        self.is_erased
-    }
-}
-
-/// Returns the text to print. `erased` is what was erased after the backup had ended.
+/// Returns the text to print. `erased` has the operator's lists.
 pub(super) async fn run(
     client: Client,
     paths: &[PathBuf],
     mut erased: Erased,
-    mut inherited: Inherited,
     expiries: Expiries,
+    config: &Config,
 ) -> Result<String, String> {
+    let client = Arc::new(client);
     let chain = Chain::open(paths)?;
-    let last = chain.path().to_owned();
     chain.header().doubts.iter().for_each(|doubt| remark(&format!("warning: {doubt}")));
-    let erased_there = Erased::of_cluster(&client).await?;
-    erased.extend(erased_there.clone());
-    erased.extend(Reader::open(&last)?.erased());
-    let target = Arc::new(Target { client, erased });
+    erased.add_target(&client).await?;
+    let restored_from = add_erasures(&chain, &mut erased, config).await;
     // A damaged backup, or a cluster with other contents, is rejected before anything is written.
     let mut survey = Survey::new(expiries);
-    let (is_empty, missing) = check_contents(&target, chain, &mut survey).await?;
-    inherited.add_backup(&last)?;
-    inherited.send(&target.client, &erased_there).await?;
+    let (is_empty, missing) = check_contents(&client, chain, &mut erased, &mut survey).await?;
+    // Checked only now, because the survey says where a backup is damaged.
+    let undone = erased.undone(&restored_from?);
+    erased.bequeath(&client).await?;
+    let target = Arc::new(Target { client, erased });
     let mut senders = Vec::new();
     let mut workers = JoinSet::new();
     for _ in 0..WORKERS {
@@ -105,16 +92,19 @@ pub(super) async fn run(
     }
     let mut chain = Chain::open(paths)?;
     let bar = progress::bytes("restoring", chain.size());
-    let mut selection = Selection { erased: &target.erased, is_erased: false };
     let mut omitted = Omitted::default();
     let mut replay = Replay::default();
     'all: while let Some(mut excerpt) = chain.next()? {
         bar.set_position(chain.offset());
         let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
         let is_last = excerpt.next.is_none();
-        if selection.leaves_out(&id, &excerpt) {
-            omitted.erased += u64::from(is_last);
-            continue;
+        if let Some(verdict) = survey.verdicts.get(&excerpt.id) {
+            if is_last {
+                omitted.note(&id, verdict);
+            }
+            if verdict.leaves_out() {
+                continue;
+            }
         }
         if missing.conversations.contains_key(&excerpt.id) {
             continue;
@@ -155,20 +145,43 @@ pub(super) async fn run(
     missing.name_all();
     let lacks =
         if missing.is_empty() { String::new() } else { format!("; the backup is incomplete: {missing}") };
-    omitted.report(&format!("{restored}{lacks}"), expiries)
+    omitted.report(&format!("{restored}{lacks}"), &undone, expiries)
 }
 
-/// Surveys the whole backup and compares the cluster's contents with it. Returns whether the cluster is
-/// empty, and what the backup lacks. It is an error if the cluster holds conversations that are not in the
-/// backup, or other versions of those that are.
+/// Adds the erasures at the end of the backup, and those that its cluster's archive has received since.
+async fn add_erasures(chain: &Chain, erased: &mut Erased, config: &Config) -> Result<Restored, String> {
+    let header = chain.header();
+    let begun_at: Timestamp = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
+    let end = Reader::open(chain.path())?.read_erased(erased)?;
+    erased.lack_until(end.forgotten_ms.unwrap_or(begun_at.as_millisecond().unsigned_abs()));
+    let mut with_archive = false;
+    // A salvaged backup may not know its cluster.
+    if let (Some(url), Ok(cluster)) = (&config.postgres_url, cluster_id(&header.cluster_id)) {
+        match archive::erasures(url.expose(), cluster).await {
+            Ok(erasures) => {
+                erased.add_later_archive(&erasures, &end.applied);
+                with_archive = true;
+            }
+            Err(why) => remark(&format!("warning: the erasures in the archive are not applied: {why}")),
+        }
+    }
+    let may_lack_writes =
+        header.local.as_ref().is_some_and(Gaps::may_lack_writes) || !header.doubts.is_empty();
+    let complete_until = (!may_lack_writes).then_some(begun_at);
+    Ok(Restored { name: "the backup", cluster_id: header.cluster_id.clone(), complete_until, with_archive })
+}
+
+/// Surveys the whole backup, judges its conversations by the erasures, and compares the cluster's contents
+/// with it. Returns whether the cluster is empty, and what the backup lacks. It is an error if the cluster
+/// holds conversations that are not in the backup, or other versions of those that are.
 async fn check_contents(
-    target: &Arc<Target>,
+    client: &Arc<Client>,
     mut chain: Chain,
+    erased: &mut Erased,
     survey: &mut Survey,
 ) -> Result<(bool, Missing), String> {
     let bar = progress::bytes("verifying", chain.size());
-    let mut selection = Selection { erased: &target.erased, is_erased: false };
-    let mut listing = Listing::of(&target.client);
+    let mut listing = Listing::of(client);
     let mut there = listing.next().await?.unwrap_or_default().into_iter();
     let is_empty = there.len() == 0;
     let mut expected = id_of(there.next());
@@ -177,7 +190,12 @@ async fn check_contents(
     let mut differs: Result<(), String> = Ok(());
     while let Some(excerpt) = chain.next()? {
         bar.set_position(chain.offset());
-        survey.take(&excerpt);
+        let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
+        let verdict = survey.take(&excerpt).map_or(Verdict::Living, |saved| erased.judge(&id, &saved));
+        let is_left_out = verdict.leaves_out();
+        if verdict != Verdict::Living {
+            survey.verdicts.insert(excerpt.id.clone(), verdict);
+        }
         // Both are ordered by id.
         if expected.as_ref() == Some(&excerpt.id) {
             let mut next = there.next();
@@ -193,8 +211,7 @@ async fn check_contents(
         }
         // An interrupted restore has begun it. It gets its expiry only with the last piece.
         survey.expired.remove(&excerpt.id);
-        let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
-        if selection.leaves_out(&id, &excerpt) {
+        if is_left_out {
             let instead = "erase it there, or restore into an empty one";
             return Err(format!("{id} was erased after the backup, but the cluster holds it: {instead}"));
         }
@@ -204,8 +221,9 @@ async fn check_contents(
             {
                 differs = differs.and(ended(compared));
             }
-            let target = target.clone();
-            comparing.spawn(async move { is_there(&target, &job).await.map(drop) });
+            let client = client.clone();
+            let is_redacted = erased.has_redactions(&job.id, job.command.upto);
+            comparing.spawn(async move { is_there(&client, &job, is_redacted).await.map(drop) });
         }
     }
     while let Some(compared) = comparing.join_next().await {
@@ -245,7 +263,8 @@ async fn work(
         if rejected.as_ref() == Some(id) {
             continue;
         }
-        let is_missing = is_empty || !is_there(&target, &job).await?;
+        let is_redacted = target.erased.has_redactions(id, command.upto);
+        let is_missing = is_empty || !is_there(&target.client, &job, is_redacted).await?;
         match if is_missing { send(&target.client, command, is_empty).await } else { Ok(()) } {
             Ok(()) => current += Sum::of_command(command),
             Err(RestoreError::Fatal(why)) => return Err(format!("{id}: {why}")),
@@ -269,22 +288,25 @@ async fn work(
 }
 
 /// Whether an earlier attempt already wrote these versions. It is an error, which names the conversation, if
-/// the cluster has other versions.
-async fn is_there(target: &Target, job: &Job) -> Result<bool, String> {
-    compare(target, job).await.map_err(|error| format!("{}: {error}", job.id))
+/// the cluster has other versions. `is_redacted`: that attempt may also have repeated redactions.
+async fn is_there(client: &Client, job: &Job, is_redacted: bool) -> Result<bool, String> {
+    compare(client, job, is_redacted).await.map_err(|error| format!("{}: {error}", job.id))
 }
 
-async fn compare(target: &Target, Job { id, command, is_last }: &Job) -> Result<bool, String> {
-    let client = &target.client;
+async fn compare(
+    client: &Client,
+    Job { id, command, is_last }: &Job,
+    is_redacted: bool,
+) -> Result<bool, String> {
     let first = command.first();
     let page = digests::page(client, id, first, command.upto + 1 - first).await?;
     let Some(DigestPage { version, mut digests, .. }) = page else { return Ok(false) };
     if command.after.is_some_and(|after| version <= after) {
         return Ok(false);
     }
-    // An earlier attempt may have erased them again.
-    let has_redacted_events = !target.erased.events_after(id, command.upto).is_empty();
-    if version < command.upto || *is_last && version > command.upto && !has_redacted_events {
+    // An earlier attempt may have withdrawn queued messages, because of a list that this one lacks.
+    let has_more = *is_last && version > command.upto && !is_redacted && !restores_queue(command);
+    if version < command.upto || has_more {
         return Err(others(version));
     }
     while (digests.len() as u64) < command.upto + 1 - first {
@@ -293,7 +315,14 @@ async fn compare(target: &Target, Job { id, command, is_last }: &Job) -> Result<
         digests.extend(more.filter(|more| !more.digests.is_empty()).ok_or_else(|| others(version))?.digests);
     }
     let is_equal = digest_of_digests(digests) == command.digest();
-    if is_equal || has_redacted_events { Ok(true) } else { Err(others(version)) }
+    if is_equal || is_redacted { Ok(true) } else { Err(others(version)) }
+}
+
+fn restores_queue(stored: &RestoringCommand) -> bool {
+    let decoded = Command::decode(stored.command.clone(), FrameLocation::default());
+    decoded.is_ok_and(
+        |(command, _)| matches!(command.action, Action::Restore(piece) if !piece.queued.is_empty()),
+    )
 }
 
 /// Writes versions. `is_empty`: no earlier restore can have written them.

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 
 use clap::Args;
 
-use super::erased::{self, Erased, Erasure};
+use super::erased::{Erased, Erasure};
 use super::file::{End, Header, Writer};
 use super::walk::Walk;
 use crate::cli::missing::Missing;
@@ -16,7 +16,7 @@ use crate::cli::show::on_one_line;
 use crate::cli::{EXIT_INCOMPLETE, Failed, progress, show};
 use crate::cluster::DurableFile;
 use crate::config::Config;
-use crate::conversation::{ConversationId, IdDigest};
+use crate::conversation::{ConversationId, IdDigest, Saved};
 use crate::raft::{Loss, Salvage, SalvagedGroup};
 use crate::shards::placement::{GROUPS, META_GROUP};
 use crate::shards::{Cursor, Excerpt, ReadError, SalvagedHistory, Unavailable};
@@ -37,7 +37,7 @@ pub(crate) struct SalvageArgs {
 /// Prints its result itself, since an incomplete backup has both a result and an error.
 pub(crate) async fn run(args: &SalvageArgs, config: &Config) -> Result<String, Failed> {
     let SalvageArgs { data_dir, path, erasures } = args;
-    let listed = erased::in_files(erasures)?;
+    let listed = Erased::of_files(erasures)?;
     let parent = check_paths(data_dir, path)?;
     let scratch = tempfile::Builder::new().prefix("fastpaca-salvage-").tempdir_in(parent);
     let scratch = scratch.map_err(|error| format!("{}: {error}", parent.display()))?;
@@ -141,7 +141,6 @@ struct Backup {
     walk: Walk,
     writer: Writer,
     /// The erasures that the stores may not have applied.
-    unapplied: Vec<Erasure>,
     erased: Erased,
     /// The versions of the conversations that may lack a redaction among those.
     doubtful: HashMap<IdDigest, RangeInclusive<u64>>,
@@ -154,24 +153,15 @@ impl Backup {
         header: &Header,
         history: SalvagedHistory,
         groups: &[SalvagedGroup],
-        mut unapplied: Vec<Erasure>,
+        mut erased: Erased,
     ) -> Result<Backup, String> {
         for group in groups {
-            unapplied.extend(group.erasures.iter().filter_map(|it| Erasure::of(group.store.group(), it)));
+            let unapplied = group.erasures.iter().filter_map(|it| Erasure::of(group.store.group(), it));
+            erased.add_saved(&Vec::from_iter(unapplied))?;
         }
-        let mut erased = Erased::default();
-        erased.add(&unapplied)?;
         let mut walk = Walk::default();
         let writer = Writer::open(path, header, &[], &mut walk)?;
-        Ok(Backup {
-            history,
-            walk,
-            writer,
-            unapplied,
-            erased,
-            doubtful: HashMap::new(),
-            has_placeholders: false,
-        })
+        Ok(Backup { history, walk, writer, erased, doubtful: HashMap::new(), has_placeholders: false })
     }
 
     /// Writes the conversations of all groups in the order of their IDs.
@@ -199,10 +189,20 @@ impl Backup {
     }
 
     async fn write(&mut self, id: &ConversationId, group: &SalvagedGroup) -> Result<(), String> {
-        let versions = group.store.read(id, |c, _| c.first_version()..=c.version()).map_err(text)?;
-        let Some(versions) = versions.filter(|versions| !self.erased.has(id, *versions.start())) else {
-            return Ok(());
+        let read =
+            group.store.read(id, |c, history| (c.first_version()..=c.version(), c.identity(id, history)));
+        let Some((versions, identity)) = read.map_err(text)? else { return Ok(()) };
+        let saved = match identity {
+            Ok(identity) => Saved { first_version: *versions.start(), identity },
+            Err(error) => return self.leave_out(id, &error.to_string()),
         };
+        let verdict = self.erased.judge(id, &saved);
+        match (verdict.leaves_out(), verdict.remark()) {
+            (true, Some(why)) => return self.leave_out(id, &why),
+            (true, None) => return Ok(()),
+            (false, Some(why)) => list("kept", id, &why)?,
+            (false, None) => {}
+        }
         let replaced = AtomicU64::new(0);
         let mut next = Some(Cursor { takes_copies: true, ..Cursor::default() });
         let mut has_begun = false;
@@ -249,12 +249,9 @@ impl Backup {
 
     /// Adds the erasures, which a restore repeats if necessary. Returns what the backup holds, and its size.
     fn finish(self, groups: &[SalvagedGroup]) -> Result<(Walk, u64), String> {
-        let Backup { mut walk, mut writer, unapplied: mut erasures, doubtful, .. } = self;
-        for erasure in erasures.iter_mut().filter(|erasure| erasure.is_redaction()) {
-            if let Some(versions) = doubtful.get(&erasure.id()?) {
-                erasure.repeat_within(versions);
-            }
-        }
+        let Backup { mut walk, mut writer, erased, doubtful, .. } = self;
+        let mut erasures = erased.lines();
+        erasures.iter_mut().try_for_each(|erasure| erasure.repeat_within(|id| doubtful.get(id)))?;
         let mut forgotten_ms = 0;
         for SalvagedGroup { store, .. } in groups {
             let known = || Ok::<_, StoreError>((store.erasures_from(0, usize::MAX)?, store.done_erasures()?));

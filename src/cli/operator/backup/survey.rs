@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 
+use super::erased::Verdict;
 use crate::cli::operator::restoring::Expiries;
-use crate::conversation::{Action, Command, DryRun, FrameLocation, Lookahead, Replay, Restore};
+use crate::conversation::{Action, Command, DryRun, FrameLocation, Lookahead, Replay, Restore, Saved};
 use crate::shards::{Excerpt, RestoringCommand};
 
 /// Ordinary conversations take no memory here once they have been read.
@@ -16,6 +17,8 @@ pub(super) struct Survey {
     /// Conversations that a cluster would reject, each with the reason.
     pub(super) rejected: BTreeMap<String, String>,
     pub(super) expired: HashSet<String>,
+    /// The conversations that an erasure reaches, or nearly does.
+    pub(super) verdicts: HashMap<String, Verdict>,
     /// For forks that have inherited rewound ranges.
     pub(super) replays: HashMap<String, Replay>,
 }
@@ -25,30 +28,34 @@ pub(super) struct Survey {
 struct Current {
     dry_run: DryRun,
     lookahead: Lookahead,
+    saved: Saved,
     /// It lacks the inherited ranges, which affect how results are paired, but not what is accepted.
     replay: Replay,
 }
 
 impl Survey {
     pub(super) fn new(expiries: Expiries) -> Survey {
-        let (current, rejected, expired, replays) = Default::default();
-        Survey { expiries, current, rejected, expired, replays }
+        let (current, rejected, expired, verdicts, replays) = Default::default();
+        Survey { expiries, current, rejected, expired, verdicts, replays }
     }
 
-    /// Reads the next excerpt, which a [`Walk`](super::walk::Walk) has checked.
-    pub(super) fn take(&mut self, Excerpt { id, commands, next }: &Excerpt) {
+    /// Reads the next excerpt, which a [`Walk`](super::walk::Walk) has checked. Describes the conversation if
+    /// it ends there.
+    pub(super) fn take(&mut self, Excerpt { id, commands, next }: &Excerpt) -> Option<Saved> {
         if !self.rejected.contains_key(id)
             && let Err(why) = commands.iter().try_for_each(|stored| self.current.apply(stored))
         {
             self.rejected.insert(id.clone(), why);
         }
-        if next.is_none() {
-            let Current { dry_run, lookahead, .. } = std::mem::take(&mut self.current);
-            if dry_run.expiry().is_some_and(|expiry| self.expiries.is_over(expiry)) {
-                self.expired.insert(id.clone());
-            }
-            self.replays.extend(lookahead.finish().map(|replay| (id.clone(), replay)));
+        if next.is_some() {
+            return None;
         }
+        let Current { dry_run, lookahead, saved, .. } = std::mem::take(&mut self.current);
+        if dry_run.expiry().is_some_and(|expiry| self.expiries.is_over(expiry)) {
+            self.expired.insert(id.clone());
+        }
+        self.replays.extend(lookahead.finish().map(|replay| (id.clone(), replay)));
+        Some(saved)
     }
 }
 
@@ -56,6 +63,7 @@ impl Current {
     fn apply(&mut self, stored: &RestoringCommand) -> Result<(), String> {
         let command = edited(stored, |created_at_ms, piece| {
             self.lookahead.read(created_at_ms, piece);
+            self.saved.read(created_at_ms, piece);
             self.replay.complete(piece, &stored.links);
         })?;
         match self.dry_run.apply(command)? {

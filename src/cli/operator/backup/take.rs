@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::earlier::Earlier;
 use super::erased::{self, Erasure, Remembered};
@@ -21,9 +21,8 @@ use crate::cli::client::{Client, ClientError, encoded};
 use crate::cli::listing::{Amount, Listing};
 use crate::cli::missing::Missing;
 use crate::cli::operator::disks::offer_piece;
-use crate::cli::quorum::STATUS_PATH;
 use crate::cli::rescue::Rescue;
-use crate::cli::{Failed, progress, show};
+use crate::cli::{Failed, progress, quorum, show};
 use crate::files;
 use crate::shards::placement::GROUPS;
 use crate::shards::{Cursor, Excerpt};
@@ -38,9 +37,7 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<(), Failed> {
     let rescue = Rescue::begin(client).await?;
-    let status: Value = client.read(STATUS_PATH).await?;
-    let cluster = status["cluster_id"].as_str().ok_or("the node belongs to no cluster yet".to_owned())?;
-    let mut header = Header::new(cluster);
+    let mut header = Header::new(&quorum::cluster_id(client).await?);
     let partial = PathBuf::from(format!("{}.partial", path.display()));
     if since.is_some_and(|since| {
         since.canonicalize().is_ok_and(|since| partial.canonicalize().is_ok_and(|it| it == since))
@@ -114,12 +111,15 @@ impl<'a> Backup<'a> {
         self.fetch(only).await?;
         let begun_at = self.writer.begun_at().parse().map_err(|error: jiff::Error| error.to_string())?;
         // After all else was read, so that the backup has nothing beyond `applied`.
-        let remembered = erased::since(self.rescue, jiff::Timestamp::UNIX_EPOCH).await?;
-        if let Some(until) = remembered.forgotten_after(begun_at) {
+        let remembered = erased::remembered(self.rescue).await?;
+        if let Some(until) = erased::forgotten_after(remembered.forgotten_ms, begun_at) {
             return Err(erased::why_forgotten(&until));
         }
         let Remembered { mut erasures, applied, forgotten_ms } = remembered;
-        erasures.iter_mut().try_for_each(|erasure| erasure.repeat_if_overtaken(&self.walk, begun_at))?;
+        // An excerpt may have a message that was redacted before a later excerpt was read.
+        erasures
+            .iter_mut()
+            .try_for_each(|erasure| erasure.repeat_within(|id| self.walk.versions_of_long(id)))?;
         let forgotten_ms = (applied.len() == usize::from(GROUPS)).then_some(forgotten_ms);
         self.note_lost_groups()?;
         if let Some(earlier) = self.earlier.take() {

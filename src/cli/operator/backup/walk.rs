@@ -153,7 +153,7 @@ impl Walk {
     /// Adds erasures. Those since the backup began explain why conversations broke off.
     pub(super) fn take_erased(&mut self, erasures: &[Erasure]) -> Result<(), String> {
         self.sum.erasures += erasures.len() as u64;
-        self.erased.add(erasures)
+        self.erased.add_saved(erasures)
     }
 
     /// Adds to the totals what another backup holds.

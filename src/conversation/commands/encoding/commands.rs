@@ -44,6 +44,8 @@ const FORMAT_OF_PROTOCOL_15: u8 = 4;
 const FORMAT_OF_PROTOCOL_16: u8 = 5;
 /// As the previous format, followed by the latest clock. It came with peer protocol 17.
 const FORMAT_WITH_CLOCK: u8 = 6;
+/// Ends with a flag that says whether the latest clock follows.
+const FORMAT_OF_PROTOCOL_18: u8 = 7;
 
 const PUT: u8 = 0;
 const PATCH_METADATA: u8 = 1;
@@ -344,6 +346,7 @@ impl Command {
     pub fn encode(&self) -> Bytes {
         let is_plain = self.guard.is_empty() && self.id.is_plain() && self.action.fits_format_1();
         let format = match self.rules {
+            Rules::Protocol18 => FORMAT_OF_PROTOCOL_18,
             _ if self.latest_clock_ms.is_some() => FORMAT_WITH_CLOCK,
             Rules::Protocol16 => FORMAT_OF_PROTOCOL_16,
             Rules::Protocol15 => FORMAT_OF_PROTOCOL_15,
@@ -376,6 +379,9 @@ impl Command {
             out.flag(*is_reset);
             write_entries(&mut out, entries);
         }
+        if format == FORMAT_OF_PROTOCOL_18 {
+            out.flag(self.latest_clock_ms.is_some());
+        }
         if let Some(latest_ms) = self.latest_clock_ms {
             out.varint(latest_ms);
         }
@@ -384,26 +390,27 @@ impl Command {
 
     /// The conversation that an encoded command names. `None` for other entries of a log.
     pub fn id_of(encoded: &Bytes) -> Option<ConversationId> {
-        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_WITH_CLOCK).ok()?;
+        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_18).ok()?;
         input.id().ok()
     }
 
     /// Whether an encoded entry begins a reply. Reads only its first bytes, since every write is looked at.
     pub fn begins_reply(encoded: &Bytes) -> bool {
         let ordinal = || {
-            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_WITH_CLOCK)?;
+            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_18)?;
             let _id = input.bytes()?;
             let _now_ms = input.varint()?;
             let _guard = Guard::read_from(&mut input)?;
             input.u8()
         };
-        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_WITH_CLOCK))) && ordinal() == Ok(BEGIN_REPLY)
+        matches!(encoded.first(), Some(&(FORMAT_GUARDED..=FORMAT_OF_PROTOCOL_18)))
+            && ordinal() == Ok(BEGIN_REPLY)
     }
 
     /// Reads a command back. `base` is where its encoding begins in the journal. Also returns the location of
     /// every message body, in order.
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<(Command, Vec<Location>), CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_CLOCK)?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_PROTOCOL_18)?;
         let mut locations = Vec::new();
         let id = input.id()?;
         let now_ms = input.varint()?;
@@ -413,9 +420,11 @@ impl Command {
             return Err(CodecError::UnknownOrdinal { what: "action", value: ordinal.into() });
         }
         let action = Action::read_from(&mut input, ordinal, base, &mut locations)?;
-        let latest_clock_ms = (format == FORMAT_WITH_CLOCK).then(|| input.varint()).transpose()?;
+        let has_clock = format == FORMAT_WITH_CLOCK || format == FORMAT_OF_PROTOCOL_18 && input.flag()?;
+        let latest_clock_ms = has_clock.then(|| input.varint()).transpose()?;
         input.expect_end()?;
         let rules = match format {
+            FORMAT_OF_PROTOCOL_18 => Rules::Protocol18,
             FORMAT_OF_PROTOCOL_16 | FORMAT_WITH_CLOCK => Rules::Protocol16,
             FORMAT_OF_PROTOCOL_15 => Rules::Protocol15,
             FORMAT_OF_PROTOCOL_8 => Rules::Protocol8,

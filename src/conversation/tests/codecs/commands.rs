@@ -299,10 +299,12 @@ fn commands_of_protocol_16() -> Vec<(&'static str, Command)> {
     ]
 }
 
-fn command_with_latest_clock() -> (&'static str, Command) {
-    let mut command = command(Action::Tombstone);
-    command.count_expiry_from(1_700_000_000_999);
-    ("with_latest_clock", command)
+fn commands_with_latest_clock() -> [(&'static str, Command); 2] {
+    let mut with_clock = command(Action::Tombstone);
+    with_clock.count_expiry_from(1_700_000_000_999);
+    let mut identifying = Command { action: Action::Erase, ..with_clock.clone() };
+    identifying.identify_erased();
+    [("with_latest_clock", with_clock), ("erase_of_protocol_18", identifying)]
 }
 
 pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
@@ -320,7 +322,7 @@ pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_with_copies())
         .chain(commands_that_edit())
         .chain(commands_of_protocol_16())
-        .chain([command_with_latest_clock()])
+        .chain(commands_with_latest_clock())
         .collect()
 }
 

@@ -271,8 +271,10 @@ impl Traffic<'_> {
             3 => OverdueConversations::new(now_ms, vec![OverdueConversation { id, due_ms: now_ms }]).encode(),
             4 => ErasuresDone { upto_index: now_ms / 2, at_ms: now_ms, left_with: Vec::new() }.encode(),
             5 => {
+                let identity = now_ms.is_multiple_of(2).then(Default::default);
+                let below_version = 9 * now_ms;
                 let erasures =
-                    vec![RestoredErasure { id: id.digest(), seq: 0, below_version: 9 * now_ms, at_ms: 1 }];
+                    vec![RestoredErasure { id: id.digest(), seq: 0, below_version, at_ms: 1, identity }];
                 RestoredErasures { group: 0, now_ms, forgotten_ms: 0, erasures }.encode()
             }
             _ => {

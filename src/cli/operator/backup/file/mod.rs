@@ -422,16 +422,12 @@ impl Reader {
         self.size
     }
 
-    /// Reads what was erased, and nothing else. Damage ends this early, and is reported
-    /// when the rest is read.
-    pub(super) fn erased(mut self) -> Erased {
-        let mut erased = Erased::default();
-        while let Ok(Some(erasures)) = self.next_erased() {
-            if erased.add(&erasures).is_err() {
-                break;
-            }
+    /// Adds what was erased to `erased`, and returns the end block. Reads nothing else.
+    pub(super) fn read_erased(mut self, erased: &mut Erased) -> Result<End, String> {
+        while let Some(erasures) = self.next_erased()? {
+            erased.add_saved(&erasures)?;
         }
-        erased
+        self.end()
     }
 
     /// Reads the end block, once [`Self::next_erased`] has returned `None`.

@@ -103,7 +103,9 @@ fn only_an_erased_conversation_may_break_off() {
     let dir = tempfile::tempdir().unwrap();
     let [a, b] = ["a", "b"].map(|id| ConversationId::parse(id).unwrap());
     let digest = |id: &ConversationId| u128::from_be_bytes(id.digest());
-    let erasure = |id| format!(r#"{{"digest":"{:032x}","below_version":2,"erased_at":""}}"#, digest(id));
+    let erasure = |id| {
+        format!(r#"{{"digest":"{:032x}","below_version":2,"erased_at":"2026-11-21T08:00:00Z"}}"#, digest(id))
+    };
     let path = dir.path().join("whole");
     let sum = Sum { conversations: 2, versions: 2, keys: 0, erasures: 1 };
     assert_eq!(broken_off(&path, &erasure(&a)), Ok(sum));

@@ -1,0 +1,119 @@
+//! A list of erasures: the file that `fastpaca erasures --since` writes.
+//!
+//! It has a line for each erasure, and a last line that describes the list. Without that line, a file that
+//! was cut off would bring people back.
+//!
+//! ```text
+//! {"erasures":1,"cluster_id":"5f0c...","taken_at":"2026-11-21T08:05:00Z","forgotten_ms":0}
+//! ```
+
+use std::fs;
+use std::path::Path;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{Erasure, Remembered, forgotten_after, lines, parse, remembered, why_forgotten};
+use crate::cli::client::Client;
+use crate::cli::missing::Missing;
+use crate::cli::rescue::Rescue;
+use crate::cli::{EXIT_INCOMPLETE, Failed, quorum, remark, show};
+use crate::text;
+
+/// The last line of a list.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct End {
+    erasures: usize,
+    /// The groups that could not be read.
+    #[serde(default, skip_serializing_if = "Missing::is_empty")]
+    pub(super) missing: Missing,
+    /// Set if the list does not reach back to `--since`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    forgotten_until: Option<String>,
+    /// Lists of release 0.6.0 and earlier lack this field and the following ones.
+    #[serde(default)]
+    pub(super) cluster_id: String,
+    #[serde(default)]
+    taken_at: String,
+    /// What was erased up to this time may be missing.
+    #[serde(default)]
+    pub(super) forgotten_ms: u64,
+}
+
+impl End {
+    /// When the first group was read.
+    pub(super) fn taken_at(&self) -> Option<Timestamp> {
+        self.taken_at.parse().ok()
+    }
+}
+
+/// Prints the list of a cluster. Fails afterwards if it may lack something that was erased since then.
+pub(in crate::cli) async fn print(client: &Client, since: Timestamp) -> Result<(), Failed> {
+    let rescue = Rescue::begin(client).await?;
+    let cluster_id = quorum::cluster_id(client).await?;
+    let taken_at = format!("{:.0}", Timestamp::now());
+    let Remembered { erasures, forgotten_ms, .. } = remembered(&rescue).await?;
+    let missing = Missing::of_groups(rescue.lost(|_| true));
+    let forgotten_until = forgotten_after(forgotten_ms, since);
+    let end = End { erasures: erasures.len(), missing, forgotten_until, cluster_id, taken_at, forgotten_ms };
+    show::put(text_of(&erasures, &end).as_bytes())?;
+    end.missing.check("the list")?;
+    let Some(until) = end.forgotten_until else { return Ok(()) };
+    Err(Failed { why: format!("the list is incomplete: {}", why_forgotten(&until)), code: EXIT_INCOMPLETE })
+}
+
+fn text_of(erasures: &[Erasure], end: &End) -> String {
+    format!("{}{}\n", lines(erasures), serde_json::to_string(end).expect("plain values become JSON"))
+}
+
+/// Reads a list, and warns if it is incomplete.
+pub(super) fn read(path: &Path) -> Result<(Vec<Erasure>, End), String> {
+    let text = fs::read(path).map_err(|error| error.to_string())?;
+    let text = text::with_line_feeds(&text::decode(text).map_err(|error| error.to_string())?);
+    let lines = text.trim_end();
+    let (lines, last) = lines.rsplit_once('\n').unwrap_or(("", lines));
+    let end: End = serde_json::from_str(last)
+        .map_err(|_| "it is cut off, or was not written by `fastpaca erasures --since`".to_owned())?;
+    let erasures = parse(lines)?;
+    if erasures.len() != end.erasures {
+        return Err(format!("it has {} erasures, but should have {}", erasures.len(), end.erasures));
+    }
+    if !end.missing.is_empty() {
+        remark(&format!("warning: {} is incomplete: {}", path.display(), end.missing));
+    }
+    if let Some(until) = &end.forgotten_until {
+        remark(&format!("warning: {} may lack what was erased until {until}", path.display()));
+    }
+    Ok((erasures, end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As release 0.6.0 writes it.
+    const LIST: &str = r#"{"digest":"ba7816bf8f01cfea414140de5dae2223","below_version":85,"erased_at":"then"}
+{"digest":"3e23e8160039594a33894f6564e1b134","seq":7,"below_version":9,"erased_at":"then","group":3}
+{"erasures":2}
+"#;
+
+    #[test]
+    fn files_that_are_cut_off_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("erasures");
+        let read = |bytes: &[u8]| {
+            fs::write(&path, bytes).unwrap();
+            read(&path).map(|(erasures, _)| erasures)
+        };
+        let erasures = read(LIST.as_bytes()).unwrap();
+        assert_eq!(lines(&erasures), LIST.replace("{\"erasures\":2}\n", ""));
+        let from_windows = format!("\u{feff}{}", LIST.replace('\n', "\r\n"));
+        let from_windows = Vec::from_iter(from_windows.encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(read(&from_windows), Ok(erasures));
+        assert_eq!(read(text_of(&[], &End::default()).as_bytes()), Ok(Vec::new()));
+        let (first, rest) = LIST.split_once('\n').unwrap();
+        for wrong in ["", "[]", first, rest, &LIST[..LIST.len() - 3]] {
+            assert!(read(wrong.as_bytes()).is_err(), "{wrong}");
+        }
+    }
+}
