@@ -2,6 +2,7 @@ import os
 import socket
 import subprocess
 import sys
+import threading
 from urllib.parse import urlsplit
 
 import pytest
@@ -35,8 +36,19 @@ def test_a_path_keeps_its_conversations(tmp_path, monkeypatch, proxy):
 def test_a_second_worker_is_told_to_run_a_server(tmp_path, monkeypatch):
     with Fastpaca.embedded(tmp_path), monkeypatch.context() as other_process:
         other_process.setattr("fastpaca._server.running", {})
+        other_process.setattr("fastpaca._server.IN_USE_SECONDS_MAX", 0)
         with pytest.raises(RuntimeError, match=r"several workers.*fastpaca serve"):
             Fastpaca.embedded(tmp_path)
+
+
+def test_a_reloaded_process_waits_for_the_previous_server(tmp_path, monkeypatch):
+    with Fastpaca.embedded(tmp_path) as previous, monkeypatch.context() as reloaded:
+        previous.put("chat")
+        reloaded.setattr("fastpaca._server.running", {})
+        reloaded.setattr("fastpaca._server.IN_USE_SECONDS_MAX", 60)
+        threading.Timer(1, previous._server.process.stdin.close).start()
+        with Fastpaca.embedded(tmp_path) as fp:
+            assert fp.get("chat")["version"] == 0
 
 
 def test_a_bad_setting_is_named():

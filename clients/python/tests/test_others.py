@@ -14,9 +14,10 @@ import pytest
 import remembering_apps
 import zstandard
 from agents import Agent, ModelSettings, RunConfig, RunHooks, Runner
-from fastpaca import Fastpaca, Refused
+from fastpaca import Conversation, Fastpaca, Refused
+from fastpaca._adapters import Store
 from fastpaca._recall import other_chats
-from fastpaca._recall.other_chats import CANNOT_SEARCH
+from fastpaca._recall.other_chats import CANNOT_SEARCH, OFF
 from fastpaca._recall.quotes import may_quote
 from fastpaca._runtime import finish
 from fastpaca.langchain import FastpacaMiddleware
@@ -572,5 +573,32 @@ def test_a_scope_has_whole_values_and_agrees_with_the_owner(fastpaca):
                 make("chat", others=others)
     with pytest.raises(ValueError, match="contradicts"):
         fastpaca.conversation("chat", others={"user": "ana"}, owned_by={"user": "ben"})
-    with pytest.raises(ValueError, match="others="):
-        fastpaca.conversation("chat").recall_others({})
+
+
+def test_each_value_of_a_list_excludes_chats_and_a_run_adds_to_the_adapters(fastpaca):
+    def searched(chat):
+        chat.append(user("Hi."), format="openai-chat")
+        return {hit["conversation"] for hit in chat.sources(chat.recall_others({"query": "passport"}))}
+
+    chats = {"open": {}, "seven": {"project": 7}, "eight": {"project": 8}, "tagged": {"tags": ["private", "health"]}}
+    for id, metadata in chats.items():
+        tell(fastpaca, id=id, **metadata)
+    ana = {"others": {"user": "ana"}}
+    excluded = {"project": (7, 8), "tags": ["private"]}
+    assert searched(fastpaca.conversation("now", **ana, others_except=excluded)) == {"open"}
+    store = Store(fastpaca, None, {"others_except": {"project": 7}})
+    chat = store.conversation("now", ana | {"others_except": {"project": 8}})
+    assert searched(Conversation(chat)) == {"open", "tagged"}
+
+
+def test_recall_can_be_off_for_a_handle_that_still_checks_the_owner(fastpaca, caplog):
+    _, result = begun(fastpaca)
+    chat = fastpaca.conversation("now", "openai-chat", owned_by={"user": "ana"}, others=None, others_except=None)
+    assert chat.recall_others({}) == OFF == chat.request()["messages"][-1]["content"]
+    assert chat.sources(result) == [] and not caplog.text
+    assert fastpaca.conversation("now").recall_others({}) == OFF and "others=None" in caplog.text
+    with pytest.raises(Refused, match="not_owner"):
+        fastpaca.conversation("now", owned_by={"user": "ben"}, others=None).messages()
+    # The adapter's `others` may name only the tenant, and a run's the user.
+    with pytest.raises(ValueError, match="needs `owned_by`"):
+        Store(fastpaca, None, {"others": {"tenant": 1}}).conversation("now", {"others": None})

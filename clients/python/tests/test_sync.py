@@ -100,6 +100,7 @@ def test_settings_that_have_no_effect_are_reported_once(fastpaca, caplog):
     same = {"token_budget": 100, "policy": {"strategy": "budget"}, "metadata": {"title": "New chat"}}
     for settings in (same, same | {"token_budget": 200}, same | {"token_budget": 200}):
         fastpaca.conversation("chat", **settings).append(user("a"))
+    fastpaca.close()
     assert ["another token_budget than" in message for message in caplog.messages] == [True]
 
 

@@ -59,9 +59,9 @@ class Layout:
         """Changes no message in place. Leading system messages are left to the caller."""
         # Until the first cut, the order is the application's own.
         joins = self.rule == "alternating" or (self.rule is not None and self.is_cut)
-        arranged = (
-            self._with_one_system(messages, dialect) if joins or self.rule not in (None, "joined") else list(messages)
-        )
+        arranged = list(messages)
+        if joins or self.rule not in (None, "joined"):
+            arranged = self._with_one_system(arranged, dialect)
         if joins:
             arranged = self._joined(arranged, dialect)
         return opened(arranged, dialect) if joins or self.needs_opening else arranged
@@ -91,9 +91,8 @@ class Layout:
             if role == before in ("user", "assistant") and (both := dialect.join(joined[-1], message)):
                 joined[-1] = both
                 continue
-            if (before, role) == ("tool", "user") and (
-                self.rule == "alternating" or dialect.text(message) in self.gaps
-            ):
+            follows_result = role == "user" and before == "tool"
+            if follows_result and (self.rule == "alternating" or dialect.text(message) in self.gaps):
                 joined.append(dialect.make("assistant", NO_REPLY))
             joined.append(message)
         return joined
