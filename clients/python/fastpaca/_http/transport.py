@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from dataclasses import dataclass
 from typing import Any, NamedTuple
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 from urllib.request import getproxies, proxy_bypass
 
 import httpx2
@@ -89,6 +89,16 @@ def path(conversation: Id, *rest: str | int) -> str:
     # Dots are escaped too, or the segments `.` and `..` would lead to another resource.
     segments = (quote(str(segment), safe="") for segment in (conversation_id(conversation), *rest))
     return "/v1/conversations/" + "/".join(s if s.strip(".") else s.replace(".", "%2E") for s in segments)
+
+
+def query_string(query: Json) -> str:
+    """A list repeats its parameter. Passing `params` to httpx2 instead would cost a tenth of a request's CPU."""
+    pairs = [
+        (name, str(value).lower() if isinstance(value, bool) else value)
+        for name, values in present(**query).items()
+        for value in (values if isinstance(values, list | tuple) else [values])
+    ]
+    return f"?{urlencode(pairs)}" if pairs else ""
 
 
 def conversation_in(path: str) -> str:
@@ -252,8 +262,7 @@ class Http:
         connect = min(timeout, CONNECT_SECONDS) if len(self.urls) > 1 else timeout
         request = httpx2.Request(
             method,
-            url,
-            params=present(**query),
+            url + query_string(query),
             content=content,
             headers=self.headers | headers,
             extensions={"timeout": httpx2.Timeout(timeout, connect=connect).as_dict()},
