@@ -3,6 +3,7 @@ import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readdirSync } from "node:fs";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
 import { Fastpaca } from "fastpaca";
@@ -193,6 +194,7 @@ test("an option that has no effect is a warning", async (t) => {
   const client = new Fastpaca(fp.url, KEY, { keyname: "web" });
   for (const token_budget of [100, 100, 200])
     await client.conversation("settled", { token_budget, policy: { strategy: "last_n" } }).append(user("Hello"));
+  await client.close();
   await client.conversation("settled").watch({ latest: 1 }).next();
   await client.conversation("misspelt", { budget: 5 }).append(user("Hello"));
   const warnings = warn.mock.calls.map((call) => call.arguments[0]);
@@ -267,10 +269,14 @@ test("an embedded server keeps the data of a path, and is shared", async () => {
   const first = await embedded(path);
   assert.equal(await embedded(`./${path}`), first);
   await first.conversation("kept").append(user("Hello"));
-  await first.close();
-  const second = await embedded(path);
+  // A second copy of the module stands for a reloaded process, which starts before the first server has stopped.
+  const reloaded = await import(`${import.meta.resolve("fastpaca/embedded")}?reloaded`);
+  const [second] = await Promise.all([reloaded.embedded(path), sleep(500).then(() => first.close())]);
   assert.equal((await second.get("kept")).last_seq, 1);
   await second.close();
+  const third = await embedded(path);
+  assert.notEqual(third, first);
+  await third.close();
   await assert.rejects(embedded(undefined, { binary: "./missing" }), /Put fastpaca on PATH/);
   await assert.rejects(embedded(undefined, { settings: { console: "perhaps" } }), /FASTPACA_CONSOLE/);
 });

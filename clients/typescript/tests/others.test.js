@@ -209,6 +209,26 @@ test("the scope is checked at once, implies the owner, and is out of the model's
   assert.match(json(await (await searched({ others: { members } })).chat.request()), /OURS/);
 });
 
+test("each value of a list excludes chats, and recall can be off beside the owner's check", async (t) => {
+  const warned = warnings(t);
+  const trip = await source();
+  await trip.chat.update({ metadata: { project: 8 } });
+  const excluding = await searched(trip, { others_except: { project: [7, 8] } });
+  assert.deepEqual(await excluding.chat.sources(excluding.result), []);
+
+  const { chat, result } = await searched(trip);
+  const off = fp.conversation(chat.id, { format: "openai-chat", owned_by: trip.others, others: null });
+  const told = await off.recallOthers({ query: "passport" });
+  assert.match(told, /is off/);
+  assert.deepEqual(
+    [(await off.request()).messages.at(-1).content, await off.sources(result), warned()],
+    [told, [], ""],
+  );
+  await assert.rejects(fp.conversation(chat.id, { owned_by: { user: "x" }, others: null }).get(), {
+    code: "not_owner",
+  });
+});
+
 test("a server that fails costs a turn only its excerpts, and a window without references costs nothing", async (t) => {
   const warned = warnings(t);
   let fate;

@@ -50,6 +50,20 @@ for (const rewind of [false, true]) {
   });
 }
 
+test("behind a balancer, a process stops guessing that it has served the last turn, until it has", async (t) => {
+  const { app, asked, client } = await open(t, [], { options: {} });
+  const firstRequests = [];
+  const other = new Fastpaca(fp.url, KEY);
+  for (const [at, server] of [client, other, client, other, client, client, client].entries()) {
+    app.setup.client = () => server;
+    asked.length = 0;
+    await (await app.post({ id: app.id, message: message(2 * at) })).text();
+    await server.close();
+    if (server === client) firstRequests.push(asked[0].trim());
+  }
+  assert.deepEqual(firstRequests, ["GET", "POST events", "GET", "GET", "POST events"]);
+});
+
 test("what a process remembers never hides a redaction, new settings or the application's change to a request", async (t) => {
   const stream = (call) => {
     const result = ai.streamText({ ...call, messages: structuredClone(call.messages) });

@@ -24,6 +24,19 @@ async function remembering({ others }, script, { options, max_tokens, ...setup }
   return opened;
 }
 
+test("a turn with recall off gets no excerpt, and no reasoning that was bound to one", async (t) => {
+  const warned = warnings(t);
+  const trip = await source();
+  const { app, page } = await remembering(trip, [calls(search()), says("Found."), calls(search("again"))]);
+  await page.ask("Which one is mine?");
+  const off = { owned_by: trip.others, others: null };
+  Object.assign(app.setup.options, off);
+  app.tools.recall_other_chats = recallOthersTool(fp, app.id, off);
+  for (const text of ["Again", "Thanks"]) await page.ask(text);
+  assert.deepEqual([had(app), app.rejected, /excerpts/.test(warned())], [[0, 1, 0, 0, 0], [], false]);
+  assert.equal(count(app.prompts.at(-1), /is off/g), 2);
+});
+
 const ownMessages = ({ messages }) => ({ messages });
 for (const [how, setup] of Object.entries({
   "fitted steps": {},

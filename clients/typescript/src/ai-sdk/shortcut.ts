@@ -23,7 +23,8 @@ export class Shortcut {
       options: { create, rewind, estimator, convertDataPart },
     } = this;
     const { end, wasOvertaken } = client.recent.get(body.id);
-    if (wasOvertaken) return undefined;
+    // Unlike a list, one message does not show whether another process has replied since.
+    if (body.message && wasOvertaken) return undefined;
     const sent = messagesOf(body);
     const last = sent.at(-1);
     if (end?.settings !== JSON.stringify(create) || !isMessage(last) || last.role !== "user") return undefined;
