@@ -398,3 +398,17 @@ async fn an_operator_watches_a_reply_grow_and_stops_it() {
     page.until("!document.querySelector('.replies .message')").await;
     assert_eq!(page.complaints, [""; 0]);
 }
+
+#[tokio::test]
+async fn a_reply_that_fails_before_any_output_shows_until_the_conversation_goes_on() {
+    let Some(mut page) = Browser::open().await else { return };
+    let client = Client::shared(CONVERSATIONS);
+    let reply = Reply::at(&client, "text").await;
+    page.go(&format!("http://{}/console#/conversations/{}", client.address, reply.id)).await;
+    page.until("document.querySelector('.replies .stop') !== null").await;
+    reply.end(json!({"error": "Rate limit reached"})).await.expect(200);
+    page.until("document.body.textContent.includes('Rate limit reached')").await;
+    client.say(&reply.id, "Again", 1).await;
+    page.until("!document.querySelector('.replies .message')").await;
+    assert_eq!(page.complaints, [""; 0]);
+}

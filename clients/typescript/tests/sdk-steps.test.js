@@ -59,6 +59,22 @@ test("the record of a long run is bounded, and keeps its highest bill", async ()
   assert.deepEqual([count, entries.length, entries.map(({ billed }) => billed)], [103, 52, highest]);
 });
 
+test("the console marks a cut at each step whose input has shrunk", () => {
+  const tokens = [
+    [500, 0],
+    [900, 0],
+    [600, 0],
+    [null, null],
+    [400, 0],
+  ];
+  const parts = tokens.map(() => ({ type: "step-start" }));
+  const { entries } = stepsOf({ parts, metadata: { window: { steps: { count: 5, span: 1, tokens } } } });
+  assert.deepEqual(
+    entries.filter(({ isCut }) => isCut).map(({ from }) => from),
+    [3],
+  );
+});
+
 test("steps that the adapter has not prepared, or that the application has changed, claim no request", async () => {
   const prepareStep = ({ stepNumber, messages }) => (stepNumber > 0 ? { messages: messages.slice(-2) } : undefined);
   for (const [context, status] of [

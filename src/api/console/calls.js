@@ -126,11 +126,12 @@ function barOf({ seq, steps, first, last, changes = [], ownChanges = [] }) {
 
 function stepsChart(seq, { count: all, entries }) {
   if (all === 1 || entries.length === 0) return null;
-  const bars = entries.map((entry) => ({
-    ...entry,
-    name: `step ${range(entry.from, entry.to)}`,
-    label: `${entry.from < entry.to ? "The highest of steps" : "Step"} ${range(entry.from, entry.to)}: ${figures(entry)}`,
-  }));
+  const bars = entries.map((entry) => {
+    const steps = range(entry.from, entry.to);
+    const label = `${entry.from < entry.to ? "The highest of steps" : "Step"} ${steps}: ${figures(entry)}`;
+    const marks = entry.isCut ? ["cut"] : [];
+    return { ...entry, name: `step ${steps}`, label: [label, ...marks].join(", "), marks };
+  });
   const grouped = entries[0].to > 1 ? ` Each bar is the highest of ${count(entries[0].to)} steps.` : "";
   return chart(`The input of the ${count(all)} steps of reply #${seq}.${grouped}`, bars).element;
 }

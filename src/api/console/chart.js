@@ -39,7 +39,7 @@ export function chart(caption, bars, choose) {
         isOpen(bar) && "?",
         piecesOf(bar).map((it) => piece(it, top)),
       ),
-      choose &&
+      bar.marks &&
         h(
           "span",
           { class: "marks" },

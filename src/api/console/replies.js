@@ -1,6 +1,7 @@
-// The replies that are being written, as they grow. One disappears when it ends: its message is then in the log.
+// The replies that are being written, as they grow. One disappears when it ends: its message is then in the log. A reply
+// that ends without a message leaves its outcome instead, until the conversation goes on.
 
-import { follow, stopReply } from "./client.js";
+import { conversationPath, follow, getLocal, stopReply } from "./client.js";
 import { h, pause, problem } from "./dom.js";
 import { queuedMessages } from "./queue.js";
 
@@ -16,9 +17,11 @@ export function openReplies(id, signal) {
   };
   const queue = queuedMessages(id, signal);
   const showQueue = () => queue.refresh().catch(() => queue.element.replaceChildren());
+  const outcome = lastOutcome(id, signal);
   let isOver = false;
   const onFrame = (frame) => {
     isOver = frame.type === "tombstoned" || (frame.type === "erased" && frame.seq === undefined);
+    if (["replies", "reply_ended"].includes(frame.type) || outcome.isShown()) outcome.refresh();
     if (frame.type === "replies") {
       for (const reply of open.keys()) if (!frame.open.some((listed) => listed.id === reply)) forget(reply);
       for (const listed of frame.open.filter((listed) => !open.has(listed.id))) {
@@ -44,7 +47,39 @@ export function openReplies(id, signal) {
       await pause(AGAIN_MS, signal);
     }
   })();
-  return [list, queue.element];
+  return [list, outcome.element, queue.element];
+}
+
+/** The outcome of the newest reply, if that has appended no message, and a function that reads it again. */
+function lastOutcome(id, signal) {
+  const element = h("div", { class: "messages replies", "aria-label": "A reply without a message" });
+  let newest;
+  const refresh = async () => {
+    const reading = (newest = getLocal(conversationPath(id, "/replies"), signal).catch(() => ({})));
+    const { last } = await reading;
+    if (reading === newest) element.replaceChildren(...(last ? [withoutMessage(last)] : []));
+  };
+  return { element, refresh, isShown: () => element.childElementCount > 0 };
+}
+
+function withoutMessage({ id, status, error }) {
+  const level = status === "failed" ? "bad" : "warn";
+  return h(
+    "article",
+    { class: "message", "data-role": "assistant" },
+    h(
+      "header",
+      {},
+      h("b", { class: "role" }, "assistant"),
+      h("span", { class: "chip", "data-level": level, title: id }, status),
+    ),
+    h(
+      "div",
+      { class: "body" },
+      h("p", { class: "text muted" }, "The reply ended before any output, so the log has no message for it."),
+      error?.message && h("p", { class: "text", dir: "auto" }, error.message),
+    ),
+  );
 }
 
 function growing(id, reply) {

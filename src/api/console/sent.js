@@ -37,7 +37,7 @@ export function overview(id, sent, { step, isLater, changes }) {
       { class: "facts" },
       fact("Model", sent.model ?? "–"),
       fact(
-        isLater ? "Earlier messages" : "Message tokens",
+        isLater ? "Tokens of earlier messages" : "Message tokens",
         `${count(sent.used_tokens)} of ${count(sent.budget_tokens)}`,
       ),
       fact("Instructions, tools", count(sent.reserved_tokens)),

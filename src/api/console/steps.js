@@ -9,13 +9,16 @@ export function stepsOf({ parts, metadata }) {
   const record = metadata?.window?.steps;
   if (record?.count !== count || !Array.isArray(record.tokens) || !(record.span >= 1)) return { count, entries: [] };
   const figure = (value) => (Number.isFinite(value) ? value : null);
+  const billedAt = (at) => figure(record.tokens[at]?.[0]);
   return {
     count,
     entries: record.tokens.map((tokens, at) => ({
       from: at * record.span + 1,
       to: Math.min(count, (at + 1) * record.span),
-      billed: figure(tokens?.[0]),
+      billed: billedAt(at),
       cached: figure(tokens?.[1]),
+      // Each step adds to the input of the one before it, so only a cut makes that smaller.
+      isCut: billedAt(at) !== null && billedAt(at) < billedAt(at - 1),
     })),
     hasLast: typeof record.last?.receipt === "string",
     wholeSteps: figure(record.last?.whole_steps) ?? 0,
