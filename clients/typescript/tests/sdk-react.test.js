@@ -330,7 +330,7 @@ describe("the hook", { concurrency: true }, () => {
 
 test("the entry imports only its own files and its peers", () => {
   const imports = (url) =>
-    [...readFileSync(url, "utf8").matchAll(/^(?:import|export) .*"(.*)";$/gm)].flatMap(([, name]) =>
+    [...readFileSync(url, "utf8").matchAll(/^(?:import|export) .* from "(.*)";$/gm)].flatMap(([, name]) =>
       name.startsWith(".") ? [new URL(name, url).href, ...imports(new URL(name, url))] : name,
     );
   const entry = new URL(import.meta.resolve("fastpaca/react"));

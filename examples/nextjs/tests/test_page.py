@@ -53,7 +53,7 @@ def load(page, action):
     """The page reacts to input once it has looked for changes to its chat."""
     known = page.url.rpartition("/")[2]
     is_other = action != page.reload
-    with page.expect_response(lambda it: "?version=" in it.url and not (is_other and f"/{known}?" in it.url)):
+    with page.expect_response(lambda it: "version=" in it.url and not (is_other and f"/{known}?" in it.url)):
         action()
 
 
@@ -133,7 +133,7 @@ def test_a_second_tab_follows_and_a_stale_one_rewinds_nothing(page):
     send(page, "Book a hotel")
     shows(second, "Rome", "Evening", "Book", "Approve")
 
-    second.route(re.compile(r"/api/chat/[^/]+\?version"), lambda route: route.abort())
+    second.route(re.compile(r"/api/chat/[^/]+\?"), lambda route: route.abort())
     button(page, "Approve").click()
     shows(page, "Rome", "Evening", "Book", "is booked")
     send(page, "And the weather?")

@@ -15,6 +15,8 @@ export interface Branches<Message> {
   headId: string | null;
   /** For `resume`. */
   version: number;
+  /** Changes with each restore, after which the same `version` may stand for other messages. */
+  history?: string;
 }
 
 type Event = FormattedEvent<UIMessage>;
@@ -69,14 +71,14 @@ export async function branches<Message = any>(
   };
 
   try {
-    const { version } = await stateOf(client, id);
+    const { version, history } = await stateOf(client, id);
     const headId = await add(null);
     for (const [seq, parentId] of unread) if (!seqs.has(seq)) await add(parentId, seq);
     const messages = inOrder(nodes.values()).map(({ parentId, event }) => ({
       parentId,
       message: asShown(event) as Message,
     }));
-    return { messages, headId, version };
+    return { messages, headId, version, ...(history && { history }) };
   } catch (error) {
     if (isRefused(error, "not_found")) return { messages: [], headId: null, version: 0 };
     throw error;

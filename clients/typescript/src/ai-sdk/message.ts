@@ -41,6 +41,7 @@ const FIELDS = [
   "steps",
   "model_id",
   "from_queue",
+  "requester",
 ];
 
 /** `undefined` if nothing else is left. */

@@ -1,5 +1,6 @@
 // The fields of `metadata.window` steer the server's windows. A page neither sets nor sees them.
 
+import { REQUESTER_CHUNK } from "../react/markers.js";
 import { withoutWindow } from "./message.js";
 import { withoutModelOutput } from "./outputs.js";
 import type { StoredSteps } from "./record.js";
@@ -15,6 +16,8 @@ export interface WindowFields {
   model_id?: string;
   /** The reply is to a queued message. Only this package reads it. */
   from_queue?: true;
+  /** The token of the hook's request. `null` replaces that of a continued message. Only this package reads it. */
+  requester?: string | null;
 }
 
 /** Adds the fields to the message as soon as they are known, so that a reply that is stopped later has them too. */
@@ -31,6 +34,18 @@ export async function* withWindow(
       yield { type: "message-metadata", messageMetadata: { window } };
     }
     yield chunk;
+  }
+}
+
+/** Repeats each `requester` in a chunk of its own, which `forPage` keeps. */
+export async function* withRequester(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
+  let named: string | null = null;
+  for await (const chunk of chunks) {
+    yield chunk;
+    const requester: WindowFields["requester"] = Object(chunk.messageMetadata).window?.requester;
+    if (requester === undefined || requester === named) continue;
+    named = requester;
+    yield { type: REQUESTER_CHUNK, data: requester, transient: true } as Chunk;
   }
 }
 

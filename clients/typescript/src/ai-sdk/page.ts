@@ -8,7 +8,7 @@ import { owned, OwnerOptions, withoutOwner } from "../http/owner.js";
 import { readable } from "../data/streams.js";
 import type { FormattedEvent, Metadata, Part, QueueState, ShowOptions } from "../types.js";
 import { isConverted, UIMessage, withoutWindow } from "./message.js";
-import { forPage } from "./metadata.js";
+import { forPage, withRequester } from "./metadata.js";
 import { withoutModelOutput } from "./outputs.js";
 import type { Chunk } from "./sdk.js";
 import { followed, forInstalledVersion, withoutAutoSend } from "./stream.js";
@@ -24,6 +24,8 @@ export interface History<Message> {
   messages: Message[];
   /** For `resume`. */
   version: number;
+  /** Changes with each restore, after which the same `version` may stand for other messages. */
+  history?: string;
   /** The user messages that wait for the current turn to end, if there are any. `queued` is their number for `withdraw`. */
   queued?: { queued: number; message: Message }[];
   /** Queued messages have joined the transcript, and no reply to them has begun. */
@@ -49,6 +51,8 @@ export interface HistoryOptions extends ShowOptions, OwnerOptions {
   limit?: number | undefined;
   /** The `cursor` of an earlier result, to read the messages before it. */
   cursor?: number | undefined;
+  /** The `cursor` of an earlier result, to read its messages again, and all newer ones. */
+  from_seq?: number | undefined;
 }
 
 /** The messages of a page, as they were when it showed them. */
@@ -57,11 +61,11 @@ export async function history<Message = any>(
   id: string,
   given: HistoryOptions = {},
 ): Promise<History<Message>> {
-  const options = withoutOwner(given);
+  const { from_seq = 1, ...options } = withoutOwner(given);
   client = owned(client, id, given);
   try {
-    const { version, queued, due } = await stateOf(client, id);
-    const { events, cursor } = await readEvents(client, id, 1, options);
+    const { version, history, queued, due } = await stateOf(client, id);
+    const { events, cursor = from_seq } = await readEvents(client, id, from_seq, options);
     const shown = events.filter(isShown);
     const details = shown.filter(({ message }) => message.id).map((event) => [event.message.id, detailsOf(event)]);
     // A message may have joined between the two reads.
@@ -69,10 +73,11 @@ export async function history<Message = any>(
     return {
       messages: shown.map(asShown) as Message[],
       version,
+      ...(history && { history }),
       details: Object.fromEntries(details),
       ...(waiting.length > 0 && { queued: waiting as History<Message>["queued"] }),
       ...(due && { due }),
-      ...(cursor && { cursor }),
+      ...(cursor > 1 && { cursor }),
     };
   } catch (error) {
     if (isRefused(error, "not_found")) return { messages: [], version: 0, details: {} };
@@ -80,8 +85,9 @@ export async function history<Message = any>(
   }
 }
 
-interface State {
+export interface State {
   version: number;
+  history?: string;
   queued: { queued: number; message: UIMessage }[];
   due?: boolean;
 }
@@ -95,7 +101,7 @@ export async function stateOf(client: Fastpaca, id: string): Promise<State> {
   try {
     const { version, queue, messages } = await client.http.json<Queue>("GET", path(id, "/queue", { format: "ai-sdk" }));
     const queued = messages.map((waiting) => ({ queued: waiting.queued, message: asShown(waiting) }));
-    return { version, queued, due: queue === "due" };
+    return { version, history: client.http.history, queued, due: queue === "due" };
   } catch (error) {
     if (isRefused(error, "forbidden")) return { version: 0, queued: [] };
     throw error;
@@ -193,10 +199,20 @@ export async function resume(
   lastMessageId?: string | null,
   options: OwnerOptions = {},
 ): Promise<Response> {
-  client = owned(client, id, options);
+  return resumeFor(owned(client, id, options), id, afterVersion, lastMessageId, false);
+}
+
+/** `resume`, whose stream may also name the request that has begun the reply. Only the hook understands that chunk. */
+export async function resumeFor(
+  client: Fastpaca,
+  id: string,
+  afterVersion: number | string | null | undefined,
+  lastMessageId: string | null | undefined,
+  namesRequester: boolean,
+): Promise<Response> {
   const connection = new AbortController();
   const stored = followed(client.http, id, afterVersion ?? undefined, connection.signal);
-  const chunks = withoutAutoSend(forInstalledVersion(forPage(stored)));
+  const chunks = withoutAutoSend(forInstalledVersion(forPage(namesRequester ? withRequester(stored) : stored)));
   // Until there is a response, the page stays ready. So a reply whose route has failed does not block it.
   const first = await chunks.next();
   const fits =

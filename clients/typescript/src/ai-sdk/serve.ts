@@ -1,33 +1,30 @@
-// The route behind `useStoredChat` for all that carries no user message: catching up, resuming and stopping.
+// The route behind `useStoredChat` for all that carries no user message: polling, older messages, resuming and stopping.
+// `react/protocol.ts` describes its requests and responses.
 
 import type { Fastpaca } from "../client.js";
-import { isRefused, path, Refused } from "../http/transport.js";
 import { owned, OwnerOptions } from "../http/owner.js";
-import { messagesOf } from "../react/merge.js";
-import type { EventPage } from "../types.js";
-import type { Branches } from "./branches.js";
-import { History, history, resume, stateOf } from "./page.js";
+import { isRefused, path, Refused } from "../http/transport.js";
+import { cut } from "../react/delta.js";
+import { callsOf } from "../react/messages.js";
+import { endOf, Loaded, messagesOf, numbersOf, Update } from "../react/protocol.js";
+import type { EventPage, FormattedEvent } from "../types.js";
+import type { UIMessage } from "./message.js";
+import { history, HistoryOptions, resumeFor, State, stateOf } from "./page.js";
 
 /** How many of a page's newest messages are looked up in the log. */
 const LOOKUPS_MAX = 100;
+const ABSENT: State = { version: 0, queued: [] };
 
-/** A chat as a page loads it. */
-export type Loaded<Message> = History<Message> | Branches<Message>;
+/** The messages that a page needs, as options of `history`. */
+type Range = Pick<HistoryOptions, "limit" | "cursor" | "from_seq">;
 
 export interface ServeOptions extends OwnerOptions {
-  /** Reads the chat in the same way as for the page's `stored`. By default, `history`. */
-  load?: ((client: Fastpaca, id: string) => Promise<Loaded<unknown>>) | undefined;
-}
-
-/** What a page needs to catch up. */
-export interface Update<Message, Stored> {
-  /** Absent if the page's version is current. */
-  stored?: Stored;
-  /** The IDs of the page's messages that were stored, and have left the transcript before the page could load them. */
-  gone?: string[];
-  queued: { queued: number; message: Message }[];
-  due?: boolean;
-  replying: boolean;
+  /** Reads the chat in the same way as for the page's `stored`. By default, `history`. Pass `range` on to `history`. */
+  load?: ((client: Fastpaca, id: string, range: Range) => Promise<Loaded<unknown>>) | undefined;
+  /** How many messages a page loads at first, and with each `loadOlder`. By default, all. */
+  limit?: number | undefined;
+  /** Lets the poll of an idle page wait this long for a change. Leave it out if your host bills by duration. */
+  wait_seconds?: number | undefined;
 }
 
 /** Responds to the `GET` and `DELETE` requests of `useStoredChat`. Pass `owned_by`, or check the owner first. */
@@ -35,43 +32,135 @@ export async function serveChat(
   client: Fastpaca,
   id: string,
   request: Request,
-  { load = history, ...rest }: ServeOptions = {},
+  { load = history, limit, wait_seconds, ...rest }: ServeOptions = {},
 ): Promise<Response> {
   client = owned(client, id, rest);
   const query = new URL(request.url).searchParams;
-  const version = query.get("version");
+  const json = (body: object) => Response.json(body, { headers: { "cache-control": "no-store" } });
+  const read = (range: Range) => load(client, id, { ...(limit !== undefined && { limit }), ...range });
   try {
     if (request.method === "DELETE") {
       const outcomes = await client.conversation(id).stop().catch(ifAbsent([]));
-      return Response.json({ stopped: outcomes.length });
+      return json({ stopped: outcomes.length });
     }
-    if (query.has("last")) return await resume(client, id, version, query.get("last"));
-    const { version: current, ...queue } = await stateOf(client, id).catch(ifAbsent({ version: 0, queued: [] }));
-    const stored = version === String(current) ? undefined : await load(client, id);
-    const gone = stored && (await goneOf(client, id, query.getAll("unloaded"), stored));
-    // Read last, so that the page never resumes a reply that `stored` contains.
-    const { replies } = await client.http
-      .json<{ replies: unknown[] }>("GET", path(id, "/replies"))
-      .catch(ifAbsent({ replies: [] }));
-    const update: Update<unknown, Loaded<unknown>> = { stored, gone, ...queue, replying: replies.length > 0 };
-    return Response.json(update, { headers: { "cache-control": "no-store" } });
+    if (query.has("last"))
+      return await resumeFor(client, id, query.get("version"), query.get("last"), query.has("requester"));
+    if (query.has("before")) return json({ older: await read({ cursor: Number(query.get("before")) }) });
+    if (query.has("streaming")) {
+      const replies = await repliesOf(client, id);
+      if (replies.replying) return json(replies);
+    }
+    if (wait_seconds && query.has("wait"))
+      await untilChanged(client, id, Number(query.get("version")), wait_seconds, request.signal);
+    return json(await updateFor(client, id, query, read, wait_seconds));
   } catch (error) {
     if (!(error instanceof Refused)) throw error;
     return new Response(error.code, { status: error.status });
   }
 }
 
+async function updateFor(
+  client: Fastpaca,
+  id: string,
+  query: URLSearchParams,
+  read: (range: Range) => Promise<Loaded<any>>,
+  wait_seconds?: number,
+): Promise<Update<unknown, Loaded<unknown>>> {
+  const { version, queued, due, history } = await stateOf(client, id).catch(ifAbsent(ABSENT));
+  // After a restore, the same version may stand for other messages. An older page or server names no history.
+  const isRestored = history !== undefined && query.has("history") && query.get("history") !== history;
+  const isCurrent = query.get("version") === String(version) && !isRestored;
+  const stored = isCurrent ? undefined : await readFrom(Number(query.get("from")), read);
+  const changes = stored && {
+    ...cut(stored, query.get("have") ?? ""),
+    ...(await lookUp(client, id, query.getAll("unloaded"), stored)),
+    requester: query.has("have") ? await requesterOf(client, id, stored) : undefined,
+    history,
+  };
+  // Read last, so that the page never resumes a reply that `stored` contains.
+  const replies = await repliesOf(client, id);
+  const hasQueue = query.get("queued") === numbersOf(queued) && !isRestored;
+  // The server has no stream for a chat that does not exist yet.
+  const mayWait = version > 0;
+  return { ...changes, ...replies, due, ...(!hasQueue && { queued }), ...(mayWait && { wait_seconds }) };
+}
+
+/** All messages that the page has loaded, so that it learns of a change to any of them. */
+async function readFrom(from_seq: number, read: (range: Range) => Promise<Loaded<any>>): Promise<Loaded<any>> {
+  const stored = from_seq > 0 ? await read({ from_seq, limit: undefined }) : undefined;
+  // A rewind or a restore may have left nothing from there on.
+  return stored?.messages.length ? stored : read({});
+}
+
+async function repliesOf(client: Fastpaca, id: string): Promise<{ replying: boolean; progress?: string }> {
+  const { replies } = await client.http
+    .json<{ replies: { id: string; next: number }[] }>("GET", path(id, "/replies"))
+    .catch(ifAbsent({ replies: [] }));
+  if (replies.length === 0) return { replying: false };
+  return { replying: true, progress: replies.map((reply) => `${reply.id}:${reply.next}`).join() };
+}
+
 /** Only the log tells a message that was redacted or removed from one whose request never arrived. */
-async function goneOf(client: Fastpaca, id: string, unloaded: string[], stored: Loaded<any>): Promise<string[]> {
+async function lookUp(
+  client: Fastpaca,
+  id: string,
+  unloaded: string[],
+  stored: Loaded<any>,
+): Promise<{ arrived: string[]; gone: string[] }> {
   const loaded = new Set(messagesOf(stored).map((message) => message.id));
-  const gone: string[] = [];
+  const [arrived, gone]: string[][] = [[], []];
   for (const messageId of unloaded.filter((each) => !loaded.has(each)).slice(-LOOKUPS_MAX)) {
-    const { events } = await client.http
-      .json<EventPage>("GET", path(id, "/events", { id: messageId, media: "link" }))
-      .catch(ifAbsent({ events: [] }));
-    if (events.some(({ erased, taken_back }) => erased || taken_back)) gone.push(messageId);
+    const event = await eventOf(client, id, messageId);
+    if (event) arrived.push(messageId);
+    if (event?.erased || event?.taken_back) gone.push(messageId);
   }
-  return gone;
+  return { arrived, gone };
+}
+
+/** It matters only for a reply with calls, which `load` shows without the fields of `metadata.window`. */
+async function requesterOf(client: Fastpaca, id: string, stored: Loaded<any>): Promise<string | undefined> {
+  const last = endOf(stored);
+  if (!last?.id || callsOf(last).length === 0) return undefined;
+  return (await eventOf(client, id, last.id))?.message.metadata?.window?.requester ?? undefined;
+}
+
+async function eventOf(
+  client: Fastpaca,
+  id: string,
+  messageId: string,
+): Promise<FormattedEvent<UIMessage> | undefined> {
+  const { events } = await client.http
+    .json<EventPage<FormattedEvent<UIMessage>>>(
+      "GET",
+      path(id, "/events", { id: messageId, format: "ai-sdk", media: "link" }),
+    )
+    .catch(ifAbsent({ events: [] }));
+  return events[0];
+}
+
+/** A long poll of the log would miss rewinds, redactions, the queue, and the beginning of a reply. */
+async function untilChanged(
+  client: Fastpaca,
+  id: string,
+  version: number,
+  seconds: number,
+  left: AbortSignal,
+): Promise<void> {
+  const waiting = new AbortController();
+  const end = () => waiting.abort();
+  const timer = setTimeout(end, 1000 * seconds);
+  left.addEventListener("abort", end);
+  try {
+    for await (const frame of client.follow(id, version, { replies: true, media: "link", signal: waiting.signal })) {
+      const hasReply = frame.type === "replies" && frame.open.length > 0;
+      if (frame.version !== version || frame.type === "reset" || hasReply) return;
+    }
+  } catch (error) {
+    // The reads that follow report what is wrong.
+    if (!(error instanceof Refused)) throw error;
+  } finally {
+    clearTimeout(timer);
+  }
 }
 
 /** A chat exists only from its first message on. */

@@ -5,12 +5,14 @@ import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { hasForeignLink } from "../http/links.js";
 import { isRefused, path, Refused } from "../http/transport.js";
+import { STORED_PART } from "../react/markers.js";
 import type { Conversation, EventsOptions, FormattedEvent, QueueState, Settings, SyncOptions } from "../types.js";
 import type { Newest } from "./check.js";
 import { callsOf, ConvertDataPart, invalid, isEmptyReply, UIMessage, userMessage, withResponses } from "./message.js";
 
 /** How many of a page's newest messages are looked up, until one is in the transcript. */
 const LOOKUPS_MAX = 100;
+const REQUESTER = /^[\w-]{1,64}$/;
 
 /** What `useChat` posts. A transport may send only the last message, as `message`. */
 export interface TurnBody {
@@ -22,6 +24,8 @@ export interface TurnBody {
   messageId?: string;
   /** The IDs of all messages that the page has ever shown. They tell a page that has dropped messages from a stale one. */
   seen?: string[];
+  /** The hook's token for this request. The reply stores it, so that the tab knows which calls are its own to run. */
+  requester?: string;
 }
 
 export interface StoreOptions {
@@ -180,6 +184,8 @@ export class Store {
       } else if (event) {
         if (!rewind) throw movedOn("the page has a message that was rewound");
         return this.returnTo(event);
+      } else if (isMarker(message)) {
+        isNew = false;
       } else if (message.role === "user" && isNew) {
         // Its own request was lost.
         lost.push(message);
@@ -189,6 +195,8 @@ export class Store {
         isNew = false;
       }
     }
+    // The list omits older messages, which must not count as dropped.
+    if (isMarker(sent[0])) throw movedOn("the page has a message that was redacted or erased");
     const base_version = this.conversation?.version;
     return this.sync(
       rest,
@@ -364,6 +372,17 @@ export class Store {
 
 export function messagesOf({ message, messages }: TurnBody): UIMessage[] {
   return (message ? [message] : Array.isArray(messages) ? messages : []) as UIMessage[];
+}
+
+/** The token to store with the reply. A continued message must not keep that of an earlier request. */
+export function requesterOf({ requester }: TurnBody, continued?: UIMessage): string | null | undefined {
+  if (typeof requester === "string" && REQUESTER.test(requester)) return requester;
+  return continued?.metadata?.window?.requester ? null : undefined;
+}
+
+/** With `post: "new"`, the hook's list begins with a message that only stands for its stored copy. */
+function isMarker(message?: UIMessage): boolean {
+  return message?.parts?.[0]?.type === STORED_PART;
 }
 
 /** The route has checked only who owns this chat, while its key may read all of them. */

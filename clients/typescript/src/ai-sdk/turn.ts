@@ -17,7 +17,7 @@ import { nameOf } from "./room.js";
 import type { Chunk, Tools } from "./sdk.js";
 import { Shortcut } from "./shortcut.js";
 import { Callbacks, Steps, unfitted } from "./steps.js";
-import { Store, Stored, TurnBody } from "./store.js";
+import { requesterOf, Store, Stored, TurnBody } from "./store.js";
 import { checkNames, guarded } from "./tools.js";
 import { Streamed, Writer } from "./writer.js";
 
@@ -160,7 +160,8 @@ export async function turn<T extends Tools | undefined = undefined>(
         : Steps.read({ ...context, options: { ...call, context_tokens, agent, fallback } }));
       const { prompt } = steps;
       const pace = new Pace(batch_ms);
-      const writer = new Writer(messageId, continued?.message, { from_queue: stored.fromQueue }, steps, pace, warn);
+      const fields = { from_queue: stored.fromQueue, requester: requesterOf(body, continued?.message) };
+      const writer = new Writer(messageId, continued?.message, fields, steps, pace, warn);
       const batches = { batch_ms: pace.batchMs, isUrgent: (chunk: Chunk) => pace.isUrgent(chunk) };
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
       const reply = await chat.reply((signal) => writer.chunks(signal), {

@@ -1,43 +1,72 @@
-// Says when a tab looks at its chat again: after its own requests, when the user returns to it, and regularly while it
-// is visible.
+// Says when a tab polls: after its own requests, when the user returns to it, and regularly while it is visible. The
+// longer nothing happens, the less often it polls.
 
 /** Keeps a request that fails immediately from being repeated without a pause. */
 const PAUSE_MIN_MS = 250;
 /** A longer timer would fire immediately. */
 const TIMER_MAX_MS = 2 ** 31 - 1;
+/** The interval is an eighth of the time for which the tab has rested, within these bounds. */
+const POLL_MIN_MS = 2_000;
+const POLL_MAX_MS = 15_000;
+const REST_PER_POLL = 8;
 
 export class Alarm {
+  /** Whether a ring has ended the last wait. */
+  hasWoken = false;
   private hasRung = false;
   private wake?: () => void;
-  private wokeAt = 0;
+  private wokeAt = Date.now();
+  /** When the user or the chat last did something. */
+  private activeAt = Date.now();
+
+  constructor(private readonly onRing: () => void) {}
+
+  get pollMs(): number {
+    return Math.min(Math.max(POLL_MIN_MS, (Date.now() - this.activeAt) / REST_PER_POLL), POLL_MAX_MS);
+  }
 
   readonly ring = (): void => {
     this.hasRung = true;
+    this.endRest();
+    this.onRing();
     this.wake?.();
   };
 
+  endRest(): void {
+    this.activeAt = Date.now();
+  }
+
   listen(signal: AbortSignal): void {
-    // React Native has no such events.
-    for (const type of ["visibilitychange", "focus", "online"])
-      globalThis.addEventListener?.(type, this.ring, { signal });
+    const on = (types: string[], listener: () => void) => {
+      // React Native has no such events.
+      for (const type of types) globalThis.addEventListener?.(type, listener, { signal });
+    };
+    on(["visibilitychange", "focus", "online"], this.ring);
+    // Only the focused window lets a poll wait.
+    on(["blur"], this.onRing);
+    // A user who begins to type after a rest must not write to a stale page.
+    on(["keydown", "pointerdown"], () => (this.pollMs > POLL_MIN_MS ? this.ring() : this.endRest()));
     signal.addEventListener("abort", this.ring);
   }
 
-  /** `isUrgent` makes a hidden tab look too. */
-  async wait(pollMs: number, isUrgent: boolean): Promise<void> {
+  /** Waits for a ring, or until `intervalMs` after the last wait. A hidden tab waits on, unless it `isUrgent`. */
+  async wait(intervalMs: number, isUrgent: boolean): Promise<void> {
     await pause(this.wokeAt + PAUSE_MIN_MS - Date.now());
-    while (!this.hasRung) {
-      await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, Math.min(pollMs, TIMER_MAX_MS));
-        this.wake = () => {
-          clearTimeout(timer);
-          resolve();
-        };
-      });
-      if (isUrgent || !globalThis.document?.hidden) break;
-    }
+    if (!this.hasRung) await this.sleep(this.wokeAt + intervalMs - Date.now());
+    while (!this.hasRung && !isUrgent && globalThis.document?.hidden) await this.sleep(Infinity);
+    this.hasWoken = this.hasRung;
     this.hasRung = false;
     this.wokeAt = Date.now();
+  }
+
+  private sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, Math.min(Math.max(0, ms), TIMER_MAX_MS));
+      this.wake = () => {
+        clearTimeout(timer);
+        resolve();
+      };
+    });
   }
 }
 

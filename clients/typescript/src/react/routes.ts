@@ -13,11 +13,17 @@ export interface RouteOptions {
   fetch?: typeof fetch | undefined;
 }
 
+export type Query = Record<string, string | number | string[] | undefined>;
+
 export class Routes {
   constructor(
     private readonly id: string,
     private readonly options: () => RouteOptions,
   ) {}
+
+  get api(): string {
+    return this.options().api ?? "/api/chat";
+  }
 
   async body(fields: object): Promise<object> {
     return { ...(await resolved(this.options().body)), ...fields, id: this.id };
@@ -29,23 +35,51 @@ export class Routes {
   }
 
   /** To the route of `serveChat`. */
-  request(query: Record<string, string> | string[][], init: RequestInit): Promise<Response> {
-    return this.send(`/${encodeURIComponent(this.id)}?${new URLSearchParams(query)}`, init);
+  request(query: Query, init: RequestInit): Promise<Response> {
+    const pairs = Object.entries(query).flatMap(([name, values = []]) => [values].flat().map((it) => [name, `${it}`]));
+    // With its cache, Chromium holds back a request while another tab waits at the same URL.
+    return this.send(`/${encodeURIComponent(this.id)}?${new URLSearchParams(pairs)}`, { cache: "no-store", ...init });
   }
 
   private async send(path: string, init: RequestInit): Promise<Response> {
-    const { api = "/api/chat", fetch = globalThis.fetch, ...options } = this.options();
+    const { fetch = globalThis.fetch, ...options } = this.options();
     const headers: Record<string, string> = {};
     for (const given of [await resolved(options.headers), init.headers])
       new Headers(given).forEach((value, name) => (headers[name] = value));
-    return fetch(api + path, { ...init, headers, credentials: await resolved(options.credentials) });
+    return fetch(this.api + path, { ...init, headers, credentials: await resolved(options.credentials) });
   }
 }
 
-/** As in `useChat`, the message of the error is the body of the response. */
-export async function jsonOf<T>(response: Response): Promise<T> {
-  if (response.ok) return response.json();
-  throw Object.assign(new Error(await response.text()), { statusCode: response.status });
+/**
+ * The JSON of a response that is complete in time. As in `useChat`, the message of an error is the body of the response.
+ * The wait ends when `connection` is aborted, even if the application's `fetch` ignores that.
+ */
+export async function jsonWithin<T>(
+  limitMs: number,
+  send: (signal: AbortSignal) => Promise<Response>,
+  connection = new AbortController(),
+): Promise<T> {
+  const read = async (): Promise<T> => {
+    const response = await send(connection.signal);
+    if (response.ok) return response.json();
+    throw Object.assign(new Error(await response.text()), { statusCode: response.status });
+  };
+  const timer = setTimeout(() => connection.abort(lostConnection()), limitMs);
+  return Promise.race([read(), whenAborted(connection.signal)]).finally(() => clearTimeout(timer));
+}
+
+export function whenAborted(signal: AbortSignal): Promise<never> {
+  return new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason ?? lostConnection())));
+}
+
+/** Whether the same request would get this status again. Any other failure is an outage. */
+export function isRejection(status: number): boolean {
+  return status >= 400 && status < 500 && status !== 408 && status !== 429;
+}
+
+/** `fetch` reports a lost connection as a `TypeError`, and the SDK looks for the word "network". */
+export function lostConnection(): Error {
+  return new TypeError("the network connection has fallen silent");
 }
 
 function resolved<T>(value?: Resolvable<T>): T | PromiseLike<T> | undefined {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 
-import { isStepCount, tool } from "ai";
+import { tool } from "ai";
 import { renderToString } from "react-dom/server";
 import { z } from "zod";
 
@@ -8,13 +8,19 @@ import { anthropic, requests } from "./providers.js";
 
 const model = anthropic("claude-sonnet-5-5");
 const tools = { stock: tool({ inputSchema: z.object({ sku: z.string() }), needsApproval: true, execute: () => 7 }) };
-let signedIn = "42";
+let signedIn: string | undefined = "42";
 const currentUser = async () => signedIn;
 
 // Next.js
 type Context = { params: Promise<{ id: string }> };
 const jobs: Promise<void>[] = [];
 const after = (job: Promise<void>) => jobs.push(job);
+function redirect(path: string): never {
+  throw new Error(`redirect to ${path}`);
+}
+function notFound(): never {
+  throw new Error("not found");
+}
 
 // The page's examples.
 
@@ -33,22 +39,31 @@ const request = (method: string) => new Request(`http://localhost/api/chat/${id}
 assert.equal((await (await GET(request("GET"), context)).json()).stored.messages.length, 2);
 assert.deepEqual(await (await DELETE(request("DELETE"), context)).json(), { stopped: 0 });
 
-signedIn = "43";
-for (const response of [
-  await post({ id, messages: [asks("Whose?")] }),
-  await post({ id, messages: [asks("Whose?")], trigger: "queue-message" }),
-  await GET(request("GET"), context),
-  await GET(new Request(`http://localhost/api/chat/${id}?last=`), context),
-  await DELETE(request("DELETE"), context),
-])
-  assert.deepEqual([response.status, await response.text()], [403, "not_owner"]);
-await assert.rejects(Page(context), { code: "not_owner" });
+assert.match(renderToString(await Chats({ user: "42" })), /href="\/chat\/chat-1"/);
+assert.doesNotMatch(renderToString(await Chats({ user: "43" })), /href/);
 
-await fp
-  .conversation("chat-2", { owned_by: { user: signedIn } })
-  .append({ role: "user", content: "I ordered QZ4711." });
+for (const [user, status, thrown] of [
+  [undefined, 401, /login/],
+  ["43", 404, /not found/],
+] as const) {
+  signedIn = user;
+  for (const response of [
+    await post({ id, messages: [asks("Whose?")] }),
+    await post({ id, messages: [asks("Whose?")], trigger: "queue-message" }),
+    await GET(request("GET"), context),
+    await GET(new Request(`http://localhost/api/chat/${id}?last=`), context),
+    await GET(new Request(`http://localhost/api/chat/${id}?before=3`), context),
+    await GET(new Request(`http://localhost/api/chat/${id}?streaming=`), context),
+    await DELETE(request("DELETE"), context),
+  ])
+    assert.equal(response.status, status);
+  await assert.rejects(Page(context), thrown);
+}
+
+const others = { user: "43" };
+await fp.conversation("chat-2", { owned_by: others }).append({ role: "user", content: "I ordered QZ4711." });
 const body = { id: "chat-3", messages: [asks("What did I order?")] };
-const { request: call, save, done } = await begin(body);
+const { request: call, save, done } = await begin(body, others);
 save(() =>
   toUIMessageStream(streamText({ model, ...call, activeTools: ["recall_other_chats"], stopWhen: isStepCount(2) })),
 );
@@ -56,5 +71,5 @@ await done;
 assert.match(JSON.stringify(requests.at(-1)), /QZ4711/);
 const { messages } = await history(fp, body.id);
 const { output } = messages[1].parts.find(isToolUIPart);
-const sources = await fp.conversation(body.id, { others: { user: signedIn } }).sources(output);
+const sources = await fp.conversation(body.id, { others }).sources(output);
 assert.deepEqual(sources, [{ conversation: "chat-2", seq: 1 }]);

@@ -1,0 +1,108 @@
+// The page's decisions on calls and its tools' results, from the moment they are given until the log has them. They are
+// kept apart from the page's messages, which a resumed stream or a new load may replace at any time.
+
+import type { UIMessage } from "ai";
+
+import type { Answer, CallName, Ledger } from "./ledger.js";
+import { Call, callsOf, lacks, lastOf } from "./messages.js";
+
+export class Answers {
+  constructor(private readonly ledger: () => Ledger) {}
+
+  get all(): Answer[] {
+    return this.ledger().owed.answers;
+  }
+
+  to(call: CallName): Answer | undefined {
+    return this.all.find((answer) => isSameCall(answer, call));
+  }
+
+  addResult(page: UIMessage[], { toolCallId, ...given }: { toolCallId: string } & Partial<Call>): void {
+    const { state = "output-available", output, errorText } = given;
+    const shown = findCall(page, (call) => call.toolCallId === toolCallId && lacks(call, state));
+    // A tool may finish while the page is loading its message again.
+    const name =
+      shown?.name ??
+      this.ledger()
+        .ran.filter((call) => call.toolCallId === toolCallId)
+        .at(-1);
+    if (name) this.add(name, { ...this.to(name)?.fields, state, output, errorText } as Answer["fields"]);
+  }
+
+  addDecision(page: UIMessage[], { id, approved, reason }: { id: string; approved: boolean; reason?: string }): void {
+    const shown = findCall(page, (call) => call.state === "approval-requested" && call.approval.id === id);
+    const approval = { ...shown?.call.approval, id, approved, reason };
+    if (shown) this.add(shown.name, { state: "approval-responded", approval });
+  }
+
+  /** The list, with the answers that its last message lacks. */
+  shownIn<Message extends UIMessage>(messages: Message[]): Message[] {
+    const last = lastOf(messages);
+    const missing = this.all.filter((answer) => isMissingIn(last, answer));
+    if (last === undefined || missing.length === 0) return messages;
+    const parts = last.parts.map((part) => {
+      const answer = missing.find((each) => callIn(last, each) === part);
+      return answer ? { ...part, ...answer.fields } : part;
+    });
+    return messages.map((message) => (message === last ? { ...last, parts } : message));
+  }
+
+  /** Marks the answers that a request carries, and returns the function that confirms them. */
+  post(message: UIMessage): () => void {
+    const isCarried = (answer: Answer) => callIn(message, answer)?.state === answer.fields.state;
+    const answers = this.all.map((answer) => (isCarried(answer) ? { ...answer, wasPosted: true } : answer));
+    this.ledger().record({ answers });
+    return () => this.keep((answer) => !isCarried(answer));
+  }
+
+  /** Forgets the answers that the log has, or can no longer take. */
+  settle(transcript: UIMessage[]): void {
+    const last = lastOf(transcript);
+    this.keep((answer) => {
+      const stored = transcript.find(({ id }) => id === answer.messageId);
+      // The call may be part of a reply that is still open.
+      if (stored === undefined) return last?.role === "user";
+      return stored === last && (callIn(stored, answer) === undefined || isMissingIn(stored, answer));
+    });
+  }
+
+  keep(isKept: (answer: Answer) => boolean): void {
+    this.ledger().record({ answers: this.all.filter(isKept) });
+  }
+
+  private add(name: CallName, fields: Answer["fields"]): void {
+    const others = this.all.filter((answer) => !isSameCall(answer, name));
+    this.ledger().record({ answers: [...others, { ...name, fields }] });
+  }
+}
+
+export function nameOf(message: UIMessage, call: Call): CallName {
+  const { toolCallId } = call;
+  return { messageId: message.id, toolCallId, nth: namesakesIn(message, toolCallId).indexOf(call) };
+}
+
+export function isSameCall(one: CallName, other: CallName): boolean {
+  return one.messageId === other.messageId && one.toolCallId === other.toolCallId && one.nth === other.nth;
+}
+
+export function callIn(message: UIMessage | undefined, { messageId, toolCallId, nth }: CallName): Call | undefined {
+  return message?.id === messageId ? namesakesIn(message, toolCallId)[nth] : undefined;
+}
+
+/** The newest call of the page that fits. */
+export function findCall(page: UIMessage[], fits: (call: Call) => boolean): { call: Call; name: CallName } | undefined {
+  for (const message of [...page].reverse()) {
+    const call = callsOf(message).filter(fits).at(-1);
+    if (call) return { call, name: nameOf(message, call) };
+  }
+  return undefined;
+}
+
+function isMissingIn(message: UIMessage | undefined, answer: Answer): boolean {
+  const call = callIn(message, answer);
+  return call !== undefined && lacks(call, answer.fields.state);
+}
+
+function namesakesIn(message: UIMessage, toolCallId: string): Call[] {
+  return callsOf(message).filter((call) => call.toolCallId === toolCallId);
+}

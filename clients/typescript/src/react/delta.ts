@@ -1,0 +1,100 @@
+// Keeps a download from repeating the messages that the page has. The page divides its last load into blocks, and
+// sends a digest of each. The route leaves out every block that it finds in the new load, and the page puts it back.
+//
+// The route cuts the result of the application's `load`. So this file knows nothing of rewinds, redactions or restores,
+// and the page always ends with exactly what `load` has returned.
+
+/** A result of `history` or `branches`. */
+interface Load {
+  messages: any[];
+  details?: Record<string, unknown>;
+  cursor?: number;
+}
+
+/** `count` messages of the page's load, from its position `from`, belong at position `at` of the new load. */
+export type Kept = [at: number, from: number, count: number];
+
+/** Enough of a message's digest to find where a block may begin. */
+const HEAD_LENGTH = 3;
+
+/** A message may have megabytes, and the page keeps the same objects from one load to the next. */
+const cache = new WeakMap<object, string>();
+
+/**
+ * Describes the page's load. Blocks are short where changes are likely, and double in length from there: at the end,
+ * and at the start of a load with a `limit`. The page has dropped the messages from position `shown` on.
+ */
+export function offer(load: Load, shown: number): string {
+  const digests = digestsOf(load);
+  const bounds = new Set([0, shown - 1, shown, digests.length]);
+  for (let length = 1; length < digests.length; length *= 2) {
+    bounds.add(digests.length - length);
+    if (load.cursor !== undefined) bounds.add(length);
+  }
+  const sorted = [...bounds].filter((at) => at >= 0).sort((a, b) => a - b);
+  const blocks = sorted.slice(1).map((end, at) => digests.slice(sorted[at], end));
+  return blocks.map((block) => [block.length, block[0].slice(-HEAD_LENGTH), digestOf(block)].join("-")).join(".");
+}
+
+/** On the route: the load without the blocks that the page has offered. */
+export function cut<Stored extends Load>(load: Stored, offered: string): { stored: Stored; kept?: Kept[] } {
+  if (!offered) return { stored: load };
+  const digests = digestsOf(load);
+  const blocks = blocksOf(offered);
+  const kept: Kept[] = [];
+  const messages: unknown[] = [];
+  const details = { ...load.details };
+  for (let at = 0; at < digests.length;) {
+    const block = blocks.find(
+      ({ count, head, digest }) => digests[at].endsWith(head) && digestOf(digests.slice(at, at + count)) === digest,
+    );
+    if (block === undefined) {
+      messages.push(load.messages[at++]);
+      continue;
+    }
+    for (const { id } of load.messages.slice(at, at + block.count)) delete details[id];
+    kept.push([at, block.from, block.count]);
+    at += block.count;
+  }
+  return { stored: { ...load, messages, ...(load.details && { details }) }, kept };
+}
+
+/** On the page: the whole load, from the rest that `cut` has left and the load that was offered. */
+export function join<Stored extends Load>(rest: Stored, kept: Kept[], offered: Load): Stored {
+  let { messages } = rest;
+  const details = { ...rest.details };
+  for (const [at, from, count] of kept) {
+    const block = offered.messages.slice(from, from + count);
+    messages = messages.slice(0, at).concat(block, messages.slice(at));
+    for (const { id } of block) if (offered.details?.[id]) details[id] = offered.details[id];
+  }
+  return { ...rest, messages, ...(rest.details && { details }) };
+}
+
+function blocksOf(offered: string): { from: number; count: number; head: string; digest: string }[] {
+  const blocks = [];
+  let from = 0;
+  for (const [, count, head, digest] of offered.matchAll(/([1-9]\d*)-(\w+)-(\w+)/g)) {
+    blocks.push({ from, count: Number(count), head, digest });
+    from += Number(count);
+  }
+  return blocks;
+}
+
+function digestsOf({ messages, details }: Load): string[] {
+  return messages.map((message) => {
+    if (!cache.has(message)) cache.set(message, digestOf(message));
+    return digestOf([cache.get(message), details?.[message.id]]);
+  });
+}
+
+/** 52 bits, which guard against accidents only. A page without HTTPS has no `crypto.subtle`. */
+function digestOf(value: unknown): string {
+  const text = JSON.stringify(value);
+  let [high, low] = [0x811c9dc5, 0x9e3779b9];
+  for (let at = 0; at < text.length; at++) {
+    high = Math.imul(high ^ text.charCodeAt(at), 0x01000193);
+    low = Math.imul(low ^ (low >>> 15) ^ text.charCodeAt(at), 0x2c1b3c6d);
+  }
+  return ((high >>> 0) * 2 ** 20 + (low >>> 12)).toString(36);
+}

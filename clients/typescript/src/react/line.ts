@@ -1,0 +1,115 @@
+// One request whose response is a stream. The tab can end it at any time, whatever its connection does.
+
+import type { UIMessage } from "ai";
+
+import { lostConnection, whenAborted } from "./routes.js";
+
+/** A connection that is slower counts as lost. */
+const UPLOAD_CHARACTERS_PER_MS = 10;
+
+export class Line {
+  state: "connecting" | "streaming" | "ended" = "connecting";
+  /** When the last byte came, or the request began. */
+  heardAt = Date.now();
+  /** When the user stopped the reply. */
+  stoppedAt?: number;
+  /** How far the open reply was at the first poll since the last byte. */
+  progress?: string;
+  /** Whether the route is known to have the request. */
+  hasArrived: boolean;
+  hasStreamed = false;
+  /** The ID of the message that the stream brings. */
+  replyId?: string;
+  /** How long the body may take. */
+  uploadMs = 0;
+  private readonly connection = new AbortController();
+  private readonly wasCut = whenAborted(this.connection.signal);
+  // React Native's `abort` takes no reason.
+  private reason?: Error;
+
+  /** @param posted The last message of a request to `turn`. A line without one resumes a reply. */
+  constructor(
+    readonly posted: { message: UIMessage; isEdit: boolean } | undefined,
+    private readonly onChange: () => void,
+  ) {
+    this.hasArrived = posted === undefined;
+    this.wasCut.catch(() => {});
+  }
+
+  get isUploading(): boolean {
+    return this.state === "connecting" && !this.hasArrived;
+  }
+
+  /** Ends the line without an error, because the log has all that it would bring. */
+  close(): void {
+    this.cut(silentEnd());
+  }
+
+  /** Ends the line as a lost connection, which the page shows as an error. */
+  lose(): void {
+    this.cut(lostConnection());
+  }
+
+  async open(init: RequestInit, send: (init: RequestInit) => Promise<Response>): Promise<Response> {
+    this.uploadMs = uploadMs(String(init.body ?? ""));
+    init.signal?.addEventListener("abort", () => this.close());
+    try {
+      const response = await Promise.race([this.wasCut, send({ ...init, signal: this.connection.signal })]);
+      if (!response.ok) return new Response(await Promise.race([this.wasCut, response.text()]), response);
+      if (response.status === 204 || !response.body) return response;
+      const reader = response.body.getReader();
+      const start = (stream: ReadableStreamDefaultController) => void this.pump(reader, stream);
+      return new Response(new ReadableStream({ start, cancel: () => this.close() }), response);
+    } catch (error) {
+      throw this.reason ?? error;
+    } finally {
+      if (this.state === "connecting") this.end();
+    }
+  }
+
+  end(): void {
+    this.state = "ended";
+    this.onChange();
+  }
+
+  /** Reads without waiting for the SDK, so that a slow `onToolCall` does not look like silence. */
+  private async pump(reader: ReadableStreamDefaultReader, stream: ReadableStreamDefaultController): Promise<void> {
+    this.state = "streaming";
+    this.hasArrived = true;
+    this.hasStreamed = true;
+    this.hear();
+    this.onChange();
+    // This ends a read that is waiting.
+    this.wasCut.catch(() => reader.cancel()).catch(() => {});
+    try {
+      for (let step = await reader.read(); !step.done; step = await reader.read()) {
+        this.hear();
+        stream.enqueue(step.value);
+      }
+      if (this.reason) throw this.reason;
+      stream.close();
+    } catch (error) {
+      stream.error(this.reason ?? error);
+    }
+    this.end();
+  }
+
+  private hear(): void {
+    this.heardAt = Date.now();
+    this.progress = undefined;
+  }
+
+  private cut(reason: Error): void {
+    this.reason ??= reason;
+    this.connection.abort(reason);
+  }
+}
+
+export function uploadMs(body: string): number {
+  return body.length / UPLOAD_CHARACTERS_PER_MS;
+}
+
+/** The SDK takes an `AbortError` for the user's wish, and shows no error. */
+export function silentEnd(): Error {
+  return Object.assign(new Error("the log has the rest"), { name: "AbortError" });
+}

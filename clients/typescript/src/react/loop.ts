@@ -1,0 +1,138 @@
+// The one loop that polls the log while a component shows the tab. While the tab is `connected`, a poll only finds out
+// whether a line has died. While it is `idle`, the tab shows the log, runs the tools that it has missed, and then takes
+// one step.
+
+import type { UIMessage } from "ai";
+
+import { Alarm, pause } from "./alarm.js";
+import type { Context } from "./context.js";
+import type { Failure, Reading } from "./log.js";
+import { lastOf } from "./messages.js";
+import { plan, Step } from "./plan.js";
+import { Requests } from "./requests.js";
+import { show } from "./show.js";
+import { GRACE_MS, Silence } from "./silence.js";
+import type { Stop } from "./stop.js";
+import type { Tools } from "./tools.js";
+
+/** A tab is `connected` while a request or the SDK is at work on a reply. */
+export type Phase = "connected" | "idle";
+
+/** A browser has six connections for each host. So at most one chat of a window lets its poll wait. */
+let isWaiting = false;
+
+export class Loop<Message extends UIMessage> {
+  /** What the tab did after its last poll, or `outage` if that poll has failed. */
+  lastStep?: Step | "outage";
+  /** See `Situation`. */
+  hasReplyFailed = false;
+  readonly alarm = new Alarm(() => this.context.log.interrupt());
+  private readonly silence: Silence<Message>;
+  private readonly requests: Requests<Message>;
+
+  /** @param report Is called after each poll of an idle tab, and if a missed tool throws. */
+  constructor(
+    private readonly context: Context<Message>,
+    private readonly tools: Tools<Message>,
+    private readonly stop: Stop<Message>,
+    private readonly report: (error?: Error) => void,
+  ) {
+    this.silence = new Silence(context);
+    this.requests = new Requests(context);
+  }
+
+  get phase(): Phase {
+    const { status } = this.context.tab.chat;
+    const isAtWork = status === "submitted" || status === "streaming";
+    return isAtWork || this.context.lines.size > 0 || this.stop.request ? "connected" : "idle";
+  }
+
+  async run(closed: AbortSignal): Promise<void> {
+    await pause(0);
+    if (!closed.aborted) this.alarm.listen(closed);
+    while (!closed.aborted) {
+      await (this.phase === "idle" ? this.catchUp(closed) : this.checkLines()).catch((error) => console.error(error));
+      if (!closed.aborted) await this.untilNextPoll();
+    }
+  }
+
+  private untilNextPoll(): Promise<void> {
+    const { alarm, context } = this;
+    const { poll_ms = alarm.pollMs } = context.tab.options;
+    if (this.phase === "connected") return alarm.wait(GRACE_MS, true);
+    const isOwing = context.isBehind || this.stop.isPending || this.lastStep === "retry-later";
+    if (isOwing) return alarm.wait(Math.min(poll_ms, alarm.pollMs), true);
+    // A poll that has waited has used up this interval. One that was cut short must not repeat immediately.
+    return alarm.wait(poll_ms, context.log.queued.length > 0);
+  }
+
+  private async checkLines(): Promise<void> {
+    const isStopped = [...this.context.lines].some(({ stoppedAt }) => stoppedAt !== undefined);
+    if (isStopped && this.stop.isPending) this.stop.repeat();
+    await this.silence.check();
+  }
+
+  private async catchUp(closed: AbortSignal): Promise<void> {
+    const { context } = this;
+    const { changes } = context.log;
+    const reading = await this.poll();
+    if (closed.aborted || changes !== context.log.changes || this.phase !== "idle") {
+      this.lastStep = undefined;
+    } else if ("update" in reading) {
+      await this.actOn(reading);
+    } else {
+      this.lastStep = reading.wasInterrupted ? undefined : "outage";
+      if (!reading.wasInterrupted) this.report(reading.rejection);
+    }
+  }
+
+  private async poll(): Promise<Reading<Message> | Failure> {
+    const { log, isBehind, tab } = this.context;
+    const isAtRest = this.lastStep === "rest" && !this.alarm.hasWoken && !isBehind && !log.needsLoad;
+    const isAllowed = log.waitSeconds !== undefined && tab.options.poll_ms !== Infinity;
+    if (!isAtRest || !isAllowed || isWaiting || globalThis.document?.hasFocus?.() === false) return log.poll({});
+    isWaiting = true;
+    return log.poll({ waits: true }).finally(() => (isWaiting = false));
+  }
+
+  private async actOn(reading: Reading<Message>): Promise<void> {
+    const { context, tools, requests } = this;
+    const { chat, options } = context.tab;
+    const { stored, replying, due = false } = reading.update;
+    if (stored || replying) this.alarm.endRest();
+    show(context, reading);
+    context.isBehind = replying;
+    this.hasReplyFailed &&= replying;
+    const owesStop = this.stop.isFor(context.log.transcript);
+    const { hasReplyFailed } = this;
+    const step = plan(context, { replying, due, owesStop, ownsLastReply: tools.ownsLastReply, hasReplyFailed });
+    this.forgetWhatIsOver(step, replying);
+    this.lastStep = step;
+    this.report();
+
+    if (!replying) tools.runMissed().catch(this.report);
+    if (step === "stop") this.stop.repeat();
+    if (step === "resume") requests.resume();
+    if (step === "reply-to-queue") void requests.replyToQueue();
+    if (step === "repeat-answer") void requests.answer();
+    if (step === "continue") {
+      const { messages } = chat;
+      const isWanted = await options.sendAutomaticallyWhen?.({ messages });
+      if (isWanted && this.phase === "idle" && chat.messages === messages) void requests.answer();
+      else this.lastStep = "rest";
+    }
+  }
+
+  private forgetWhatIsOver(step: Step, replying: boolean): void {
+    const { ledger, log, failedPost } = this.context;
+    const { transcript } = log;
+    const last = lastOf(transcript);
+    const { unanswered } = ledger.owed;
+    // A request that was lost may still arrive.
+    if (step !== "stop" && failedPost?.outcome !== "lost") ledger.record({ stop: undefined });
+    if (!replying && !failedPost && last?.role === "assistant" && this.tools.openCalls.length === 0)
+      ledger.record({ turn: [] });
+    if (transcript.some(({ id }) => id === unanswered) && (replying || last?.id !== unanswered))
+      ledger.record({ unanswered: undefined });
+  }
+}

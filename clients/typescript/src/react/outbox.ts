@@ -1,0 +1,68 @@
+// The user's messages, from the moment they are sent until the log has them. Meanwhile, each is in one of three places:
+// among the page's messages, on its way to the queue, or in `unsent`. A message is never sent again by itself, because
+// the user may no longer mean it.
+
+import type { UIMessage } from "ai";
+
+import type { Ledger, Outgoing } from "./ledger.js";
+import { isSame } from "./messages.js";
+
+export class Outbox<Message extends UIMessage> {
+  /** By ID. Any other message of the ledger is unsent, such as one from before a reload. */
+  private readonly places = new Map<string, "page" | "queue">();
+
+  constructor(private readonly ledger: () => Ledger) {}
+
+  get ids(): string[] {
+    return this.all.map(({ message }) => message.id);
+  }
+
+  get unsent(): Message[] {
+    return this.all.flatMap(({ message }) => (this.places.has(message.id) ? [] : (message as Message)));
+  }
+
+  find(id?: string): Outgoing | undefined {
+    return this.all.find(({ message }) => message.id === id);
+  }
+
+  add(message: Message, place: "page" | "queue", isEdit = false): void {
+    this.places.set(message.id, place);
+    this.ledger().addMessage(message, isEdit);
+  }
+
+  /** Moves a message to `unsent`. */
+  displace(message: Message): void {
+    this.places.delete(message.id);
+    this.ledger().addMessage(message, this.find(message.id)?.isEdit);
+  }
+
+  /** The message is stored, or the user has sent it in another form. */
+  remove(message: UIMessage): void {
+    this.ledger().removeMessages((outgoing) => isSame(outgoing.message, message));
+  }
+
+  /** A user who goes on has seen the unsent messages, and has given them up. */
+  clearUnsent(): void {
+    this.ledger().removeMessages(({ message }) => !this.places.has(message.id));
+  }
+
+  /** Forgets the messages that the log has, and those that the application has taken off the page. */
+  settle(page: Message[], stored: Message[], arrived: string[] = []): void {
+    this.ledger().removeMessages(({ message, isEdit }) => {
+      if (this.places.get(message.id) === "page" && !page.some(({ id }) => id === message.id)) return true;
+      // A route may have masked a message, so its ID is enough. But an edit has its ID before it is stored.
+      if (isEdit) return stored.some((other) => isSame(other, message));
+      return arrived.includes(message.id) || stored.some(({ id }) => id === message.id);
+    });
+    for (const id of this.places.keys()) if (this.find(id) === undefined) this.places.delete(id);
+  }
+
+  /** The messages that the page shows, although they are not stored. */
+  get shown(): Message[] {
+    return this.all.flatMap(({ message }) => (this.places.get(message.id) === "page" ? (message as Message) : []));
+  }
+
+  private get all(): Outgoing[] {
+    return this.ledger().owed.messages;
+  }
+}

@@ -1,0 +1,47 @@
+// Stores a user message that waits for the current turn to end.
+
+import { convertFileListToFileUIParts, type UIMessage } from "ai";
+
+import { pause } from "./alarm.js";
+import type { Context } from "./context.js";
+import { uploadMs } from "./line.js";
+import type { NewMessage } from "./options.js";
+import { jsonWithin } from "./routes.js";
+import { PATIENCE_MS } from "./silence.js";
+
+const UPLOAD_POLL_MS = 50;
+
+export async function partsOf(given: NewMessage): Promise<object[]> {
+  if ("parts" in given) return given.parts;
+  const { text, files } = given;
+  return [...(Array.isArray(files) ? files : await convertFileListToFileUIParts(files)), { type: "text", text }];
+}
+
+/** If this rejects, the message is in `unsent`. */
+export async function enqueue<Message extends UIMessage>(context: Context<Message>, message: Message): Promise<void> {
+  const { routes, log, outbox, ledger, tab } = context;
+  // Only `turn` creates a chat.
+  if (tab.chat.messages.length === 0) return void tab.chat.sendMessage(message as never);
+  outbox.add(message, "queue");
+  try {
+    // The message must not overtake the one before it.
+    while (context.isUploading) await pause(UPLOAD_POLL_MS);
+    const { messages } = context.posted([...tab.chat.messages, message]);
+    const body = JSON.stringify(await routes.body({ messages, trigger: "queue-message" }));
+    const send = (signal: AbortSignal) => routes.post({ body, signal });
+    ledger.record({ unanswered: message.id });
+    const { queued } = await jsonWithin<{ queued?: number }>(PATIENCE_MS + uploadMs(body), send);
+    if (queued !== undefined) {
+      log.queued = [...log.queued.filter((other) => other.queued !== queued), { queued, message }];
+      if (ledger.owed.unanswered === message.id) ledger.record({ unanswered: undefined });
+    }
+    outbox.remove(message);
+  } catch (error) {
+    // A poll may have found the message already.
+    if (outbox.find(message.id)) outbox.displace(message);
+    throw error;
+  } finally {
+    log.outdate();
+    tab.wake();
+  }
+}

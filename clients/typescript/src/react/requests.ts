@@ -1,0 +1,55 @@
+// The requests that the hook makes through the SDK's `Chat`, in place of the application: those that the plan calls for,
+// and those that the user sends again.
+
+import type { UIMessage } from "ai";
+
+import type { Context } from "./context.js";
+import { lastOf } from "./messages.js";
+import { FOR_QUEUE, Post } from "./post.js";
+import { enqueue } from "./queue.js";
+
+export class Requests<Message extends UIMessage> {
+  constructor(private readonly context: Context<Message>) {}
+
+  /** The stream repeats its whole message. Early releases of AI SDK 6 would add it to the parts of the last message. */
+  resume(): void {
+    const { chat } = this.context.tab;
+    const { messages } = chat;
+    chat.messages = messages.filter((message) => message !== chat.lastMessage || message.role !== "assistant");
+    void chat.resumeStream();
+    chat.messages = messages;
+  }
+
+  replyToQueue(): Promise<void> {
+    return this.context.tab.chat.regenerate({ metadata: FOR_QUEUE });
+  }
+
+  answer(): Promise<void> {
+    return this.postList(lastOf(this.context.tab.chat.messages)?.id);
+  }
+
+  repeat({ trigger, messageId }: Post): Promise<void> {
+    const { tab, ledger } = this.context;
+    if (trigger === FOR_QUEUE) return this.replyToQueue();
+    return trigger === "submit-message" ? this.postList(messageId) : tab.chat.regenerate(ledger.options);
+  }
+
+  /** Sends a message of `unsent` under its own ID, so that it is stored once even if its first request has arrived. */
+  async resend(unsent: Message, mustWait: boolean): Promise<void> {
+    const { outbox, ledger, tab } = this.context;
+    // A second click finds the message on its way.
+    if (!outbox.unsent.some(({ id }) => id === unsent.id)) return;
+    const { message: original, isEdit } = outbox.find(unsent.id)!;
+    // An edit would now rewind what others have written since, so it becomes a new message.
+    const message = { ...unsent, id: isEdit ? tab.chat.generateId() : unsent.id };
+    outbox.remove(original);
+    outbox.add(message, "page");
+    await (mustWait ? enqueue(this.context, message) : tab.chat.sendMessage(message as never, ledger.options));
+  }
+
+  /** Posts the page's list as it is. Without a `messageId`, the SDK may continue a message of an earlier turn. */
+  private postList(messageId: string | undefined): Promise<void> {
+    const { tab, ledger } = this.context;
+    return tab.chat.sendMessage(undefined, { ...ledger.options, messageId } as never);
+  }
+}

@@ -1,0 +1,159 @@
+// The SDK's transport. It records each request before sending it, gives it a line, and notes what has become of it.
+// Requests may overlap, so each one keeps its own facts.
+
+import { type ChatTransport, DefaultChatTransport, generateId, type UIMessage, type UIMessageChunk } from "ai";
+
+import type { Context } from "./context.js";
+import { Line, silentEnd } from "./line.js";
+import { REQUESTER_CHUNK } from "./markers.js";
+import { isSame } from "./messages.js";
+import { FOR_QUEUE, outcomeOf, Post } from "./post.js";
+import type { Stop } from "./stop.js";
+import type { Source, Tools } from "./tools.js";
+
+type Sent<Message extends UIMessage> = Parameters<ChatTransport<Message>["sendMessages"]>[0];
+type Chunks = ReadableStream<UIMessageChunk>;
+
+export class Transport<Message extends UIMessage> implements ChatTransport<Message> {
+  readonly resumeStreamIsReplay = true;
+  private newest?: Line;
+
+  constructor(
+    private readonly context: Context<Message>,
+    private readonly tools: Tools<Message>,
+    private readonly stop: Stop<Message>,
+    private readonly onLineChange: () => void,
+  ) {}
+
+  /** Whether the newest request has got a stream. */
+  get hasStreamed(): boolean {
+    return this.newest?.hasStreamed ?? false;
+  }
+
+  async sendMessages(sent: Sent<Message>): Promise<Chunks> {
+    const { context } = this;
+    const { routes, log, ledger, outbox, answers } = context;
+    const post = this.record(sent);
+    const { trigger, messageId, message } = post;
+    const requester = generateId();
+    const fields = { ...context.posted(sent.messages), trigger, messageId, requester };
+    const confirmAnswers = answers.post(message);
+    const wasInTurn = ledger.owed.turn.includes(message.id);
+    ledger.addRequest(requester, message.id);
+    // A stream that is still to begin would put its reply after this request's message.
+    for (const line of context.lines) if (!line.posted && line.state === "connecting") line.close();
+    const line = this.addLine({ message, isEdit: outbox.find(message.id)?.isEdit ?? false });
+    log.outdate();
+    context.tab.wake();
+
+    // A stop that is under way must not hit this reply.
+    const stopped = this.stop.request?.catch(() => {});
+    const transport = new DefaultChatTransport<Message>({
+      prepareSendMessagesRequest: async ({ body }) => ({ body: await routes.body({ ...body, ...fields }) }),
+      fetch: (_, init = {}) => this.send(post, line, init, stopped),
+    });
+    try {
+      const chunks = await transport.sendMessages(sent);
+      confirmAnswers();
+      if (trigger === FOR_QUEUE) ledger.record({ unanswered: undefined });
+      else outbox.remove(message);
+      return this.observed(chunks, line, { isResumed: false });
+    } catch (error) {
+      // The application's `body` may throw before there is a request.
+      if (post.outcome === "sending") post.outcome = "rejected";
+      if (post.outcome !== "lost" && !wasInTurn)
+        ledger.record({ turn: ledger.owed.turn.filter((id) => id !== message.id) });
+      post.endedAt = Date.now();
+      line.end();
+      throw error;
+    }
+  }
+
+  async reconnectToStream(options: { chatId: string }): Promise<Chunks | null> {
+    const { routes, log, tab } = this.context;
+    const line = this.addLine();
+    const send = (init: RequestInit) => {
+      const last = tab.chat.messages.filter(({ id, role }) => id && role !== "system").at(-1);
+      return routes.request({ requester: "", version: log.stored.version, last: last?.id ?? "" }, init);
+    };
+    const transport = new DefaultChatTransport<Message>({ fetch: (_, init = {}) => line.open(init, send) });
+    const chunks = await transport.reconnectToStream(options);
+    return chunks && this.observed(chunks, line, { isResumed: true });
+  }
+
+  /** Makes this the newest request, and puts a user's message into the outbox. */
+  private record({ messages, messageId, body, headers, ...sent }: Sent<Message>): Post {
+    const { log, outbox, ledger, post: previous } = this.context;
+    const trigger = sent.metadata === FOR_QUEUE && sent.trigger === "regenerate-message" ? FOR_QUEUE : sent.trigger;
+    // The route rejects an empty list.
+    const message: UIMessage = messages.at(-1) ?? { id: "", role: "system", parts: [] };
+    const isRepeated = previous?.outcome !== "accepted" && isSame(previous?.message, message);
+    const recorded = outbox.find(message.id);
+    if (recorded && isSame(recorded.message, message)) {
+      outbox.add(message as Message, "page", recorded.isEdit);
+    } else if (message.role === "user" && trigger !== FOR_QUEUE && !isRepeated) {
+      outbox.clearUnsent();
+      // To regenerate the reply to a message that the page has shown before sends no new text.
+      const wasShown = log.seen.has(message.id);
+      if (trigger === "submit-message" || !wasShown) outbox.add(message as Message, "page", wasShown);
+    }
+    log.see(messages);
+    if (trigger !== FOR_QUEUE) ledger.options = { body, headers };
+    const attempt = isRepeated ? previous!.attempt + 1 : 1;
+    this.context.post = { trigger, messageId, message, version: log.stored.version, attempt, outcome: "sending" };
+    return this.context.post;
+  }
+
+  private async send(post: Post, line: Line, init: RequestInit, stopped?: Promise<void>): Promise<Response> {
+    const send = async (given: RequestInit) => {
+      await stopped;
+      return this.context.routes.post(given);
+    };
+    const response = await line.open(init, send).catch((error) => {
+      post.outcome = line.hasArrived ? "accepted" : "lost";
+      throw error;
+    });
+    post.outcome = outcomeOf(response);
+    if (post.trigger !== FOR_QUEUE || response.status !== 409) return response;
+    post.outcome = "rejected";
+    if ((await response.clone().text()).includes("over_budget")) return response;
+    // Another tab has got the turn.
+    throw silentEnd();
+  }
+
+  private addLine(posted?: Line["posted"]): Line {
+    const { context } = this;
+    const line: Line = new Line(posted, () => {
+      if (line.state === "ended") context.lines.delete(line);
+      this.onLineChange();
+    });
+    context.lines.add(line);
+    context.isBehind = true;
+    return (this.newest = line);
+  }
+
+  /** Notes what the chunks say about their reply, before the SDK reads them. */
+  private observed(chunks: Chunks, line: Line, source: Source): Chunks {
+    const transform = (chunk: UIMessageChunk, stream: TransformStreamDefaultController<UIMessageChunk>) => {
+      if (chunk.type === "start" && chunk.messageId) this.onStart(line, chunk.messageId);
+      if (chunk.type === "tool-input-available") this.tools.expect(chunk.toolCallId, source);
+      if (chunk.type === "finish" && line === this.newest && line.posted) this.context.isBehind = false;
+      if (chunk.type !== REQUESTER_CHUNK) stream.enqueue(chunk);
+      else source = { isResumed: true, requester: (chunk.data as string | null) ?? undefined };
+    };
+    return chunks.pipeThrough(new TransformStream({ transform }));
+  }
+
+  private onStart(line: Line, messageId: string): void {
+    const { log, ledger } = this.context;
+    const isFirst = line.replyId === undefined;
+    line.replyId ??= messageId;
+    log.see([{ id: messageId }]);
+    if (line.posted === undefined || !isFirst) return;
+    ledger.addToTurn(messageId);
+    // An answer has let queued messages join, and this is the reply to them. The SDK would begin it with the parts of
+    // the answered message. So the tab loads the queued messages first, and then resumes the reply.
+    const { role, id } = line.posted.message;
+    if (role === "assistant" && id !== messageId) throw silentEnd();
+  }
+}

@@ -1,0 +1,281 @@
+// `useStoredChat` on a bad network, on virtual time: what each fault leads to, and what a turn and an idle tab cost.
+
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { test } from "node:test";
+
+import { Fastpaca } from "fastpaca";
+import { branches, history } from "fastpaca/ai-sdk";
+
+import { App, calls, Pause, says, texts, use, words } from "./sdk-app.js";
+import { asReleased, Tab } from "./sdk-browser.js";
+import { fp, KEY } from "./support.js";
+import { onVirtualTime, sleep, within } from "./virtual-time.js";
+
+const timed = (name, scenario) => test(name, (t) => onVirtualTime(1, () => scenario(t)));
+const soon = async (condition, ms = 3_000) => assert.ok(await within(ms, condition), `never true: ${condition}`);
+const said = (id, role, text) => ({ id, role, parts: [{ type: "text", text }] });
+
+/** An application whose tabs run the tool `pick`. `ran` names the tab of each run. */
+class Site extends App {
+  constructor(script, setup = {}) {
+    const client = new Fastpaca(fp.url, KEY);
+    super(script, { fp: client, ...setup });
+    this.client = client;
+  }
+
+  load() {
+    const { load = history, limit } = this.setup.serve ?? {};
+    return load(this.client, this.id, { limit });
+  }
+
+  open(name = "tab", options = {}) {
+    const onToolCall = ({ toolName, toolCallId }, { chat }) => {
+      if (toolName !== "pick") return;
+      this.ran.push(name);
+      void chat.addToolOutput({ tool: toolName, toolCallId, output: "red" });
+    };
+    return new Tab(this, { post: "new", onToolCall, ...options }).open();
+  }
+
+  async fill(count, photos = 0) {
+    const messages = Array.from({ length: count }, (_, at) =>
+      said(`m${at}`, at % 2 ? "assistant" : "user", `Text ${at}`),
+    );
+    const url = () => `data:image/jpeg;base64,${randomBytes(300_000).toString("base64")}`;
+    for (let photo = 0; photo < photos; photo++)
+      messages[count - 4 - 10 * photo].parts.push({ type: "file", mediaType: "image/jpeg", url: url() });
+    await this.client.append(this.id, messages, { format: "ai-sdk", create: {} });
+  }
+}
+
+const shows = (tab, expected, ms) =>
+  soon(() => !tab.isBusy && String(texts(tab.chat.messages)) === String(expected), ms);
+const endsWith = (tab, text, ms) => soon(() => !tab.isBusy && texts(tab.chat.messages).at(-1) === text, ms);
+const approvalOf = (tab) =>
+  tab.chat.messages.at(-1).parts.find(({ state }) => state === "approval-requested")?.approval;
+
+for (const [absence, goAway, comeBack] of [
+  ["shows another chat", (tab) => tab.leave(), (tab) => tab.open()],
+  ["reloads", (tab) => tab.leave(), (tab) => tab.reload()],
+  ["is offline", (tab) => tab.goOffline(), (tab) => (tab.isOffline = false)],
+  ["has a silent stream", (tab) => tab.breakStreams("silence"), () => {}],
+]) {
+  for (const routes of ["these routes", "those of 0.6.0"]) {
+    timed(`a tab that ${absence} while its reply ends runs the page's tool, with ${routes}`, async () => {
+      const pause = new Pause();
+      const site = new Site([calls(...words("Hm"), pause, use("pick")), says("Red")]);
+      if (routes !== "these routes")
+        site.routes = async (request) => App.prototype.routes.call(site, await asReleased(request));
+      const [tab, other] = [await site.open("asks"), await site.open("watches")];
+      void tab.chat.sendMessage({ text: "Pick" });
+      await soon(() => tab.chat.status === "streaming");
+      goAway(tab);
+      await sleep(10);
+      pause.release();
+      await shows(other, ["Pick", "Hm"], 5_000);
+      await comeBack(tab);
+      for (const each of [tab, other]) await shows(each, ["Pick", "HmRed"], 10_000);
+      assert.deepEqual([site.ran, tab.chat.error], [["asks"], undefined]);
+    });
+  }
+}
+
+for (const fate of [undefined, "lost"]) {
+  timed(
+    `a tab runs the next tool after its answer has released the queue, and the response is ${fate ?? "read"}`,
+    async () => {
+      const site = new Site([calls(use("pay", "a")), calls(use("pick", "b")), says("Red")]);
+      const [tab, other] = [await site.open("answers"), await site.open("queues")];
+      await other.chat.sendMessage({ text: "Pay" });
+      await other.chat.queueMessage({ text: "Then pick" });
+      await soon(() => tab.chat.queued.length === 1);
+      other.isOffline = true;
+      tab.fates.write.push(fate);
+      await tab.chat.addToolOutput({ tool: "pay", toolCallId: "a", state: "output-error", errorText: "Not now" });
+      await shows(tab, ["Pay", "", "Then pick", "Red"], 10_000);
+      other.isOffline = false;
+      await shows(other, ["Pay", "", "Then pick", "Red"], 10_000);
+      assert.deepEqual(site.ran, ["answers"]);
+      assert.doesNotMatch(JSON.stringify(await site.stored()), /requester/);
+    },
+  );
+}
+
+timed("a model that thinks keeps its stream, and a stream that has died is replaced", async () => {
+  const [thought, end] = [new Pause(), new Pause()];
+  const site = new Site([says("One", thought, " two", ...Array(8).fill(" more"), end)]);
+  const tab = await site.open();
+  void tab.chat.sendMessage({ text: "Count" });
+  await sleep(60_000);
+  assert.deepEqual([tab.chat.status, tab.requests.filter(({ url }) => url.includes("last=")).length], ["streaming", 0]);
+  tab.breakStreams("silence");
+  thought.release();
+  await soon(() => texts(tab.chat.messages)[1].includes("more"), 20_000);
+  assert.equal(tab.chat.error, undefined);
+});
+
+timed("an approval and a stop that are clicked offline are pending, and then go out by themselves", async () => {
+  const site = new Site([calls("pay"), says("Paid", new Pause())]);
+  const tab = await site.open();
+  await tab.chat.sendMessage({ text: "Pay" });
+  await sleep(1_000);
+  tab.goOffline();
+  await tab.chat.addToolApprovalResponse({ id: approvalOf(tab).id, approved: true });
+  await soon(() => tab.chat.pending === "answer");
+  await tab.reload();
+  tab.isOffline = false;
+  await soon(() => texts(tab.chat.messages)[1] === "Paid", 10_000);
+
+  tab.isOffline = true;
+  tab.breakStreams("silence");
+  await assert.rejects(tab.chat.stop(), TypeError);
+  await soon(() => tab.chat.pending === "stop" && !tab.isBusy, 10_000);
+  tab.isOffline = false;
+  await soon(() => tab.chat.messages[1].metadata?.interrupted === "stopped", 10_000);
+  assert.deepEqual([site.ran, tab.chat.pending], [["pay"], undefined]);
+});
+
+timed("a message that fails waits for the user, and is stored once whether or not it had arrived", async () => {
+  const site = new Site([]);
+  const tab = await site.open();
+  tab.fates.write.push("unreachable");
+  await tab.chat.sendMessage({ text: "First" });
+  await sleep(20_000);
+  assert.deepEqual([tab.chat.pending, await site.stored()], ["message", []]);
+  await tab.reload();
+  assert.deepEqual([texts(tab.chat.unsent), tab.chat.messages], [["First"], []]);
+  await tab.chat.resend(tab.chat.unsent[0]);
+
+  tab.fates.write.push("lost");
+  await tab.chat.sendMessage({ text: "Second" });
+  await tab.chat.resend();
+  await shows(tab, ["First", "Fine.", "Second", "Fine."]);
+
+  tab.fates.write.push("signed out");
+  await assert.rejects(tab.chat.queueMessage({ text: "Third" }), { statusCode: 401 });
+  await soon(() => tab.chat.unsent.length === 1);
+  await tab.chat.resend(tab.chat.unsent[0]);
+  await shows(tab, ["First", "Fine.", "Second", "Fine.", "Third", "Fine."]);
+  assert.deepEqual([site.prompts.length, tab.chat.unsent, tab.chat.pending], [3, [], undefined]);
+});
+
+timed("an upload goes on after the user has opened another chat", async () => {
+  const site = new Site([]);
+  const tab = await site.open();
+  tab.fates.write.push("slow");
+  void tab.chat.sendMessage({ text: "A photo" });
+  await sleep(100);
+  tab.leave();
+  await sleep(2_000);
+  await tab.open();
+  assert.deepEqual([texts(tab.chat.messages), tab.chat.unsent], [["A photo", "Fine."], []]);
+});
+
+timed("an idle page learns that its login has expired, and that it is valid again", async () => {
+  const errors = [];
+  const tab = await new Site([]).open("tab", { onError: ({ statusCode }) => errors.push(statusCode) });
+  tab.fates.read.push("bad gateway", "signed out", "signed out");
+  await soon(() => tab.chat.error?.message === "signed_out", 10_000);
+  await soon(() => tab.chat.error === undefined, 10_000);
+  assert.deepEqual(errors, [401]);
+});
+
+for (const [name, serve] of [
+  ["all messages", {}],
+  ["a limit", { limit: 50 }],
+  ["a limit in its own `load`", { load: (client, id) => history(client, id, { limit: 50 }) }],
+  ["branches", { load: branches }],
+]) {
+  timed(`a turn moves under 5 KB in a chat of 1,000 messages with four photos, with ${name}`, async (t) => {
+    const site = new Site([says("A"), says("B"), says("C"), calls("pay"), says("D"), calls("pick"), says("E")], {
+      serve,
+      options: { rewind: name === "branches" },
+    });
+    await site.fill(1_000, 4);
+    const tab = await site.open();
+    const move = async (what, reply, turn) => {
+      tab.requests = [];
+      await turn();
+      await endsWith(tab, reply);
+      await sleep(1_000);
+      const sum = (bytesOf) => tab.requests.reduce((bytes, request) => bytes + bytesOf(request), 0);
+      const [up, down] = [sum(({ url, body = "" }) => url.length + body.length), sum(({ received }) => received)];
+      t.diagnostic(`${what}: ${up} bytes up and ${down} down, in ${tab.requests.length} requests`);
+      assert.ok(up + down < 5_000, `${what} moves ${up} and ${down} bytes`);
+    };
+    await sleep(500);
+    await move("a message", "A", () => tab.chat.sendMessage({ text: "Thanks" }));
+    await move("a regenerate", "B", () => tab.chat.regenerate());
+    await move("an edit", "C", () =>
+      tab.chat.sendMessage({ text: "Thank you", messageId: tab.chat.messages.at(-2).id }),
+    );
+    await move("a request for approval", "", () => tab.chat.sendMessage({ text: "Pay" }));
+    await move("an approval", "D", () => tab.chat.addToolApprovalResponse({ id: approvalOf(tab).id, approved: true }));
+    await move("a tool of the page", "E", () => tab.chat.sendMessage({ text: "Pick" }));
+    const stored = await site.stored();
+    assert.deepEqual(
+      [stored.length, texts(tab.chat.messages)],
+      [1_006, texts(stored).slice(-tab.chat.messages.length)],
+    );
+  });
+}
+
+timed("a page posts its whole list unless it opts in, and a short list never rewinds what it omits", async () => {
+  const site = new Site([], { options: { rewind: true } });
+  await site.fill(6);
+  const [whole, short] = [await site.open("all", { post: undefined }), await site.open("new", { poll_ms: Infinity })];
+  const before = whole.chat.messages;
+  await whole.chat.sendMessage({ text: "All" });
+  assert.deepEqual(site.bodies[0].messages.slice(0, -1), before);
+
+  await short.reload();
+  await sleep(500);
+  await site.chat.redact("m5");
+  short.chat.setMessages((messages) => messages.slice(0, 6));
+  await short.chat.sendMessage({ text: "Instead" });
+  await soon(() => short.chat.unsent.length === 1);
+  assert.equal((await site.stored()).length, 7);
+});
+
+timed("older messages load on demand, and follow the log from then on", async () => {
+  const site = new Site([], { serve: { limit: 4 } });
+  await site.fill(10);
+  const tab = await site.open();
+  const ids = () => tab.chat.messages.map(({ id }) => id).join(" ");
+  await tab.chat.loadOlder();
+  await soon(() => ids() === "m2 m3 m4 m5 m6 m7 m8 m9" && tab.chat.hasOlder);
+  await site.chat.redact("m2");
+  await site.chat.redact("m4");
+  await soon(() => ids() === "m3 m5 m6 m7 m8 m9");
+  await tab.chat.loadOlder();
+  await soon(() => ids() === "m0 m1 m3 m5 m6 m7 m8 m9" && !tab.chat.hasOlder);
+});
+
+for (const wait_seconds of [undefined, 25]) {
+  timed(`a tab at rest makes at most five requests a minute, if it ${wait_seconds ? "waits" : "polls"}`, async (t) => {
+    const site = new Site([], { serve: { wait_seconds } });
+    await site.fill(2);
+    const tab = await site.open();
+    await sleep(120_000);
+    tab.requests = [];
+    await sleep(600_000);
+    t.diagnostic(`${tab.requests.length / 10} requests a minute`);
+    assert.ok(tab.requests.length <= 50);
+    await site.chat.append(said("m2", "user", "News"));
+    await endsWith(tab, "News", wait_seconds ? 500 : 16_000);
+  });
+}
+
+timed("after a restore, a page whose version has recurred is not current", async () => {
+  const site = new Site([]);
+  await site.fill(2);
+  site.client.http.history ??= "the-current-history";
+  // Stands for the load of a page from before the restore.
+  const stale = { ...(await site.load()), messages: [said("lost", "user", "Lost")], history: "an-earlier-history" };
+  const tab = await site.open("tab", { stored: stale });
+  await shows(tab, ["Text 0", "Text 1"]);
+  tab.requests = [];
+  await sleep(10_000);
+  assert.ok(tab.requests.every(({ received }) => received < 50));
+});
