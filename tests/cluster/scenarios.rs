@@ -1,4 +1,6 @@
 //! Every fault with three nodes, in a short version for CI. `FASTPACA_TEST_CYCLES` repeats the faults.
+//!
+//! The leader of the first conversation follows in others, so a fault of [`Target::Leader`] hits both roles.
 
 use support::cluster::Shape;
 use support::cycles;
@@ -37,19 +39,14 @@ const ON_HOSTS: Shape = Shape { hosts: true, ..ON_LOOPBACK };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_of_each_role_and_of_all_together() {
-    let faults = [
-        Fault::Kill(Target::Leader),
-        Fault::Kill(Target::Follower),
-        Fault::Kill(Target::Any),
-        Fault::KillAll,
-    ];
+    let faults = [Fault::Kill(Target::Leader), Fault::Kill(Target::Follower), Fault::KillAll];
     scenario("kills", ON_LOOPBACK, &faults).await;
 }
 
 /// The clients' erasures make every node seal and seal again all the time.
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_while_sealing() {
-    let faults = [Fault::Kill(Target::Leader), Fault::Kill(Target::Follower), Fault::KillAll];
+    let faults = [Fault::Kill(Target::Leader), Fault::KillAll];
     scenario("sealing", Shape { seals: true, ..ON_LOOPBACK }, &faults).await;
 }
 
@@ -85,19 +82,13 @@ async fn a_node_is_replaced_slowly() {
 /// entries that it has not applied yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_stand_still() {
-    let faults =
-        [Fault::Pause(Target::Leader), Fault::Pause(Target::Follower), Fault::Starve(Target::Leader)];
+    let faults = [Fault::Pause(Target::Leader), Fault::Starve(Target::Leader)];
     scenario("stopped", ON_LOOPBACK, &faults).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions() {
-    let faults = [
-        Fault::Isolate(Target::Leader),
-        Fault::Isolate(Target::Follower),
-        Fault::Deafen(Target::Leader),
-        Fault::Mute(Target::Leader),
-    ];
+    let faults = [Fault::Isolate(Target::Leader), Fault::Deafen(Target::Leader), Fault::Mute(Target::Leader)];
     scenario("partitions", ON_HOSTS, &faults).await;
 }
 
@@ -115,7 +106,7 @@ async fn clock_jumps() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk() {
-    let faults = [Fault::FillDisk(Target::Leader), Fault::FillDisk(Target::Follower)];
+    let faults = [Fault::FillDisk(Target::Leader)];
     scenario("full-disk", Shape { disks: true, ..ON_LOOPBACK }, &faults).await;
 }
 

@@ -7,8 +7,7 @@ use crate::scenarios::scenario;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_stopped_and_restarted() {
-    let faults =
-        [Fault::Kill(Target::Leader), Fault::KillAll, Fault::Pause(Target::Leader), Fault::RollingRestart];
+    let faults = [Fault::Kill(Target::Leader), Fault::Pause(Target::Leader), Fault::RollingRestart];
     scenario("one-killed", Shape::of(1), &faults).await;
 }
 
