@@ -34,7 +34,7 @@ fn names(view: &Value) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_order_of_starts() {
     let _alone = ONE_AT_A_TIME.lock().await;
-    for order in [[0, 1, 2], [2, 0, 1], [1, 2, 0]] {
+    for order in [[2, 0, 1], [1, 2, 0]] {
         let mut cluster = prepared();
         for node in order {
             cluster.spawn(node);

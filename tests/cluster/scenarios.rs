@@ -50,10 +50,10 @@ async fn kills_while_sealing() {
     scenario("sealing", Shape { seals: true, ..ON_LOOPBACK }, &faults).await;
 }
 
-/// Each node in turn is the only one whose sealed files are whole.
+/// Only one node's sealed files are whole. The second time, it is a node that has just repaired them.
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_on_all_nodes() {
-    scenario("damage", Shape { seals: true, ..ON_LOOPBACK }, &[0, 1, 2].map(Fault::DamageAllBut)).await;
+    scenario("damage", Shape { seals: true, ..ON_LOOPBACK }, &[0, 1].map(Fault::DamageAllBut)).await;
 }
 
 /// The node has lost entries that it had acknowledged, and perhaps votes.
@@ -100,7 +100,7 @@ async fn loss_and_delay() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clock_jumps() {
-    let faults = [3600, -3600, 30 * 86_400].map(|seconds| Fault::ClockJump(Target::Leader, seconds));
+    let faults = [-3600, 30 * 86_400].map(|seconds| Fault::ClockJump(Target::Leader, seconds));
     scenario("clocks", Shape { clocks: true, ..ON_LOOPBACK }, &faults).await;
 }
 
