@@ -18,6 +18,8 @@ const KILLED_MAX: Duration = Duration::from_secs(60);
 /// similar.
 const POINTS: [u64; 16] = [1, 2, 3, 5, 8, 20, 60, 150, 4, 6, 7, 10, 15, 30, 100, 300];
 const POINTS_IN_CI: u64 = 8;
+/// No thread renames or unlinks twenty files in such a short run.
+const RARE_POINTS_IN_CI: u64 = 5;
 
 /// If the server was not killed within this many appends, it will not be.
 const APPENDS_MAX: usize = 250;
@@ -29,7 +31,7 @@ struct Kills {
     serving: usize,
 }
 
-async fn killed_at(calls: &str) -> Option<Kills> {
+async fn killed_at(calls: &str, points_in_ci: u64) -> Option<Kills> {
     if !can_trace() {
         return None;
     }
@@ -38,7 +40,7 @@ async fn killed_at(calls: &str) -> Option<Kills> {
     let ledger = Ledger::default();
     let conversations = create_conversations(&Client::of(&node.start().unwrap()), "point", 16).await;
     let mut kills = Kills::default();
-    for point in POINTS.iter().take(cycles(POINTS_IN_CI) as usize) {
+    for point in POINTS.iter().take(cycles(points_in_ci) as usize) {
         let fault = format!("signal=SIGKILL:when={point}");
         kills.starting += usize::from(killed_starting(&node, calls, &fault));
         kills.serving += usize::from(killed_serving(&node, &ledger, &conversations, calls, &fault).await);
@@ -84,24 +86,24 @@ pub(crate) fn was_killed(status: ExitStatus) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_a_sync() {
-    let Some(kills) = killed_at(calls::SYNC).await else { return };
+    let Some(kills) = killed_at(calls::SYNC, POINTS_IN_CI).await else { return };
     assert!(kills.starting > 4 && kills.serving > 4, "{kills:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_a_write() {
-    let Some(kills) = killed_at(calls::WRITE).await else { return };
+    let Some(kills) = killed_at(calls::WRITE, POINTS_IN_CI).await else { return };
     assert!(kills.starting > 4 && kills.serving > 4, "{kills:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_a_rename() {
-    let Some(kills) = killed_at(calls::RENAME).await else { return };
+    let Some(kills) = killed_at(calls::RENAME, RARE_POINTS_IN_CI).await else { return };
     assert!(kills.starting + kills.serving > 0, "{kills:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_an_unlink() {
-    let Some(kills) = killed_at(calls::UNLINK).await else { return };
+    let Some(kills) = killed_at(calls::UNLINK, RARE_POINTS_IN_CI).await else { return };
     assert!(kills.starting + kills.serving > 0, "{kills:?}");
 }
