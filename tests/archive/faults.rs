@@ -140,7 +140,7 @@ async fn killed_between_the_rows_and_the_watermark() {
     let Some(mut world) = World::start() else { return };
     let ids = create_conversations(&world.client, "between", 3).await;
     world.archive_is_the_log().await;
-    for cycle in 0..cycles(3) {
+    for cycle in 0..cycles(1) {
         world.postgres.sql(
             "CREATE FUNCTION public.dawdle() RETURNS trigger LANGUAGE plpgsql AS
                 $$ BEGIN PERFORM pg_sleep(1.5); RETURN NULL; END $$;

@@ -12,7 +12,8 @@ use tempfile::TempDir;
 
 /// Longest wait for the archive to catch up, including the backoff after a fault.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(300);
-const POLL: Duration = Duration::from_millis(20);
+/// Many conditions start `psql`, so a shorter interval would keep a core busy.
+const POLL: Duration = Duration::from_millis(50);
 
 /// A server that archives into a database.
 pub(crate) struct World {
