@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import itertools
 import uuid
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing
 from typing import Any, NamedTuple
 
@@ -89,17 +89,6 @@ def unseen(events: Sequence[Json]) -> list[Json]:
     return list(itertools.takewhile(lambda event: not is_from_model(event), reversed(events)))[::-1]
 
 
-async def last_turn(chat: Chat) -> list[Json]:
-    """The transcript from the last response of a model on. A window may have shortened these events."""
-    turn: list[Json] = []
-    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=8)) as events:
-        async for event in events:
-            turn.insert(0, event)
-            if is_from_model(event):
-                break
-    return turn
-
-
 def is_response(event: Json) -> bool:
     return event["role"] in ("assistant", "model") and not is_note(event)
 
@@ -107,6 +96,17 @@ def is_response(event: Json) -> bool:
 def is_from_model(event: Json) -> bool:
     is_by_hook = kept_by("langchain", event).get(BY_HOOK)
     return is_response(event) and not (is_by_hook or kept_by("pydantic_ai", event).get(CONTINUES))
+
+
+async def last_turn(chat: Chat, is_start: Callable[[Json], bool] = is_from_model) -> list[Json]:
+    """The end of the transcript, by default from the last response of a model. A window may have shortened it."""
+    turn: list[Json] = []
+    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=8)) as events:
+        async for event in events:
+            turn.insert(0, event)
+            if is_start(event):
+                break
+    return turn
 
 
 def is_notice(result: Json, *others: str) -> bool:

@@ -60,6 +60,10 @@ def role_of(message: Any) -> str:
     return ROLES.get(base, "system")
 
 
+def is_user(message: BaseMessage) -> bool:
+    return role_of(message) == "user"
+
+
 def to_event(message: BaseMessage) -> Json:
     data = jsonable(message.model_dump(exclude_defaults=True))
     mark = data.get("response_metadata", {}).pop(MARK, None) or {}

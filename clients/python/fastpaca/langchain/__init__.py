@@ -61,12 +61,13 @@ from .._types import ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
 from ._call import as_requested, describe, places, repaired_state, shape_of, unsafe_steps, with_cache
 from ._framework import is_blocking, shown
+from ._graph import Graph, Mark, has_input, is_by_hook, listed
 from ._guards import Screen, first_states, note_overtaken, restore_input_id
 from ._output import Output
 from ._parallel import alone
 from ._rebuilt import restore_unchanged
 from ._roles import Messages
-from ._step import Mark, Step, has_input, is_by_hook, listed
+from ._step import Step
 from ._tools import ToolCall, ToolResult, calling
 
 __all__ = ["FastpacaMiddleware"]
@@ -364,7 +365,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     @contextmanager
     def _storing(self, step: Step, *, is_end: bool = False) -> Iterator[None]:
         """Surrounds each hook that stores messages."""
-        with alone(step.chat.id, step.messages, is_end=is_end), self._store.outage(step.chat.id).shared():
+        with alone(step.chat.id, step.graph.messages, is_end=is_end), self._store.outage(step.chat.id).shared():
             yield
 
     def _start(self, state: State, runtime: Runtime[Any]) -> Step | None:
@@ -395,7 +396,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             restore_input_id(state["messages"], before_hooks)
         of_run = self._store.configured(ensure_config())
         metadata = of_run.get("conversation_metadata")
-        return Step(self._store.conversation(id, of_run), state, metadata, bool(checkpointer), before_hooks)
+        return Step(self._store.conversation(id, of_run), Graph(id, state, bool(checkpointer), before_hooks), metadata)
 
     async def _check_turn(self, id: str, config: RunnableConfig, options: ReplyOptions) -> None:
         """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""
@@ -430,7 +431,9 @@ def without_input(agent: Pregel[Any, Any, Any, Any], input: Any, due: Due) -> An
 
 async def save_end(step: Step, state: State) -> None:
     """A hook that responds in the model's place, as at a limit, may have kept later guards from a waiting message."""
-    step.leaves_waiting = any(map(is_by_hook, step.messages[-1:])) and await Screen(step, state, blocks=False).find()
+    step.leaves_waiting = (
+        any(map(is_by_hook, step.graph.messages[-1:])) and await Screen(step, state, blocks=False).find()
+    )
     await step.save_end()
 
 
@@ -497,7 +500,7 @@ class Call:
         """If no model may be called, raises the guards' error, or returns their own response."""
         refusal = await self.screen.carry_out()
         self._window = await self._read()
-        self._step.base = {"version": self._window["version"], "digests": ""}
+        self._step.is_at(self._window["version"])
         self._mark = self._step.mark(self._window["messages"])
         return ModelResponse(refusal) if refusal else None
 
@@ -519,7 +522,7 @@ class Call:
 
     async def retry(self, error: Exception) -> ModelRequest[Any] | None:
         """A shorter or plainer request, or `None` if there is none that could help, or readers have output."""
-        skips = unsafe_steps(self._request.messages, self._step)
+        skips = unsafe_steps(self._request.messages, self._step.graph)
         shape = shape_of(self._system)
         window = await self._step.chat.retry(self.recovery, error, self._receipt, self._described, shape, skips=skips)
         return await self._with(window) if window and not self.output.has_begun else None
@@ -573,11 +576,11 @@ class Call:
         stored = from_events(window["messages"])
         messages = [message for message in stored if base_of(type(message)) is not SystemMessage]
         system = joined(self._system + [message for message in stored if base_of(type(message)) is SystemMessage])
-        requested = as_requested(messages, self._request.messages, step)
+        requested = as_requested(messages, self._request.messages, step.graph)
         receipt = changed(receipt_of(window)) if requested is not messages else receipt_of(window)
         self._receipt = window.get("receipt")
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
-        return system, Layout.of(window).arrange(paired(requested, step.messages), Messages())
+        return system, Layout.of(window).arrange(paired(requested, step.graph.messages), Messages())
 
 
 class MarkedResponse(ExtendedModelResponse[Any]):

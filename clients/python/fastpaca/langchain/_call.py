@@ -17,7 +17,7 @@ from .._http import present
 from .._recall.excerpts import Place
 from .._types import CacheTtl, Json, ModelCall
 from . import _framework
-from ._step import Step, is_stored
+from ._graph import Graph, is_stored
 
 BREAKPOINTS_MAX = 4
 
@@ -74,14 +74,14 @@ def repaired_state(request: ModelRequest[Any]) -> Json:
     return {**request.state, "messages": messages}
 
 
-def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], step: Step) -> list[BaseMessage]:
+def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], graph: Graph) -> list[BaseMessage]:
     """Repeats on the window what earlier middleware has added to a request's messages, changed or left out."""
-    if messages == (own := step.given):
+    if messages == (own := graph.given):
         return window
     state, requested = ({m.id or id(m): m for m in each if not is_instruction(m)} for each in (own, messages))
     if state == requested:
         return window
-    keys = {named.id: m.id or id(m) for named, m in zip(step.messages, filter(is_stored, own), strict=True)}
+    keys = {named.id: m.id or id(m) for named, m in zip(graph.messages, filter(is_stored, own), strict=True)}
     shown = {keys.get(message.id) for message in window}
 
     # Each new message stays before the one that follows it.
@@ -101,10 +101,10 @@ def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], ste
     return result + added.get(None, [])
 
 
-def unsafe_steps(messages: Sequence[BaseMessage], step: Step) -> list[str]:
+def unsafe_steps(messages: Sequence[BaseMessage], graph: Graph) -> list[str]:
     """The steps of the fallback after which `as_requested` could not repeat what earlier middleware has done."""
     requested = {message.id or id(message): message for message in messages}
-    pairs = [(message, requested.get(message.id or id(message))) for message in step.given]
+    pairs = [(message, requested.get(message.id or id(message))) for message in graph.given]
     if any(sent is not None and sent != own for own, sent in pairs):
         # These give the calls other IDs than a changed message has.
         return ["clean", "files", "text"]

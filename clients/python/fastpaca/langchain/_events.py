@@ -30,6 +30,11 @@ def transcript(log: list[Json]) -> list[Json]:
     return [event for event in log if not event.get("taken_back") and not is_note(event)]
 
 
+def open_turn(log: list[Json]) -> list[Json]:
+    """The transcript after the last finished turn."""
+    return list(itertools.takewhile(lambda event: not ends_turn(event), reversed(transcript(log))))[::-1]
+
+
 def unseen_results(log: list[Json]) -> list[Json]:
     """The results that no model has seen yet."""
     turn = itertools.takewhile(lambda event: event["role"] != "assistant", reversed(transcript(log)))
@@ -97,3 +102,19 @@ def is_reply_text(event: Json) -> bool:
 def ends_turn(event: Json) -> bool:
     is_reply = event["role"] == "assistant" and not is_tool_use(event) and not is_note(event)
     return is_reply or bool(event["metadata"].get(FRAMEWORK, {}).get("ends_turn"))
+
+
+def with_tool_rounds(events: list[Json], log: list[Json]) -> list[Json]:
+    """Adds the stored tool calls and results to a history that has only texts, so that a sync keeps them."""
+    merged: list[Json] = []
+    users = (at for at, event in enumerate(log) if event["role"] == "user")
+    for event, following in itertools.zip_longest(events, events[1:]):
+        merged.append(event)
+        if event["role"] != "user" or (at := next(users, None)) is None or log[at]["parts"] != event["content"]:
+            continue
+        turn = list(itertools.takewhile(lambda stored: stored["role"] != "user", log[at + 1 :]))
+        # A list that stops before a finished reply asks for another one.
+        if not (is_tool_use(following) if following else any(map(ends_turn, turn))):
+            rounds = (e for e in turn if FRAMEWORK in e["metadata"] and is_tool_use(e))
+            merged += [{"role": e["role"], "content": e["parts"], "metadata": e["metadata"]} for e in rounds]
+    return merged

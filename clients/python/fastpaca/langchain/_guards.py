@@ -37,6 +37,7 @@ from .._data.cache import clone
 from .._types import Format, Json
 from . import _framework
 from ._events import ends_turn, is_edited, masked
+from ._graph import has_input
 from ._rebuilt import restore_later
 from ._step import Step
 
@@ -116,7 +117,7 @@ class Screen:
         """If no model may be called, raises the hooks' error, or returns their own response."""
         await guards.carry_out(self._step.chat, [*self._result_verdicts, *self._found.verdicts])
         self._passed.update(self._found.passed)
-        if not (stop := self._found.stop(self._step.has_input)):
+        if not (stop := self._found.stop(has_input(self._step.graph.messages))):
             return []
         if stop.error or not stop.refusal:
             raise stop.error or guards.nothing_left(self._step.chat)
@@ -127,13 +128,13 @@ class Screen:
         waiting = guards.unguarded(FRAMEWORK, await guards.last_turn(self._step.chat))
         passed = [as_input(event) for event in waiting if trials.identity(event["parts"]) in self._passed]
         messages = list(filter(None, passed))[-1:]
-        if any(message.id == NO_INPUT for message in self._step.given):
+        if any(message.id == NO_INPUT for message in self._step.graph.given):
             messages = [message.model_copy(update={"id": NO_INPUT}) for message in messages]
         newest_in[_framework.current_run()] = clone(messages)
         return messages
 
     async def ask(self, history: list[BaseMessage], message: BaseMessage) -> BaseMessage | Stop:
-        history = history if self._step.has_history else []
+        history = history if self._step.graph.has_history else []
         own = message.model_copy(update={"id": f"{NO_INPUT}-trial"})
         left = await self._try(self._state, [*history, own], "before_agent", "before_model")
         if isinstance(left, Stop):
@@ -152,23 +153,25 @@ class Screen:
             return []
         # A run that was paused or has failed has its input in the state, which had passed before it got there.
         ids = set(map(input_id, waiting))
-        self._passed.update(trials.identity(to_parts(message)) for message in self._step.given if message.id in ids)
+        self._passed.update(
+            trials.identity(to_parts(message)) for message in self._step.graph.given if message.id in ids
+        )
         return trials.unpassed(waiting, self._passed)
 
     def _lost_results(self, events: list[Json]) -> list[Json]:
         """The results that no model has seen, and that the graph lacks, or has only before a later run's input."""
         results = [e for e in guards.unseen(events) if e["role"] == "tool" and FRAMEWORK in e["metadata"] and "id" in e]
-        if not (results and self._step.is_first):
+        if not (results and self._step.graph.is_first):
             return []
         overtaken = () if ends_turn(results[-1]) else self._state.get(OVERTAKEN, ())
-        known = {*(message.id for message in self._step.messages if message.id not in overtaken), *self._passed}
+        known = {*(message.id for message in self._step.graph.messages if message.id not in overtaken), *self._passed}
         return [event for event in results if event["id"] not in known and not guards.is_notice(event)]
 
     def _history(self) -> list[BaseMessage]:
         """What the hooks get before a run's input. The window may have more, which they never see in a real run."""
-        messages = [message for message in self._step.given if not is_instruction(message)]
+        messages = [message for message in self._step.graph.given if not is_instruction(message)]
         end = max((at for at, message in enumerate(messages, 1) if role_of(message) != "user"), default=0)
-        return messages[:end] if self._step.has_history else []
+        return messages[:end] if self._step.graph.has_history else []
 
     async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
         """Returns a stop that no result is the cause of."""
@@ -190,7 +193,11 @@ class Screen:
             return {} if isinstance(again, Stop) else {each.id or "": each.text for each in again}
 
         async def ask_without() -> list[BaseMessage] | Stop:
-            own = [message for message in self._step.messages if role_of(message) == "user" and self._step.has_input]
+            own = [
+                message
+                for message in self._step.graph.messages
+                if role_of(message) == "user" and has_input(self._step.graph.messages)
+            ]
             return await self._try(state, [*earlier, *(own[-1:] or from_events([events[asked]]))], "before_model")
 
         left, blocked = await trials.try_results(ids, histories, ask, ask_without)
@@ -204,7 +211,7 @@ class Screen:
         for event in edited:
             edit = masked(event, results[event["id"]])
             # The graph keeps its own copy, which a later step must not take for a newer edit.
-            if own := next((each for each in self._step.messages if each.id == event["id"]), None):
+            if own := next((each for each in self._step.graph.messages if each.id == event["id"]), None):
                 edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
             verdict = Verdict(event["seq"], edit, self.format, blocked.get(event["id"]))
             self._result_verdicts.append(verdict._replace(is_certain=event["id"] not in doubted))
@@ -222,7 +229,7 @@ class Screen:
     async def _try(
         self, state: Mapping[str, Any], messages: list[BaseMessage], *kinds: str
     ) -> list[BaseMessage] | Stop:
-        left = await self._through(state, [*filter(is_instruction, self._step.given), *messages], *kinds)
+        left = await self._through(state, [*filter(is_instruction, self._step.graph.given), *messages], *kinds)
         return left if isinstance(left, Stop) else list(left["messages"])
 
     async def _through(self, start: Mapping[str, Any], messages: list[BaseMessage], *kinds: str) -> State | Stop:

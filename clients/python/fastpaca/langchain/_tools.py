@@ -27,6 +27,7 @@ from .._http.outage import noting_cancellation
 from .._recall import other_chats
 from .._recall.excerpts import bypassing
 from .._types import Json
+from ._graph import Graph
 from ._output import Output
 from ._step import Step
 
@@ -45,7 +46,7 @@ calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_c
 async def save_pause(chat: Chat, state: Mapping[str, Any]) -> None:
     """For `FastpacaSaver`. No hook of a middleware runs when another one pauses the graph."""
     if calling.get() != chat.id:
-        await Step(chat, {**state, "fastpaca_running": True}, None, True).save_pause()
+        await Step(chat, Graph(chat.id, {**state, "fastpaca_running": True}, True, ())).save_pause()
 
 
 class ToolCall:
@@ -55,7 +56,7 @@ class ToolCall:
         self._step = step
         self._call = request.tool_call
         self._ends_turn = bool(request.tool and request.tool.return_direct)
-        self._caller = next((m.id for m in reversed(step.messages) if isinstance(m, AIMessage)), None)
+        self._caller = next((m.id for m in reversed(step.graph.messages) if isinstance(m, AIMessage)), None)
         # Models reuse call IDs, but every attempt at this call of this message gets the same ID for its result.
         name = [self._caller, self._call["id"], self._call["name"], self._call["args"]]
         self._id = str(uuid.uuid5(uuid.NAMESPACE_OID, shared.digest(jsonable(name))))
@@ -65,7 +66,7 @@ class ToolCall:
     async def begin(self) -> ToolResult | None:
         """Returns the result if the tool has run before. Raises if it must not run."""
         step = self._step
-        is_only_call = bool(step.messages) and call_ids(step.messages[-1]) == [self._call["id"]]
+        is_only_call = bool(step.graph.messages) and call_ids(step.graph.messages[-1]) == [self._call["id"]]
         if not (version := await step.save_response() if is_only_call else None):
             await step.save()
         # A run in a reply has the turn already.
@@ -74,10 +75,10 @@ class ToolCall:
         if self._claim.exclusive:
             # The log still ends with the call.
             return None
-        await step.read()
-        if (caller := step.known.get(self._caller)) is None or caller.get("taken_back"):
+        known = {event.get("id"): event for event in await step.read() if "id" in event}
+        if (caller := known.get(self._caller)) is None or caller.get("taken_back"):
             raise Refused(409, {"error": "moved_on", "message": f"{step.chat.id!r} no longer has this tool call"})
-        if (event := step.known.get(self._id)) is None:
+        if (event := known.get(self._id)) is None:
             await step.check()
             return None
         result = self._replayed(event)
@@ -93,13 +94,13 @@ class ToolCall:
             return message
         if kept[COMMAND] is None:
             raise ValueError(f"{self._call['name']} has run before, but its update of the state could not be stored")
-        known = {each.id: each for each in [*self._step.messages, message]}
+        known = {each.id: each for each in [*self._step.graph.messages, message]}
         command = SERIALISER.loads_typed((kept[COMMAND][0], base64.b64decode(kept[COMMAND][1])))
         return cast(ToolResult, with_messages(command, lambda each: known.get(each.id, each)))
 
     def _serialised(self, command: object) -> list[str] | None:
         """Stored messages are only named, so that a redaction leaves no copy of them."""
-        known = {self._id, *(message.id for message in self._step.messages)}
+        known = {self._id, *(message.id for message in self._step.graph.messages)}
         command = with_messages(command, lambda each: HumanMessage("", id=each.id) if each.id in known else each)
         try:
             kind, data = SERIALISER.dumps_typed(command)
