@@ -1,25 +1,176 @@
-"""LangChain's next model call: its description for the server, what middleware has made of it, and Claude's cache."""
+"""One call of the model: its description for the server, its messages, what other middleware adds, and its retries."""
 
 from __future__ import annotations
 
+import dataclasses
 import uuid
-from collections.abc import Iterator, Sequence
+import weakref
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from typing import Any
 
-from langchain.agents.middleware import ModelRequest
+from langchain.agents.middleware import ExtendedModelResponse, ModelRequest, ModelResponse
 from langchain.agents.structured_output import AutoStrategy, ProviderStrategy, ToolStrategy
-from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
+from langchain_core.messages import AIMessage, BaseMessage, SystemMessage, ToolMessage
 from langchain_core.utils.function_calling import convert_to_openai_tool
+from langgraph.errors import GraphBubbleUp
+from langgraph.types import Command
 
 from .._adapters.events import digest
-from .._adapters.langchain_messages import is_instruction, jsonable
-from .._http import present
+from .._adapters.langchain_messages import (
+    MARK,
+    base_of,
+    call_ids,
+    from_events,
+    is_instruction,
+    joined,
+    jsonable,
+    paired,
+    to_parts,
+)
+from .._adapters.roles import Layout
+from .._http import Refused, present
+from .._model_call.receipts import changed, receipt_of
+from .._recall import quotes
 from .._recall.excerpts import Place
 from .._types import CacheTtl, Json, ModelCall
-from . import _framework
-from ._graph import Graph, is_stored
+from . import _framework, _trials
+from ._graph import Graph, Mark, is_stored
+from ._hook import Hook
+from ._output import Output
+from ._roles import Messages
 
 BREAKPOINTS_MAX = 4
+RESPONSE_FIELDS = {field.name for field in dataclasses.fields(ModelResponse)}
+
+# For each run: the references to other chats whose expansion has failed.
+unavailable_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
+
+
+class Call:
+    """One call of the model."""
+
+    def __init__(self, hook: Hook, request: ModelRequest[Any]) -> None:
+        self._hook = hook
+        self._step = hook.step
+        self._request = request
+        self._system: list[BaseMessage] = [request.system_message] if request.system_message else []
+        self._system += filter(is_instruction, request.messages)
+        self._described = describe(request, self._system, hook.store.context_tokens)
+        self._recovery = hook.step.chat.recovery()
+        self._output = Output()
+        self._receipt: str | None = None
+        self._mark: Mark = {}
+        self._sent: list[Any] = []
+        self._sent_count = 0
+
+    async def run(self, handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]) -> MarkedResponse:
+        """Saves the graph's messages, and calls the model with the window, or with plainer ones after a rejection."""
+        run = self._hook.run
+        with self._hook.storing():
+            window = await run(self._save_and_read())
+            if (refusal := await _trials.before_model(self._hook, window)) is not None:
+                window = await run(self._read())
+                self._step.is_at(window["version"])
+                if refusal:
+                    self._mark = self._step.mark(window["messages"])
+                    return await run(self._end(ModelResponse(refusal)))
+            attempt: ModelRequest[Any] | None = await run(self._with(window))
+            while attempt is not None:
+                try:
+                    with self._output.watching():
+                        response = await handler(attempt)
+                except Exception as error:
+                    attempt = await run(self._retry(error))
+                else:
+                    return await run(self._end(response))
+            raise self._error()
+
+    async def _save_and_read(self) -> Json:
+        step = self._step
+        await step.check_not_empty()
+        step.calls_model = True
+        step.chat.count_for(self._described["model"])
+        if step.reply is None and step.may_be_saved():
+            # `save` tells why a conversation is gone.
+            with suppress(Refused):
+                if step.is_saved_in(window := await self._read()):
+                    return window
+        await step.save()
+        return await self._read()
+
+    async def _retry(self, error: Exception) -> ModelRequest[Any] | None:
+        """A shorter or plainer request, or `None` if there is none that could help, or readers have output."""
+        skips = unsafe_steps(self._request.messages, self._step.graph)
+        shape = shape_of(self._system)
+        window = await self._step.chat.retry(self._recovery, error, self._receipt, self._described, shape, skips=skips)
+        return await self._with(window) if window and not self._output.has_begun else None
+
+    def _error(self) -> Exception:
+        """Once no attempt is left. A checkpointer stores it, unless it only pauses the graph."""
+        error = self._recovery.error
+        may_quote = self._step.chat.has_sent_excerpts and quotes.may_quote(error, self._output.errors)
+        return quotes.concealed(error) if may_quote and not isinstance(error, GraphBubbleUp) else error
+
+    async def _end(self, response: ModelResponse[Any]) -> MarkedResponse:
+        await self._recovery.succeeded()
+        # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
+        await self._step.check()
+        if added := self._sent[self._sent_count :]:
+            # LangChain takes what middleware appends to the request's own list into the graph's state.
+            self._request.messages.extend(added)
+            self._mark |= await self._step.extend(added)
+            self._mark["window"] = changed(self._mark["window"])
+        result = list(response.result)
+        # Later middleware may have made a message of the provider's error.
+        for quote in filter(None, map(str, self._output.errors if self._step.chat.has_sent_excerpts else ())):
+            for message in result:
+                if quote in message.text:
+                    message.content = message.text.replace(quote, quotes.OMITTED)
+        if result:
+            mark = self._mark if call_ids(result[0]) else self._mark | {"unguarded": digest(to_parts(result[0]))}
+            metadata = {**result[0].response_metadata, MARK: mark}
+            result[0] = result[0].model_copy(update={"response_metadata": metadata})
+        update = {"fastpaca_stored": self._mark, "fastpaca_running": True}
+        return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
+
+    async def _read(self) -> Json:
+        return await self._step.chat.read_window(self._described, shape_of(self._system))
+
+    async def _with(self, window: Json) -> ModelRequest[Any]:
+        chat = self._step.chat
+        system, messages = await self._messages(window)
+        unavailable = unavailable_in.setdefault(_framework.current_run(), set()) if chat.has_others else set()
+        expansion = chat.expansion(places, window["messages"], unavailable)
+        if await expansion.needs_new_window(messages) and (again := await chat.read_again(window["version"])):
+            system, messages = await self._messages(again)
+        self._sent = await expansion.of(messages)
+        self._sent_count = len(self._sent)
+        request = self._request.override(system_message=system, messages=self._sent)
+        return with_cache(request, self._hook.store.cache_ttl) if self._hook.store.context_tokens else request
+
+    async def _messages(self, window: Json) -> tuple[SystemMessage | None, list[Any]]:
+        step = self._step
+        step.chat.check_budget(window.get("over_budget"))
+        await step.check_turn(window["messages"])
+        stored = from_events(window["messages"])
+        messages = [message for message in stored if base_of(type(message)) is not SystemMessage]
+        system = joined(self._system + [message for message in stored if base_of(type(message)) is SystemMessage])
+        requested = as_requested(messages, self._request.messages, step.graph)
+        receipt = changed(receipt_of(window)) if requested is not messages else receipt_of(window)
+        self._receipt = window.get("receipt")
+        self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
+        return system, Layout.of(window).arrange(paired(requested, step.graph.messages), Messages())
+
+
+class MarkedResponse(ExtendedModelResponse[Any]):
+    """Also has the fields of a `ModelResponse`, which a subclass expects from `super().wrap_model_call`."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.model_response, name) if name in RESPONSE_FIELDS else super().__getattribute__(name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        object.__setattr__(self.model_response if name in RESPONSE_FIELDS else self, name, value)
 
 
 def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_tokens: int | None) -> ModelCall:

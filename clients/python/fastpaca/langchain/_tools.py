@@ -5,8 +5,7 @@ from __future__ import annotations
 import base64
 import contextvars
 import uuid
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Any, TypeVar, cast
 
@@ -18,6 +17,7 @@ from langgraph.types import Command
 
 from .._adapters import Chat
 from .._adapters import events as shared
+from .._adapters.cancellation import to_the_end
 from .._adapters.guards import WITHHELD, unchecked
 from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
 from .._adapters.locks import Claim, unlock_with
@@ -26,13 +26,17 @@ from .._http import Refused, log, present
 from .._http.outage import noting_cancellation
 from .._recall import other_chats
 from .._recall.excerpts import bypassing
+from .._runtime import Work
 from .._types import Json
+from ._framework import is_blocking
 from ._graph import Graph
+from ._hook import Hook
 from ._output import Output
 from ._step import Step
 
 T = TypeVar("T")
 ToolResult = ToolMessage | Command[Any]
+Handler = Callable[[ToolCallRequest], Awaitable[ToolResult]]
 
 # In a result's metadata: the `Command` that the tool has returned, or `None` if that could not be stored.
 COMMAND = "command"
@@ -52,8 +56,10 @@ async def save_pause(chat: Chat, state: Mapping[str, Any]) -> None:
 class ToolCall:
     """Stores a call before its tool runs, and the result as soon as it exists."""
 
-    def __init__(self, step: Step, request: ToolCallRequest) -> None:
-        self._step = step
+    def __init__(self, hook: Hook, request: ToolCallRequest) -> None:
+        self._hook = hook
+        self._step = step = hook.step
+        self._request = request
         self._call = request.tool_call
         self._ends_turn = bool(request.tool and request.tool.return_direct)
         self._caller = next((m.id for m in reversed(step.graph.messages) if isinstance(m, AIMessage)), None)
@@ -63,7 +69,34 @@ class ToolCall:
         self._claim = Claim(step.chat, shared.digest(self._caller), self._id)
         self._output = Output()
 
-    async def begin(self) -> ToolResult | None:
+    async def run(self, handler: Handler) -> ToolResult:
+        with self._hook.storing():
+            try:
+                if (stored := await self._surely(self._begin())) is not None:
+                    return stored
+                # Cancelling does not stop a tool on a thread, so its result is still to come.
+                is_on_thread = not self._hook.blocks and is_blocking(self._request.tool)
+                return await (to_the_end(self._call_tool(handler)) if is_on_thread else self._call_tool(handler))
+            finally:
+                await self._surely(self._claim.release())
+
+    async def _surely(self, work: Work[T]) -> T:
+        return await (self._hook.run(work) if self._hook.blocks else to_the_end(self._hook.run(work)))
+
+    async def _call_tool(self, handler: Handler) -> ToolResult:
+        token = calling.set(self._step.chat.id)
+        try:
+            with self._output.watching(), noting_cancellation(), bypassing(self._call["name"] != other_chats.NAME):
+                try:
+                    result = await handler(self._request)
+                except Exception as error:
+                    await self._surely(self._save_blocked(error))
+                    raise
+                return await self._surely(self._save(result))
+        finally:
+            calling.reset(token)
+
+    async def _begin(self) -> ToolResult | None:
         """Returns the result if the tool has run before. Raises if it must not run."""
         step = self._step
         is_only_call = bool(step.graph.messages) and call_ids(step.graph.messages[-1]) == [self._call["id"]]
@@ -82,7 +115,7 @@ class ToolCall:
             await step.check()
             return None
         result = self._replayed(event)
-        return await self.save(result) if event.get("taken_back") and not event.get("erased") else result
+        return await self._save(result) if event.get("taken_back") and not event.get("erased") else result
 
     def _replayed(self, event: Json) -> ToolResult:
         kept = event["metadata"].get(FRAMEWORK, {})
@@ -108,16 +141,7 @@ class ToolCall:
             return None
         return [kind, base64.b64encode(data).decode()]
 
-    @contextmanager
-    def running(self) -> Iterator[None]:
-        token = calling.set(self._step.chat.id)
-        try:
-            with self._output.watching(), noting_cancellation(), bypassing(self._call["name"] != other_chats.NAME):
-                yield
-        finally:
-            calling.reset(token)
-
-    async def save(self, result: T) -> T:
+    async def _save(self, result: T) -> T:
         for message in messages_of(result):
             if isinstance(message, ToolMessage) and message.tool_call_id == self._call["id"]:
                 message.id = self._id
@@ -127,7 +151,7 @@ class ToolCall:
         await self._step.check()
         return result
 
-    async def save_blocked(self, error: Exception) -> None:
+    async def _save_blocked(self, error: Exception) -> None:
         """If the tool has finished, a hook around it has raised the error. A notice keeps it from running again."""
         results = [message for message in messages_of(self._output.results) if isinstance(message, ToolMessage)]
         finished = [each for each in results if each.tool_call_id == self._call["id"] and each.status == "success"]
@@ -157,9 +181,6 @@ class ToolCall:
                     raise
                 log.warning("A result of %s is too large to store whole in %r.", self._call["name"], self._step.chat.id)
 
-    async def end(self) -> None:
-        await self._claim.release()
-
 
 def with_messages(result: Any, change: Callable[[BaseMessage], BaseMessage]) -> Any:
     """A copy of what a tool has returned, with each message changed."""
@@ -174,8 +195,6 @@ def messages_of(result: object) -> list[object]:
     """The messages that a tool has returned, newest first."""
     if isinstance(result, Command):
         result = result.update.get("messages", []) if isinstance(result.update, dict) else []
-    return (
-        [message for item in reversed(result) for message in messages_of(item)]
-        if isinstance(result, list)
-        else [result]
-    )
+    if isinstance(result, list):
+        return [message for item in reversed(result) for message in messages_of(item)]
+    return [result]

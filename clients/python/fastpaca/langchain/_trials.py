@@ -1,7 +1,8 @@
-"""Tries what they would miss on the agent's `before_agent` and `before_model` hooks, which see only the graph's state.
+"""The trials: passes what they would miss through the agent's `before_agent` and `before_model` hooks.
 
-These are the user messages that no run has brought, and the last results of a run that has failed. The trials use a
-copy of the state, so no checkpoint has a text that a guard would hide.
+These see only the graph's state. It lacks the user messages that no run has brought, and the last results of a run that
+has failed. A trial uses a copy of the state, so no checkpoint has a text that a guard would hide. The rest of the
+adapter calls only the functions above `Screen`.
 """
 
 from __future__ import annotations
@@ -30,39 +31,89 @@ from .._adapters.langchain_messages import (
     from_events,
     input_id,
     is_instruction,
-    role_of,
+    is_user,
     to_parts,
 )
 from .._data.cache import clone
 from .._types import Format, Json
 from . import _framework
 from ._events import ends_turn, is_edited, masked
-from ._graph import has_input
+from ._graph import has_input, is_by_hook
+from ._hook import Hook, first_states
 from ._rebuilt import restore_later
-from ._step import Step
 
 # A guard may ask a model, whose text is not the agent's.
 HIDDEN: RunnableConfig = {"tags": [TAG_NOSTREAM]}
 State = dict[str, Any]
 OVERTAKEN = "fastpaca_overtaken"
+KINDS = ("before_agent", "before_model")
 
 # For each run: the identities of the messages, and the IDs of the results, that its hooks have passed.
 passed_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
-# For each run: its state before any hook.
-first_states: weakref.WeakKeyDictionary[object, State] = weakref.WeakKeyDictionary()
 # For each run without input: the waiting message that its hooks have got as their input, if there is one.
 newest_in: weakref.WeakKeyDictionary[object, list[BaseMessage]] = weakref.WeakKeyDictionary()
 
 
+def may_bring_input(messages: Sequence[BaseMessage]) -> bool:
+    return not has_input(messages) and bool(_framework.hooks(*KINDS))
+
+
+async def bring_input(hook: Hook) -> Json | None:
+    """At the start of a run without input: the update that makes the newest message that has passed its input."""
+    screen = Screen(hook)
+    update = None
+    with hook.storing():
+        if await hook.run(screen.take_turn()):
+            if refusal := await screen.run():
+                return {"messages": refusal, "jump_to": "end"}
+            update = {"messages": await hook.run(screen.newest())}
+    _framework.hide_step()
+    return update
+
+
+async def before_model(hook: Hook, window: Json) -> list[BaseMessage] | None:
+    """`None` if nothing has waited. Otherwise the window is outdated, and any messages are the hooks' own response."""
+    screen = Screen(hook)
+    if screen.may_find(window["messages"]) and await hook.run(screen.find()):
+        return await screen.run(window)
+    return None
+
+
+async def leaves_waiting(hook: Hook) -> bool:
+    """A hook that responds in the model's place, as at a limit, may have kept later guards from a waiting message."""
+    return any(map(is_by_hook, hook.step.graph.messages[-1:])) and await hook.run(Screen(hook).find())
+
+
+def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
+    """A hook may have replaced a waiting message by one with another ID, which would be stored a second time."""
+    given = newest_in.get(_framework.current_run())
+    if not given or any(message.id == given[0].id for message in messages):
+        return
+    known = {message.id for message in before_hooks}
+    new = itertools.takewhile(lambda each: is_user(each) and each.id not in known, reversed(messages))
+    if found := trials.counterpart(given[0].text, list(new), lambda each: each.text):
+        found.id = given[0].id
+
+
+def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:
+    """Notes the results that a run's input follows. Later on, a hook's message could not be told from that input."""
+    start = max((at for at, message in enumerate(messages, 1) if message.type == "ai"), default=0)
+    if not start or MARK not in messages[start - 1].response_metadata or messages[-1].type == "tool":
+        return None
+    results = [message.id for message in messages[start:] if message.type == "tool"]
+    return {OVERTAKEN: results} if results else None
+
+
 class Screen:
-    """For one step of a run. If `find` returns true, call `read_history`, `run` and `carry_out`."""
+    """The trials of one step. If `find` returns true, `run` them."""
 
     format: Format = "ai-sdk"
 
-    def __init__(self, step: Step, state: Mapping[str, Any], *, blocks: bool) -> None:
-        self._step = step
-        self._state = state
-        self._blocks = blocks
+    def __init__(self, hook: Hook) -> None:
+        self._hook = hook
+        self._chat = hook.step.chat
+        self._graph = hook.step.graph
+        self._state = hook.state
         self._waiting: list[Json] = []
         self._results: list[Json] = []
         self._window: list[Json] = []
@@ -73,25 +124,70 @@ class Screen:
     def _passed(self) -> set[str]:
         return passed_in.setdefault(_framework.current_run(), set())
 
-    async def find(self, window: list[Json] | None = None) -> bool:
-        """Whether anything has yet to pass the guards. A `window` may show without a request that nothing has."""
-        if window is not None and not (self._unpassed(window) or self._lost_results(window)):
+    def may_find(self, window: list[Json]) -> bool:
+        """The window usually shows without a request that nothing waits."""
+        return bool(self._unpassed(window) or self._lost_results(window))
+
+    async def find(self) -> bool:
+        """Whether anything has yet to pass the guards."""
+        if not _framework.hooks(*KINDS):
             return False
-        if not _framework.hooks("before_agent", "before_model"):
-            return False
-        turn = await guards.last_turn(self._step.chat)
+        turn = await guards.last_turn(self._chat)
         self._waiting = self._unpassed(turn)
         self._results = self._lost_results(turn)
         return bool(self._waiting or self._results)
 
-    async def read_history(self, window: Json | None = None) -> None:
-        """The window, with the whole texts of the results."""
-        whole = {event["seq"]: event for event in self._results}
-        events = (window or await self._step.chat.guess_window())["messages"]
-        self._window = [event if "to_seq" in event else whole.get(event["seq"], event) for event in events]
+    async def take_turn(self) -> bool:
+        """Like `find`. It takes the turn before an edit changes the version by which one of several workers gets it."""
+        step = self._hook.step
+        if not await self.find() or await step.ends_unsaved():
+            return False
+        step.calls_model = True
+        await step.save()
+        if step.has_gone_back:
+            await self.find()
+        return True
 
-    async def run(self) -> None:
-        """With `blocks`, it never suspends."""
+    async def run(self, window: Json | None = None) -> list[BaseMessage]:
+        """If no model may be called, raises the hooks' error, or returns their own response."""
+        whole = {event["seq"]: event for event in self._results}
+        events = (window or await self._hook.run(self._chat.guess_window()))["messages"]
+        self._window = [event if "to_seq" in event else whole.get(event["seq"], event) for event in events]
+        await self._try_all()
+        await self._hook.run(guards.carry_out(self._chat, [*self._result_verdicts, *self._found.verdicts]))
+        self._passed.update(self._found.passed)
+        if not (stop := self._found.stop(has_input(self._graph.messages))):
+            return []
+        if stop.error or not stop.refusal:
+            raise stop.error or guards.nothing_left(self._chat)
+        return list(stop.refusal)
+
+    async def newest(self) -> list[BaseMessage]:
+        """The newest message that has passed, as the input of a run that has none."""
+        waiting = guards.unguarded(FRAMEWORK, await guards.last_turn(self._chat))
+        passed = [as_input(event) for event in waiting if trials.identity(event["parts"]) in self._passed]
+        messages = list(filter(None, passed))[-1:]
+        if any(message.id == NO_INPUT for message in self._graph.given):
+            messages = [message.model_copy(update={"id": NO_INPUT}) for message in messages]
+        newest_in[_framework.current_run()] = clone(messages)
+        return messages
+
+    async def ask(self, history: list[BaseMessage], message: BaseMessage) -> BaseMessage | Stop:
+        history = history if self._graph.has_history else []
+        own = message.model_copy(update={"id": f"{NO_INPUT}-trial"})
+        left = await self._try(self._state, [*history, own], *KINDS)
+        if isinstance(left, Stop):
+            return left
+        known = {each.id for each in history}
+        new = [each for each in left if each.id == own.id] or trials.added(left, history, to_parts)
+        candidates = [each for each in new if is_user(each) and each.id not in known]
+        found = trials.counterpart(message.text, candidates, lambda each: each.text)
+        return found.model_copy(update={"id": None}) if found else Stop()
+
+    def parts(self, message: BaseMessage) -> list[Json]:
+        return to_parts(message)
+
+    async def _try_all(self) -> None:
         await self._run(self._state)
         if not (stop := self._found.undecided) or trials.is_outage(stop):
             return
@@ -110,68 +206,31 @@ class Screen:
             self._found.undecided = await self._try_results(state_for_results)
         if self._waiting and not self._found.undecided:
             waiting = [(event, from_events([event])) for event in self._waiting]
-            said = [message for message in from_events(self._window) if role_of(message) == "user"]
+            said = [message for message in from_events(self._window) if is_user(message)]
             self._found = await trials.try_messages(self, self._history(), waiting, said, HumanMessage(trials.GREETING))
-
-    async def carry_out(self) -> list[BaseMessage]:
-        """If no model may be called, raises the hooks' error, or returns their own response."""
-        await guards.carry_out(self._step.chat, [*self._result_verdicts, *self._found.verdicts])
-        self._passed.update(self._found.passed)
-        if not (stop := self._found.stop(has_input(self._step.graph.messages))):
-            return []
-        if stop.error or not stop.refusal:
-            raise stop.error or guards.nothing_left(self._step.chat)
-        return list(stop.refusal)
-
-    async def newest(self) -> list[BaseMessage]:
-        """The newest message that has passed, as the input of a run that has none."""
-        waiting = guards.unguarded(FRAMEWORK, await guards.last_turn(self._step.chat))
-        passed = [as_input(event) for event in waiting if trials.identity(event["parts"]) in self._passed]
-        messages = list(filter(None, passed))[-1:]
-        if any(message.id == NO_INPUT for message in self._step.graph.given):
-            messages = [message.model_copy(update={"id": NO_INPUT}) for message in messages]
-        newest_in[_framework.current_run()] = clone(messages)
-        return messages
-
-    async def ask(self, history: list[BaseMessage], message: BaseMessage) -> BaseMessage | Stop:
-        history = history if self._step.graph.has_history else []
-        own = message.model_copy(update={"id": f"{NO_INPUT}-trial"})
-        left = await self._try(self._state, [*history, own], "before_agent", "before_model")
-        if isinstance(left, Stop):
-            return left
-        known = {each.id for each in history}
-        new = [each for each in left if each.id == own.id] or trials.added(left, history, to_parts)
-        candidates = [each for each in new if role_of(each) == "user" and each.id not in known]
-        found = trials.counterpart(message.text, candidates, lambda each: each.text)
-        return found.model_copy(update={"id": None}) if found else Stop()
-
-    def parts(self, message: BaseMessage) -> list[Json]:
-        return to_parts(message)
 
     def _unpassed(self, events: list[Json]) -> list[Json]:
         if not (waiting := guards.unguarded(FRAMEWORK, events)):
             return []
         # A run that was paused or has failed has its input in the state, which had passed before it got there.
         ids = set(map(input_id, waiting))
-        self._passed.update(
-            trials.identity(to_parts(message)) for message in self._step.graph.given if message.id in ids
-        )
+        self._passed.update(trials.identity(to_parts(message)) for message in self._graph.given if message.id in ids)
         return trials.unpassed(waiting, self._passed)
 
     def _lost_results(self, events: list[Json]) -> list[Json]:
         """The results that no model has seen, and that the graph lacks, or has only before a later run's input."""
         results = [e for e in guards.unseen(events) if e["role"] == "tool" and FRAMEWORK in e["metadata"] and "id" in e]
-        if not (results and self._step.graph.is_first):
+        if not (results and self._graph.is_first):
             return []
         overtaken = () if ends_turn(results[-1]) else self._state.get(OVERTAKEN, ())
-        known = {*(message.id for message in self._step.graph.messages if message.id not in overtaken), *self._passed}
+        known = {*(message.id for message in self._graph.messages if message.id not in overtaken), *self._passed}
         return [event for event in results if event["id"] not in known and not guards.is_notice(event)]
 
     def _history(self) -> list[BaseMessage]:
         """What the hooks get before a run's input. The window may have more, which they never see in a real run."""
-        messages = [message for message in self._step.graph.given if not is_instruction(message)]
-        end = max((at for at, message in enumerate(messages, 1) if role_of(message) != "user"), default=0)
-        return messages[:end] if self._step.graph.has_history else []
+        messages = [message for message in self._graph.given if not is_instruction(message)]
+        end = max((at for at, message in enumerate(messages, 1) if not is_user(message)), default=0)
+        return messages[:end] if self._graph.has_history else []
 
     async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
         """Returns a stop that no result is the cause of."""
@@ -193,11 +252,7 @@ class Screen:
             return {} if isinstance(again, Stop) else {each.id or "": each.text for each in again}
 
         async def ask_without() -> list[BaseMessage] | Stop:
-            own = [
-                message
-                for message in self._step.graph.messages
-                if role_of(message) == "user" and has_input(self._step.graph.messages)
-            ]
+            own = [message for message in self._graph.messages if is_user(message) and has_input(self._graph.messages)]
             return await self._try(state, [*earlier, *(own[-1:] or from_events([events[asked]]))], "before_model")
 
         left, blocked = await trials.try_results(ids, histories, ask, ask_without)
@@ -206,12 +261,12 @@ class Screen:
         withheld = with_texts([x for x in histories[0] if x.id in blocked], dict.fromkeys(blocked, guards.WITHHELD))
         results = {each.id: each for each in [*left, *withheld]}
         edited = [e for e in self._results if e["id"] in results and is_edited(e, results[e["id"]])]
-        masks = {event["id"] for event in edited} - set(blocked) if self._step.chat.redacts_guarded else set()
+        masks = {event["id"] for event in edited} - set(blocked) if self._chat.redacts_guarded else set()
         doubted = await trials.taken_for_repeats({str(x.id): x.text for x in histories[0] if x.id in masks}, ask_about)
         for event in edited:
             edit = masked(event, results[event["id"]])
             # The graph keeps its own copy, which a later step must not take for a newer edit.
-            if own := next((each for each in self._step.graph.messages if each.id == event["id"]), None):
+            if own := next((each for each in self._graph.messages if each.id == event["id"]), None):
                 edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
             verdict = Verdict(event["seq"], edit, self.format, blocked.get(event["id"]))
             self._result_verdicts.append(verdict._replace(is_certain=event["id"] not in doubted))
@@ -229,7 +284,7 @@ class Screen:
     async def _try(
         self, state: Mapping[str, Any], messages: list[BaseMessage], *kinds: str
     ) -> list[BaseMessage] | Stop:
-        left = await self._through(state, [*filter(is_instruction, self._step.graph.given), *messages], *kinds)
+        left = await self._through(state, [*filter(is_instruction, self._graph.given), *messages], *kinds)
         return left if isinstance(left, Stop) else list(left["messages"])
 
     async def _through(self, start: Mapping[str, Any], messages: list[BaseMessage], *kinds: str) -> State | Stop:
@@ -238,7 +293,7 @@ class Screen:
         given = {message.id for message in state["messages"]}
         try:
             for hook in map(hidden, _framework.hooks(*kinds)):
-                result = hook.invoke(state, HIDDEN) if self._blocks else await hook.ainvoke(state, HIDDEN)
+                result = hook.invoke(state, HIDDEN) if self._hook.blocks else await hook.ainvoke(state, HIDDEN)
                 state = updated(state, result)
                 if state["jump_to"] == "end":
                     return Stop(refusal=[m for m in state["messages"] if m.type == "ai" and m.id not in given])
@@ -255,28 +310,8 @@ def with_texts(messages: list[BaseMessage], texts: Mapping[str, str]) -> list[Ba
     return [each.model_copy(update=updates[each.id]) if each.id in updates else each for each in messages]
 
 
-def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
-    """A hook may have replaced a waiting message by one with another ID, which would be stored a second time."""
-    given = newest_in.get(_framework.current_run())
-    if not given or any(message.id == given[0].id for message in messages):
-        return
-    known = {message.id for message in before_hooks}
-    new = itertools.takewhile(lambda each: role_of(each) == "user" and each.id not in known, reversed(messages))
-    if found := trials.counterpart(given[0].text, list(new), lambda each: each.text):
-        found.id = given[0].id
-
-
 def has_own_fields(state: Mapping[str, Any]) -> bool:
     return any(name not in ("messages", "jump_to") and not name.startswith("fastpaca_") for name in state)
-
-
-def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:
-    """Notes the results that a run's input follows. Later on, a hook's message could not be told from that input."""
-    start = max((at for at, message in enumerate(messages, 1) if message.type == "ai"), default=0)
-    if not start or MARK not in messages[start - 1].response_metadata or messages[-1].type == "tool":
-        return None
-    results = [message.id for message in messages[start:] if message.type == "tool"]
-    return {OVERTAKEN: results} if results else None
 
 
 def hidden(hook: Runnable[Any, Any]) -> Runnable[Any, Any]:
