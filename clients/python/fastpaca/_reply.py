@@ -98,6 +98,7 @@ class AsyncReply:
         self._text = self._late_text = ""
         self._final: list[Json] = []
         self._final_format: str | None = "ai-sdk"
+        self._when_stored: Callable[[Json], object] | None = None
 
     async def __aiter__(self) -> AsyncGenerator[Any, None]:
         """Yields each chunk once it is stored, and ends after the message was appended."""
@@ -396,7 +397,10 @@ class AsyncReply:
         if self._final:
             try:
                 final = {"events": self._final, "format": self._final_format}
-                return await self._request("POST", "end", end | final, writer=self._writer)
+                outcome = await self._request("POST", "end", end | final, writer=self._writer)
+                if self._when_stored and outcome["status"] == "completed":
+                    self._when_stored(outcome)
+                return outcome
             except Refused as rejection:
                 # The text is better than nothing.
                 self._error = self._error or rejection

@@ -64,6 +64,8 @@ class Chat(AsyncConversation[Any]):
         entry = self._client._cache.get(self.id)
         entry.finished_at = version
         entry.finished_with = messages
+        if not entry.used_at:
+            self._client._cache.put(self.id, entry)
 
     def finished_with(self, messages: Hashable) -> int | None:
         entry = self._client._cache.get(self.id)

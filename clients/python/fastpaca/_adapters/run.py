@@ -6,7 +6,7 @@ saved, the reply discards the text, so it is stored once. The last message is st
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
@@ -116,22 +116,27 @@ class Run:
             given.update({"rewind_to": None, "if_version": None, "idempotency_key": None})
         if not events:
             return None
+        if appended.get("deduped") and "if_version" in options and self.reply and not self.has_begun:
+            # The input is not new. Until the caller has found out why, it must not take the turn.
+            return appended
         self._has_saved = True
         self._has_appended = True
         self._last_version = appended["version"]
         await self._begin(appended["version"])
         return appended
 
-    def end_with(self, events: Sequence[Json]) -> bool:
+    def end_with(self, events: Sequence[Json], when_stored: Callable[[Json], object] | None = None) -> bool:
         """Has the end of the reply store the run's last messages, so that its readers keep their text.
 
         Returns false if there is no reply: save them yourself then. If the run goes on, the next save must have them.
+        `when_stored` gets the outcome, if the reply has completed with these messages.
         """
         if self.reply is None or self.reply._writer is None or self.reply._has_ended or self._is_lock:
             return False
         is_to_queue = self.reply.id.startswith(TO_QUEUE)
         self.reply._final = [with_window(event, from_queue=True) if is_to_queue else event for event in events]
         self.reply._final_format = self._format
+        self.reply._when_stored = when_stored
         return True
 
     async def discard_text(self, text: str = "") -> None:

@@ -116,12 +116,19 @@ class Store:
         if is_off({**self._options, **of_run}):
             options["others"] = None
         chat = Chat(self.client, id, None, self._summarise, cast(ConversationOptions, options))
+        if (reply := current.get()) and reply in self._checked_owners and not reply._has_ended:
+            invocation = reply
         if chat._owned and invocation is not None:
             chat._owned.checked = self._checked_owners.setdefault(invocation, set())
         chat.redacts_guarded = self._redact_guarded
         chat.guard_errors = self.guard_errors
         chat.has_trials = self.has_trials
         return chat
+
+    def share_owner_check(self, chat: Chat) -> None:
+        """Makes the current reply an invocation, which a handle has begun by checking the owner."""
+        if chat._owned:
+            self._checked_owners[current.get()] = chat._owned.checked
 
     def outage(self, id: str) -> Outage:
         """For the hooks and the checkpointer of a LangGraph run, which have only its conversation in common."""
