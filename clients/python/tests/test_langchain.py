@@ -44,6 +44,7 @@ from langchain_shop import OutageError, Scripted, Shop, calls, fail
 from langgraph.channels import DeltaChannel
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode
 from langgraph.types import Command
 from support import assistant, until, user
 
@@ -485,17 +486,59 @@ def test_the_input_of_a_rejected_reply_does_not_return_from_the_checkpointer(fas
 
 def test_of_two_simultaneous_replies_only_one_stores_its_input(fastpaca, chat, monkeypatch):
     shop = Shop(fastpaca)
-    add = Step._add
+    append = Step.append
 
-    async def overtaken(step, *arguments):
+    async def overtaken(step, *arguments, **options):
         monkeypatch.undo()
         Context().run(chat.append, user("First."))
-        await add(step, *arguments)
+        return await append(step, *arguments, **options)
 
-    monkeypatch.setattr(Step, "_add", overtaken)
+    monkeypatch.setattr(Step, "append", overtaken)
     with pytest.raises(Refused, match="moved_on"):
         shop.reply("Second.")
     assert shop.stored() == ["First."]
+
+
+@with_and_without_checkpointer
+@pytest.mark.parametrize("change", ["title", "edit", "redact", "rewound turn", "operator"])
+def test_a_reply_continues_a_turn_that_another_process_has_changed(fastpaca, fastpaca_server, saver, change):
+    shop = Shop(fastpaca, checkpointer=saver()).will("a1", "a2")
+    other = fastpaca_server.conversation("chat")
+    shop.reply("q1").wait()
+    if change == "title":
+        other.update(metadata={"title": "First"})
+    elif change == "edit":
+        other.edit(1, user("Edited."))
+    elif change == "redact":
+        other.redact(1)
+    elif change == "operator":
+        other.append(assistant("An operator."))
+    else:
+        other.append(user("Elsewhere."), assistant("There."))
+        other.rewind(2)
+    before = shop.stored()
+    assert "".join(shop.reply("q2")) == "a2" and shop.stored() == [*before, "q2", "a2"]
+
+
+def test_a_client_guesses_the_version_until_another_process_has_written(fastpaca, fastpaca_server, proxy):
+    fastpaca.url = proxy.url
+    shop, other = Shop(fastpaca), Shop(fastpaca_server)
+    methods = []
+    for asker, text in [(shop, "q1"), (shop, "q2"), (other, "q3"), (shop, "q3"), (shop, "q4")]:
+        proxy.fault = lambda request: methods.append(request.split()[0]) if "/events" in request else None
+        with suppress(OutageError):
+            asker.will([fail] if asker is other else "Done.").ask(text)
+        methods.append("|")
+    turns = [turn.split() for turn in " ".join(methods).split("|")]
+    assert [turns[at][0] for at in (0, 1, 3, 4)] == ["GET", "POST", "POST", "GET"]
+    assert shop.stored()[::2] == ["q1", "q2", "q3", "q4"]
+
+
+def test_the_stream_of_a_run_without_input_lacks_the_waiting_message(fastpaca, chat):
+    shop = Shop(fastpaca, PIIMiddleware("email"))
+    chat.append(user("With breakfast."))
+    tokens = shop.agent.stream({"messages": []}, shop.config, stream_mode="messages")
+    assert "".join(token.text for token, _ in tokens) == "Done." and shop.seen() == ["With breakfast."]
 
 
 def test_replies_of_a_blocking_client_leave_the_event_loops_threads_free(fastpaca):
@@ -591,6 +634,8 @@ def test_a_job_that_is_delivered_again_continues_its_turn_or_is_rejected(fastpac
     shop.ask(HumanMessage("Pay.", id="job-1"))
     with pytest.raises(Refused, match="moved_on"):
         shop.will(calls("pay")).ask(HumanMessage("Pay.", id="job-1"))
+    with pytest.raises(Refused, match="moved_on"):
+        shop.reply(HumanMessage("Pay.", id="job-1"))
     assert shop.stored() == ["Pay.", "c0:pay", "c0=paid 1", "Done."] and shop.ran == ["pay"]
 
 
@@ -660,3 +705,43 @@ def test_the_model_learns_of_its_invalid_call_and_the_result_is_stored_once(fast
     for text in ("q1", "q2", "q3"):
         shop.ask(text)
     assert str(shop.seen()).count("malformed") == str(shop.stored()).count("malformed") == 1
+
+
+@pytest.mark.parametrize("others", [{"others": {"user": "ana"}}, {"others": None}, {}], ids=["on", "off", "omitted"])
+def test_only_a_run_with_others_offers_the_model_its_tool(fastpaca, caplog, others):
+    @wrap_model_call
+    def note_tools(request, handler):
+        offered.extend(request.tools)
+        return handler(request)
+
+    offered = []
+    history = FastpacaMiddleware(fastpaca)
+    agent = create_agent(
+        Scripted(script=[], inputs=[]), [history.recall_others_tool()], middleware=[history, note_tools]
+    )
+    agent.invoke({"messages": ["Hi."]}, {"configurable": {"thread_id": "chat", "owned_by": {"user": "ana"}, **others}})
+    assert bool(offered) == bool(others.get("others")) and ("others=None" in caplog.text) == (not others)
+
+
+def test_the_ready_made_tool_warns_in_a_graph_that_cannot_expand_its_result(fastpaca, caplog):
+    for id in ("trip", "chat"):
+        fastpaca.conversation(id, others={"user": "ana"}).append(user("My passport expires in May."))
+    tools = ToolNode([FastpacaMiddleware(fastpaca).recall_others_tool()])
+    graph = StateGraph(MessagesState).add_node("tools", tools).add_edge(START, "tools").compile()
+    call = AIMessage("", tool_calls=[{"id": "c", "name": "recall_other_chats", "args": {"query": "passport"}}])
+    graph.invoke({"messages": [call]}, {"configurable": {"thread_id": "chat", "others": {"user": "ana"}}})
+    assert "cannot read the excerpts" in caplog.text
+
+
+@pytest.mark.parametrize("streams", [False, True])
+def test_each_run_checks_the_owner_once(fastpaca, proxy, streams):
+    shop = Shop(fastpaca)
+    shop.config["configurable"]["owned_by"] = {"user": "ana"}
+    fastpaca.url = proxy.url
+    shop.ask("q1")
+    for _ in range(2):
+        requests = []
+        proxy.fault = requests.append
+        shop.will(calls("pay"))
+        shop.reply("Pay.").wait() if streams else shop.ask("Pay.")
+        assert [at for at, line in enumerate(requests) if line.split()[:2] == ["GET", "/v1/conversations/chat"]] == [0]

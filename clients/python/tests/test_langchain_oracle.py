@@ -6,11 +6,12 @@
 import asyncio
 import os
 import random
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 from fastpaca import Fastpaca
 from fastpaca.langgraph import FastpacaSaver
+from langchain.agents import middleware
 from langchain.agents.middleware import (
     HumanInTheLoopMiddleware,
     ModelCallLimitMiddleware,
@@ -22,7 +23,7 @@ from langchain_shop import OutageError, Shop, brief, calls, fail
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command
-from support import PADDING, assert_window_of
+from support import PADDING, assert_window_of, user
 
 TEXTS = ["Yes.", "Yes.", "Yes. Go on.", "Write to ada@example.com"]
 DECISIONS = [
@@ -245,3 +246,53 @@ def test_a_small_context_only_takes_old_messages_from_the_model(fastpaca, seed):
         else:
             assert seen == whole
     assert seed or actual != expected
+
+
+HOOKS = ("before_agent", "before_model", "wrap_model_call", "after_model", "wrap_tool_call", "after_agent")
+
+
+def calls_of_hooks(seed, fp, **options):
+    """For each turn, the calls of its hooks in order. Runs fail at any hook, and some messages are queued."""
+    dice = random.Random(seed)
+    turns = []
+
+    def noting(name):
+        def hook(given, second):
+            turns[-1].append(name)
+            if (name, turns[-1].count(name)) == failure:
+                fail()
+            return second(given) if "wrap" in name else None
+
+        return getattr(middleware, name)(name=name)(hook)
+
+    stock = [PIIMiddleware("email", apply_to_tool_results=True), ModelCallLimitMiddleware(run_limit=2)]
+    guards = [*map(noting, HOOKS), *(guard for guard in stock if dice.random() < 0.5)]
+    dice.shuffle(guards)
+    saver = InMemorySaver() if seed % 3 or not fp else None
+    shop = Shop(fp, *guards, checkpointer=saver, thread=f"hooks-{seed}", limits={"token_budget": 100_000, **options})
+    if fp and seed % 3 == 2:
+        shop.agent.checkpointer = FastpacaSaver(shop.history)
+    for number in range(8):
+        turns.append([])
+        failure = dice.choice([None, ("before_model", 2), (dice.choice(HOOKS), dice.choice([1, 2]))])
+        rounds = [calls(dice.choice(["pay", "look_up"])) for _ in range(dice.choice([0, 1, 1, 2]))]
+        shop.will(*rounds, dice.choice(["Done.", "Done.", [fail]]))
+        text, way = f"{number}: {dice.choice(TEXTS)}", dice.choice(["ask", "reply", "queue"])
+        with suppress(OutageError):
+            if way == "ask" or not fp:
+                shop.ask(text)
+            elif way == "reply":
+                shop.reply(text).wait()
+            else:
+                fp.conversation(f"hooks-{seed}").append(user(text))
+                shop.history.reply(shop.agent, None, shop.config).wait()
+    return turns
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "3"))), ids="seed-{}".format)
+def test_without_trials_each_hook_is_called_as_with_langgraphs_own_store(fastpaca, seed):
+    expected = calls_of_hooks(seed, None)
+    assert calls_of_hooks(seed, fastpaca, trials=False, redact_guarded=True) == expected
+    if seed == 0:
+        fastpaca.conversation("hooks-0").rewind(0)
+        assert calls_of_hooks(seed, fastpaca) != expected

@@ -59,6 +59,14 @@ class Chat(AsyncConversation[Any]):
     def finished_at(self, version: int) -> None:
         self._client._cache.get(self.id).finished_at = version
 
+    @property
+    def likely_version(self) -> int | None:
+        """`finished_at`, while this client seems to serve every turn. Behind a balancer, a guess costs a request."""
+        return None if self._client._cache.has_guessed_wrong else self.finished_at
+
+    def stop_guessing(self) -> None:
+        self._client._cache.has_guessed_wrong = True
+
     def note_finished(self, version: int, messages: Hashable) -> None:
         """Sets `finished_at`, for a framework whose messages may since have changed."""
         entry = self._client._cache.get(self.id)

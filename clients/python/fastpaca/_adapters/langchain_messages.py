@@ -117,6 +117,11 @@ def original(event: Json) -> BaseMessage | None:
     return messages_from_dict([kept])[0] if kept else None
 
 
+def identity(event: Json, seq: int) -> tuple[int, str | None, str | None]:
+    """For `Chat.note_finished`: the last event of a turn, as the middleware has stored it."""
+    return seq, event.get("id"), shared.kept_by(FRAMEWORK, event).get("digest")
+
+
 def as_input(event: Json) -> BaseMessage | None:
     """A user message that no run has brought, as the graph's state has it during the run that replies to it."""
     messages = from_events([event]) if overtakes(FRAMEWORK, event | {"taken_back": False}) else []

@@ -21,7 +21,7 @@ from langchain.agents.middleware import (
 )
 from langchain.agents.middleware.types import PrivateStateAttr, hook_config
 from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
-from langchain_core.runnables import RunnableConfig, ensure_config
+from langchain_core.runnables import RunnableConfig
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.channels.untracked_value import UntrackedValue
 from langgraph.prebuilt.tool_node import ToolCallRequest
@@ -36,6 +36,7 @@ from .._adapters.guards import nothing_left
 from .._adapters.langchain_messages import FRAMEWORK, NO_INPUT
 from .._adapters.store import store_of
 from .._data.messages import is_note
+from .._http.errors import ignoring
 from .._recall import other_chats, this_chat
 from .._runtime import Work, finish
 from .._types import ConversationOptions, OwnerOption, ReplyOptions
@@ -53,6 +54,7 @@ __all__ = ["FastpacaMiddleware"]
 T = TypeVar("T")
 Agent = Pregel[Any, Any, Any, Any]
 START_HOOKS = ("before_agent", "abefore_agent")
+OWN_GRAPH = 'This tool needs an agent with FastpacaMiddleware. For your own graph, see "Use LangGraph" in the manual.'
 
 
 class State(AgentState[Any]):
@@ -72,8 +74,10 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     A run's `conversation_metadata`, next to its `thread_id`, is merged into the conversation's metadata.
     Its `owned_by` is metadata that a new conversation gets, and that an existing one must have.
     Its `others` is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
+    With `others=None` beside `owned_by`, the run's model lacks that tool.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
+    With `trials=False`, hooks are called only when the framework calls them, so they miss queued messages.
     """
 
     state_schema = State
@@ -87,11 +91,12 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         prefix: str = "",
         redact_guarded: bool = False,
         guard_errors: Sequence[type[Exception]] = (),
+        trials: bool = True,
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
-        errors: list[type[Exception]] = [PIIDetectionError, *guard_errors]
-        self._store = Store(client, summarise, settings, prefix, redact_guarded=redact_guarded, guard_errors=errors)
+        guards: Json = {"redact_guarded": redact_guarded, "guard_errors": [PIIDetectionError, *guard_errors]}
+        self._store = Store(client, summarise, settings, prefix, trials=trials, **guards)
 
     def __init_subclass__(cls, **options: Any) -> None:
         """If a subclass has a `before_agent` of its own, every run must call that, whether it blocks or not."""
@@ -118,12 +123,12 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         Returns once the input is stored and the reply has begun. `reply_options` are fields such as `if_replying`,
         which may also be given directly.
         """
-        id = self._thread(config)
-        options = (reply_options or {}) | options
-        input, options = finish(self._prepare(agent, input, config, options, blocks=True))
+        chat = self._chat_of(config)
+        input, options = finish(self._prepare(chat, agent, input, config, (reply_options or {}) | options, True))
 
         def stream() -> Iterator[str]:
-            text = ReplyText(Run(self._store.conversation(id)))
+            self._store.share_owner_check(chat)
+            text = ReplyText(Run(chat))
             try:
                 for item in agent.stream(input, config, context=context, stream_mode="messages", subgraphs=True):
                     if message := shown(item):
@@ -133,7 +138,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             finally:
                 self._store.run_blocking(text.discard())
 
-        return self._store.reply_blocking(id, stream, options)
+        return self._store.reply_blocking(chat.id, stream, options)
 
     async def areply(
         self,
@@ -146,12 +151,12 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         **options: Unpack[ReplyOptions],
     ) -> AsyncReply:
         """Like `reply`, as a task of the current event loop."""
-        id = self._thread(config)
-        options = (reply_options or {}) | options
-        input, options = await self._prepare(agent, input, config, options, blocks=False)
+        chat = self._chat_of(config)
+        input, options = await self._prepare(chat, agent, input, config, (reply_options or {}) | options, False)
 
         async def stream() -> AsyncIterator[str]:
-            text = ReplyText(Run(self._store.conversation(id)))
+            self._store.share_owner_check(chat)
+            text = ReplyText(Run(chat))
             items: Any = agent.astream(input, config, context=context, stream_mode="messages", subgraphs=True)
             try:
                 async for item in items:
@@ -163,7 +168,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 await items.aclose()
                 await self._store.run(text.discard())
 
-        return await self._store.reply(id, stream, options)
+        return await self._store.reply(chat.id, stream, options)
 
     def messages(self, thread_id: object, **owner: Unpack[OwnerOption]) -> list[BaseMessage]:
         """The thread's whole transcript, without notes and rewound or redacted messages."""
@@ -180,13 +185,19 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     def recall_others_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches the chats that the run's `others` names."""
         self._store.note_others_tool()
-        recall = functools.partial(Chat.recall_others, max_tokens=max_tokens)
+
+        async def recall(chat: Chat, arguments: Json) -> str:
+            result = await chat.recall_others(arguments, max_tokens=max_tokens)
+            if calling.get() is None:
+                sent = {"type": "tool-result", "toolName": other_chats.NAME, "output": result}
+                chat.warn_of_references([sent], OWN_GRAPH)
+            return result
+
         return self._tool(other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), recall)
 
     def _tool(self, name: str, description: str, schema: Json, call: Callable[[Chat, Json], Work[str]]) -> BaseTool:
         def work(arguments: Json) -> Work[str]:
-            of_run = self._store.configured(ensure_config())
-            return call(self._store.conversation(self._id(of_run.get("thread_id")), of_run), arguments)
+            return call(self._chat_of(_framework.config()), arguments)
 
         async def coroutine(**arguments: Any) -> str:
             return await self._store.run(work(arguments))
@@ -251,8 +262,9 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 hook.step.leaves_waiting = await _trials.leaves_waiting(hook)
                 await hook.run(hook.step.save_end())
 
-    def _thread(self, config: RunnableConfig) -> str:
-        return self._id(config.get("configurable", {}).get("thread_id"))
+    def _chat_of(self, config: Mapping[str, Any]) -> Chat:
+        of_run = self._store.configured(config)
+        return self._store.conversation(self._id(of_run.get("thread_id")), of_run, _framework.loop_of(config))
 
     def _id(self, thread: object) -> str:
         if thread is None:
@@ -274,17 +286,16 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             before_hooks = first_states.get(_framework.current_run(), state)["messages"]
             restore_unchanged(state["messages"], before_hooks)
             _trials.restore_input_id(state["messages"], before_hooks)
-        of_run = self._store.configured(ensure_config())
-        graph = Graph(id, state, bool(checkpointer), before_hooks)
-        step = Step(self._store.conversation(id, of_run), graph, of_run.get("conversation_metadata"))
+        config = _framework.config()
+        metadata = config.get("configurable", {}).get("conversation_metadata")
+        step = Step(self._chat_of(config), Graph(id, state, bool(checkpointer), before_hooks), metadata)
         return Hook(self._store, step, state, blocks)
 
     async def _prepare(
-        self, agent: Agent, input: Any, config: RunnableConfig, options: ReplyOptions, *, blocks: bool
+        self, chat: Chat, agent: Agent, input: Any, config: RunnableConfig, options: ReplyOptions, blocks: bool
     ) -> tuple[Any, ReplyOptions]:
         """The input and the options of a reply. Without input, it claims the turn of the message that is due."""
         run = functools.partial(run_work, self._store, blocks)
-        chat = self._store.conversation(self._thread(config), self._store.configured(config))
         await run(check_turn(chat, options))
         if input is not None and (not isinstance(input, dict) or input.get("messages", True)):
             return input, options
@@ -308,14 +319,9 @@ async def check_turn(chat: Chat, options: ReplyOptions) -> None:
     await chat.check_owner(creates=True)
     if options.get("if_replying") not in (None, "reject"):
         return
-    try:
-        replies = [reply["id"] for reply in (await chat.read("replies"))["replies"]]
-    except Refused as rejection:
-        if rejection.code != "not_found":
-            raise
-        return
-    if replies:
-        raise Refused(409, {"error": "replying", "message": f"{chat.id!r} has an open reply", "replies": replies})
+    with ignoring("not_found"):
+        if replies := [reply["id"] for reply in (await chat.read("replies"))["replies"]]:
+            raise Refused(409, {"error": "replying", "message": f"{chat.id!r} has an open reply", "replies": replies})
 
 
 def awaitable(function: Callable[[Any], T]) -> Callable[[Any], Awaitable[T]]:

@@ -31,7 +31,7 @@ from .._adapters.langchain_messages import (
 from .._adapters.roles import Layout
 from .._http import Refused, present
 from .._model_call.receipts import changed, receipt_of
-from .._recall import quotes
+from .._recall import other_chats, quotes
 from .._recall.excerpts import Place
 from .._types import CacheTtl, Json, ModelCall
 from . import _framework, _trials
@@ -53,6 +53,9 @@ class Call:
     def __init__(self, hook: Hook, request: ModelRequest[Any]) -> None:
         self._hook = hook
         self._step = hook.step
+        tools = [tool for tool in request.tools if getattr(tool, "name", None) != other_chats.NAME]
+        if hook.store.has_others and len(tools) < len(request.tools) and not hook.step.chat.offers_recall():
+            request = request.override(tools=tools)
         self._request = request
         self._system: list[BaseMessage] = [request.system_message] if request.system_message else []
         self._system += filter(is_instruction, request.messages)
@@ -63,6 +66,7 @@ class Call:
         self._mark: Mark = {}
         self._sent: list[Any] = []
         self._sent_count = 0
+        self._may_cache = False
 
     async def run(self, handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]) -> MarkedResponse:
         """Saves the graph's messages, and calls the model with the window, or with plainer ones after a rejection."""
@@ -91,17 +95,20 @@ class Call:
         await step.check_not_empty()
         step.calls_model = True
         step.chat.count_for(self._described["model"])
-        if step.reply is None and step.may_be_saved():
+        if step.may_be_saved():
+            window = None
             # `save` tells why a conversation is gone.
-            with suppress(Refused):
-                if step.is_saved_in(window := await self._read()):
-                    return window
+            with suppress(Refused), step.probing() as probed:
+                window = await self._read()
+            if window and step.is_saved_in(window):
+                await step.check(probed)
+                return window
         await step.save()
         return await self._read()
 
     async def _retry(self, error: Exception) -> ModelRequest[Any] | None:
         """A shorter or plainer request, or `None` if there is none that could help, or readers have output."""
-        skips = unsafe_steps(self._request.messages, self._step.graph)
+        skips = unsafe_steps(self._request.messages, self._step.graph) + ["uncached"] * (not self._may_cache)
         shape = shape_of(self._system)
         window = await self._step.chat.retry(self._recovery, error, self._receipt, self._described, shape, skips=skips)
         return await self._with(window) if window and not self._output.has_begun else None
@@ -115,8 +122,9 @@ class Call:
     async def _end(self, response: ModelResponse[Any]) -> MarkedResponse:
         await self._recovery.succeeded()
         # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
-        await self._step.check()
-        if added := self._sent[self._sent_count :]:
+        if (added := self._sent[self._sent_count :]) or self._step.graph.has_checkpointer:
+            await self._step.check()
+        if added:
             # LangChain takes what middleware appends to the request's own list into the graph's state.
             self._request.messages.extend(added)
             self._mark |= await self._step.extend(added)
@@ -147,7 +155,9 @@ class Call:
         self._sent = await expansion.of(messages)
         self._sent_count = len(self._sent)
         request = self._request.override(system_message=system, messages=self._sent)
-        return with_cache(request, self._hook.store.cache_ttl) if self._hook.store.context_tokens else request
+        cached = with_cache(request, self._hook.store.cache_ttl) if self._hook.store.context_tokens else request
+        self._may_cache = cached is not request
+        return request if window.get("uncached") else cached
 
     async def _messages(self, window: Json) -> tuple[SystemMessage | None, list[Any]]:
         step = self._step

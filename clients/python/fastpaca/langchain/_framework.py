@@ -10,7 +10,8 @@ from langchain.agents.middleware import AgentMiddleware, SummarizationMiddleware
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
-from langchain_core.runnables import Runnable, ensure_config
+from langchain_core.runnables import Runnable
+from langchain_core.runnables.config import var_child_runnable_config
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.constants import TAG_HIDDEN
@@ -24,23 +25,34 @@ PACKAGES = ("langchain", "langchain-core", "langgraph")
 
 with importing(PACKAGES):
     from langgraph.constants import CONFIG_KEY_CHECKPOINTER
+    from langgraph.pregel._messages import StreamMessagesHandler
 
 
 def check() -> None:
     verify(PACKAGES, probe)
 
 
+def config() -> Mapping[str, Any]:
+    """That of the node that is running. `ensure_config` would copy it."""
+    return var_child_runnable_config.get() or {}
+
+
 def checkpointer() -> object:
     """That of the current run, or `None`."""
-    return ensure_config().get("configurable", {}).get(CONFIG_KEY_CHECKPOINTER)
+    return config().get("configurable", {}).get(CONFIG_KEY_CHECKPOINTER)
+
+
+def loop_of(config: Mapping[str, Any]) -> Any:
+    """LangGraph's loop for the graph whose node has got this config, or `None`."""
+    call = config.get("configurable", {}).get("__pregel_call")
+    return getattr(getattr(call, "keywords", {}).get("schedule_task"), "__self__", None)
 
 
 def current_run() -> Any:
-    """LangGraph's loop for the agent whose node is running."""
-    try:
-        return ensure_config()["configurable"]["__pregel_call"].keywords["schedule_task"].__self__
-    except (AttributeError, KeyError) as error:
-        raise RuntimeError(unsupported(PACKAGES, "it cannot pass a queued message through the guards")) from error
+    """The loop for the agent whose node is running."""
+    if (loop := loop_of(config())) is None:
+        raise RuntimeError(unsupported(PACKAGES, "it cannot pass a queued message through the guards"))
+    return loop
 
 
 def hooks(*kinds: str) -> list[Runnable[Any, Any]]:
@@ -64,6 +76,13 @@ def hide_step() -> None:
             task.config["tags"] = [*task.config.get("tags", ()), TAG_HIDDEN]
 
 
+def hide_messages(messages: list[BaseMessage]) -> None:
+    """Keeps messages that a node returns out of the stream of tokens, like a run's own input."""
+    for handler in getattr(config().get("callbacks"), "handlers", ()):
+        if isinstance(handler, StreamMessagesHandler):
+            handler.seen.update(str(message.id) for message in messages)
+
+
 class Position(NamedTuple):
     """Where an agent runs inside other graphs."""
 
@@ -78,7 +97,7 @@ class Position(NamedTuple):
 
 def position() -> Position:
     """That of the agent whose node is running."""
-    given = ensure_config().get("configurable", {})
+    given = config().get("configurable", {})
     own = given.get("checkpoint_ns", "").rpartition("|")[0]
     return Position(own, {graph: id for graph, id in given.get("checkpoint_map", {}).items() if graph != own})
 

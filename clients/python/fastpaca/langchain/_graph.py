@@ -16,7 +16,7 @@ import ormsgpack
 from langchain_core.messages import BaseMessage
 
 from .._adapters import events as shared
-from .._adapters.langchain_messages import MARK, NO_INPUT, from_event, is_instruction, jsonable
+from .._adapters.langchain_messages import MARK, NO_INPUT, from_event, is_instruction, is_user, jsonable
 from .._model_call.receipts import Receipt
 from .._types import Json
 from ._framework import is_summary
@@ -84,6 +84,9 @@ class Graph:
 
     def by_id(self) -> dict[str | None, BaseMessage]:
         return {message.id: message for message in self.messages}
+
+    def user_blocks(self) -> list[Any]:
+        return [message.content for message in self.messages if type(message.content) is not str and is_user(message)]
 
     def after(self, ids: Collection[str | None]) -> list[BaseMessage]:
         """The messages after the last that has one of these IDs."""

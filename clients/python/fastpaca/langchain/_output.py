@@ -13,6 +13,8 @@ from langchain_core.tracers.context import register_configure_hook
 
 class Output(BaseCallbackHandler):
     run_inline = True
+    # Otherwise LangChain would join the whole history into one text for `on_llm_start`.
+    ignore_chat_model = True
 
     def __init__(self) -> None:
         # Whether a model has streamed. Readers would get that twice if its call were repeated.

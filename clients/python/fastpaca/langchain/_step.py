@@ -6,6 +6,7 @@ The usual steps of a turn skip the read. They append on the condition that the l
 from __future__ import annotations
 
 import itertools
+import operator
 import uuid
 import weakref
 from collections.abc import Mapping, Sequence
@@ -15,11 +16,22 @@ from langchain_core.messages import BaseMessage, ToolMessage
 
 from .._adapters import Chat, Run, guards
 from .._adapters import events as shared
-from .._adapters.langchain_messages import FRAMEWORK, MARK, NO_INPUT, call_ids, is_user, role_of, to_event, to_parts
+from .._adapters.langchain_messages import (
+    FRAMEWORK,
+    MARK,
+    NO_INPUT,
+    call_ids,
+    identity,
+    is_user,
+    role_of,
+    to_event,
+    to_parts,
+)
 from .._adapters.run import overtaken
 from .._data.messages import is_note
 from .._http import ATTEMPTS_MAX, Refused
 from .._http import log as logger
+from .._http.errors import ignoring
 from .._types import Json
 from . import _plan
 from ._events import ends_turn, is_edited, with_tool_rounds
@@ -47,6 +59,10 @@ class Step(Run):
         # Whether `save` has rewound or edited events, which gives the later ones new seqs.
         self.has_gone_back = False
 
+    @property
+    def _must_begin(self) -> bool:
+        return self.reply is not None and not self.has_begun
+
     async def discard_text(self, text: str = "") -> None:
         # LangGraph streams a node's text before it starts the next node, so none is still to arrive.
         await super().discard_text()
@@ -54,13 +70,15 @@ class Step(Run):
     async def save(self, *, is_end: bool = False) -> None:
         """Makes the log end like the graph's messages. Repeating it does nothing."""
         graph = self.graph
-        await self.check()
-        await self.chat.inline_files([m.content for m in graph.messages if type(m.content) is not str and is_user(m)])
-        if not is_end and await self._continue_finished():
+        if graph.is_first or not graph.mark:
+            await self.check()
+        await self.chat.inline_files(graph.user_blocks())
+        follow = self._follow_response if graph.mark else self._follow_finished_turn
+        if graph.is_first and not is_end and await follow():
+            given[graph.messages[-1].id] = graph.messages[-1]
             return
         has_replies = "assistant" in map(role_of, graph.messages)
-        if self._needs_turn():
-            self._alone_since = await self._version() or await self._create()
+        await self._note_version()
         if not graph.mark:
             await self._recover_mark(has_replies)
         if graph.mark or graph.has_checkpointer or (has_replies and await self._has_lost_mark()):
@@ -71,9 +89,8 @@ class Step(Run):
             await self._save_input(graph.messages, is_end)
 
     async def save_end(self) -> None:
-        if not self.leaves_waiting and (version := await self.save_response(is_end=True)):
-            self.chat.note_finished(version, self._identity(len(self.graph.messages)))
-        else:
+        # The end of a reply stores the response itself, so that its readers keep the text.
+        if self.leaves_waiting or self.reply or not await self.save_response(is_end=True):
             await self.save(is_end=True)
 
     async def save_pause(self) -> None:
@@ -88,7 +105,7 @@ class Step(Run):
         Returns the new version. After `None`, call `save`.
         """
         graph = self.graph
-        if self.reply is not None or list(map(role_of, graph.tail)) != ["assistant"] or not self._is_own_mark():
+        if list(map(role_of, graph.tail)) != ["assistant"] or not self._is_own_mark():
             return None
         event = to_event(graph.messages[-1])
         event["metadata"][FRAMEWORK] |= {"ends_turn": True} if is_end else {}
@@ -122,10 +139,9 @@ class Step(Run):
     def mark(self, window: list[Json]) -> Mark:
         """The mark for the model call that gets this window."""
         graph = self.graph
-        window = [message for message in window if not shared.is_marker(message)]
-        if not window or not self.base:
+        newest_first = sorted(window, key=operator.itemgetter("seq"), reverse=True)
+        if not (self.base and (newest := next(itertools.filterfalse(shared.is_marker, newest_first), None))):
             return {}
-        newest = max(window, key=lambda event: event["seq"])
         mark: Mark = {
             "conversation": self.chat.id,
             "version": self.base["version"],
@@ -167,22 +183,41 @@ class Step(Run):
         """The events from the mark on."""
         return [event async for event in self.chat.events(self.graph.mark.get("seq", 1))]
 
-    async def _continue_finished(self) -> bool:
-        """Saves a user message without reading the log, if it follows a turn that this process has finished."""
-        messages = self.graph.messages
-        if self.reply is not None or len(messages) < 2 or not is_user(messages[-1]) or not self.graph.mark:
+    async def _follow_response(self) -> bool:
+        """Appends a user message if this process knows that the log ends with the response before it."""
+        graph = self.graph
+        if list(map(role_of, graph.tail)) != ["assistant", "user"] or not graph.is_as_marked():
             return False
-        finished = self.chat.finished_with(self._identity(len(messages) - 1))
-        return bool(finished and await self._append_if_new(to_event(messages[-1]), if_version=finished))
+        response, asked = graph.tail
+        if (finished := self.chat.finished_with(identity(to_event(response), graph.mark["seq"] + 1))) is None:
+            return False
+        return bool(await self._append_if_new(to_event(asked), if_version=finished or graph.mark["version"] + 1))
 
-    def _identity(self, count: int) -> tuple[str | None, str]:
-        return self.graph.messages[count - 1].id, self.graph.digest(count)
+    async def _follow_finished_turn(self) -> bool:
+        """Appends a graph's only message, unless the log ends with a failed run that it may be the retry of."""
+        graph = self.graph
+        if graph.has_checkpointer or len(graph.messages) != 1 or not is_user(asked := graph.messages[0]):
+            return False
+        if guess := self.chat.likely_version:
+            if await self._append_if_new(to_event(asked), if_version=guess):
+                return True
+            self.chat.stop_guessing()
+        await self._note_version()
+        is_finished = all(map(ends_turn, await self._last_turn()))
+        return is_finished and bool(await self._append_if_new(to_event(asked), if_version=self._alone_since))
+
+    async def _note_version(self) -> None:
+        """Reads the version after which only this run may append, if its reply has yet to take the turn."""
+        if self._must_begin and self.if_replying() in (None, "reject") and self._alone_since is None:
+            self._alone_since = await self._version() or await self._create()
+
+    def _note_stored(self, event: Json, stored: Mapping[str, Any]) -> None:
+        """For the next turn. `stored` is the response to the event's append, or the outcome of its reply."""
+        if event["metadata"][FRAMEWORK].get("ends_turn") and "due_version" not in stored:
+            self.chat.note_finished(stored["version"], identity(event, stored.get("seq") or stored["seqs"][-1]))
 
     def _is_own_mark(self) -> bool:
         return not self.graph.is_first and self.graph.is_as_marked()
-
-    def _needs_turn(self) -> bool:
-        return self.reply is not None and not self.has_begun and self.if_replying() in (None, "reject")
 
     async def _recover_mark(self, has_replies: bool) -> None:
         graph = self.graph
@@ -212,7 +247,9 @@ class Step(Run):
 
     async def _save_by_ids(self, is_end: bool) -> None:
         graph = self.graph
-        version, log = graph.mark.get("version") or await self._version(), await self.read()
+        with self.probing() as probed:
+            version, log = graph.mark.get("version") or await self._version(), await self.read()
+        await self.check(probed)
         # A sync would take a new message for any redacted one that has no ID, and is newer than its base.
         if any(event.get("erased") and "id" not in event for event in log):
             version, log = await self._version(), await self.read()
@@ -239,10 +276,6 @@ class Step(Run):
 
     async def _save_input(self, messages: list[BaseMessage], is_end: bool) -> None:
         """Adds messages that follow whatever the log has."""
-        is_plain = self.reply is None and not is_end and list(map(role_of, messages)) == ["user"]
-        if is_plain and await self._follow_finished_turn(messages[0]):
-            given[messages[0].id] = messages[0]
-            return
         version = await self._version()
         same_id = [event async for event in self.chat.events(id=messages[0].id)] if messages and version else []
         if any(is_edited(event, messages[0]) for event in same_id):
@@ -252,10 +285,6 @@ class Step(Run):
             messages = await self._redelivered(messages, same_id[-1]["seq"])
         given.update((message.id, message) for message in messages[:1])
         await self._add(_plan.without_retried(messages, await self._last_turn()), version, is_end)
-
-    async def _follow_finished_turn(self, asked: BaseMessage) -> bool:
-        is_finished = all(map(ends_turn, await self._last_turn()))
-        return is_finished and bool(await self._append_if_new(to_event(asked)))
 
     async def _redelivered(self, messages: list[BaseMessage], seq: int) -> list[BaseMessage]:
         """What is new of an input whose first message is stored at `seq`. Raises if its turn has finished."""
@@ -288,9 +317,11 @@ class Step(Run):
         events = self._events_of(new, is_end)
         roles = {event["role"] for event in events}
         self.is_at(version)
-        if is_end and self.reply is not None and not self.has_begun:
+        if is_end and self._must_begin:
             await self.sync([])
-        if is_end and (not events or self.end_with(events)):
+        if not (events or self.calls_model or self._must_begin):
+            return
+        if is_end and self.end_with(events, lambda outcome: self._note_stored(events[-1], outcome)):
             return
         if events and events[0]["role"] == "system":
             # A sync would take it for instructions.
@@ -358,15 +389,13 @@ class Step(Run):
 
     async def _append_if_new(self, event: Json, **condition: int | None) -> int | None:
         """Returns the new version, or `None` if the condition fails or the log has the event's ID."""
-        try:
+        appended = None
+        with ignoring("conflict", "event_id_taken", "erased", "not_found"):
             appended = await self.append([event], **condition)
-        except Refused as rejection:
-            if rejection.code not in ("conflict", "event_id_taken", "erased", "not_found"):
-                raise
-            return None
         if not appended or appended.get("deduped"):
             return None
         self.is_at(appended["version"])
+        self._note_stored(event, appended)
         return appended["version"]
 
     async def _read_whole(self) -> list[Json]:
@@ -385,9 +414,6 @@ class Step(Run):
         return synced["version"] - synced["unseen"]
 
     async def _version(self) -> int:
-        try:
+        with ignoring("not_found"):
             return int((await self.chat.get())["version"])
-        except Refused as rejection:
-            if rejection.code != "not_found":
-                raise
-            return 0
+        return 0

@@ -100,19 +100,23 @@ class ToolCall:
         """Returns the result if the tool has run before. Raises if it must not run."""
         step = self._step
         is_only_call = bool(step.graph.messages) and call_ids(step.graph.messages[-1]) == [self._call["id"]]
-        if not (version := await step.save_response() if is_only_call else None):
+        with step.probing() as probed:
+            version = await step.save_response() if is_only_call else None
+        if not version:
             await step.save()
         # A run in a reply has the turn already.
         if step.reply is None:
             await self._claim.take(version)
-        if self._claim.exclusive:
+        if self._claim.exclusive or (version and step.reply):
             # The log still ends with the call.
+            await step.check(probed)
             return None
-        known = {event.get("id"): event for event in await step.read() if "id" in event}
+        with step.probing() as probed:
+            known = {event.get("id"): event for event in await step.read() if "id" in event}
         if (caller := known.get(self._caller)) is None or caller.get("taken_back"):
             raise Refused(409, {"error": "moved_on", "message": f"{step.chat.id!r} no longer has this tool call"})
         if (event := known.get(self._id)) is None:
-            await step.check()
+            await step.check(probed)
             return None
         result = self._replayed(event)
         return await self._save(result) if event.get("taken_back") and not event.get("erased") else result
@@ -142,19 +146,20 @@ class ToolCall:
         return [kind, base64.b64encode(data).decode()]
 
     async def _save(self, result: T) -> T:
-        for message in messages_of(result):
-            if isinstance(message, ToolMessage) and message.tool_call_id == self._call["id"]:
+        with self._step.probing() as probed, self._step.saving_results():
+            for message in self._own(result)[:1]:
                 message.id = self._id
-                with self._step.saving_results():
-                    await self._append(message, {} if result is message else {COMMAND: self._serialised(result)})
-                break
-        await self._step.check()
+                await self._append(message, {} if result is message else {COMMAND: self._serialised(result)})
+        await self._step.check(probed)
         return result
+
+    def _own(self, result: object) -> list[ToolMessage]:
+        messages = (each for each in messages_of(result) if isinstance(each, ToolMessage))
+        return [message for message in messages if message.tool_call_id == self._call["id"]]
 
     async def _save_blocked(self, error: Exception) -> None:
         """If the tool has finished, a hook around it has raised the error. A notice keeps it from running again."""
-        results = [message for message in messages_of(self._output.results) if isinstance(message, ToolMessage)]
-        finished = [each for each in results if each.tool_call_id == self._call["id"] and each.status == "success"]
+        finished = [message for message in self._own(self._output.results) if message.status == "success"]
         if finished and not isinstance(error, GraphBubbleUp):
             notice = ToolMessage(WITHHELD, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
             with self._step.saving_results():

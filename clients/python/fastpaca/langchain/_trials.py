@@ -130,7 +130,7 @@ class Screen:
 
     async def find(self) -> bool:
         """Whether anything has yet to pass the guards."""
-        if not _framework.hooks(*KINDS):
+        if not (self._chat.has_trials and _framework.hooks(*KINDS)):
             return False
         turn = await guards.last_turn(self._chat)
         self._waiting = self._unpassed(turn)
@@ -170,6 +170,7 @@ class Screen:
         if any(message.id == NO_INPUT for message in self._graph.given):
             messages = [message.model_copy(update={"id": NO_INPUT}) for message in messages]
         newest_in[_framework.current_run()] = clone(messages)
+        _framework.hide_messages(messages)
         return messages
 
     async def ask(self, history: list[BaseMessage], message: BaseMessage) -> BaseMessage | Stop:
@@ -232,15 +233,19 @@ class Screen:
         end = max((at for at, message in enumerate(messages, 1) if not is_user(message)), default=0)
         return messages[:end] if self._graph.has_history else []
 
-    async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
-        """Returns a stop that no result is the cause of."""
+    def _histories(self) -> tuple[list[BaseMessage], Json, list[list[BaseMessage]]]:
+        """What precedes the failed turn, its user message, and the histories for `trials.try_results`."""
         events = [event for event in self._window if event["seq"] <= self._results[-1]["seq"]]
         asked = max((at for at, event in enumerate(events) if event["role"] == "user"), default=0)
         called = max((at for at, event in enumerate(events) if guards.is_response(event)), default=0)
         turns = [events[asked:], [events[asked], *events[called:]]] if called > asked + 1 else [events[asked:]]
         in_turn = {message.id for message in from_events(turns[0])} - {None}
         earlier = list(itertools.takewhile(lambda message: message.id not in in_turn, self._history()))
-        histories = [[*earlier, *from_events(turn)] for turn in turns]
+        return earlier, events[asked], [[*earlier, *from_events(turn)] for turn in turns]
+
+    async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
+        """Returns a stop that no result is the cause of."""
+        earlier, asked, histories = self._histories()
         ids = [event["id"] for event in self._results]
 
         async def ask(history: list[BaseMessage], withheld: set[str]) -> list[BaseMessage] | Stop:
@@ -253,7 +258,7 @@ class Screen:
 
         async def ask_without() -> list[BaseMessage] | Stop:
             own = [message for message in self._graph.messages if is_user(message) and has_input(self._graph.messages)]
-            return await self._try(state, [*earlier, *(own[-1:] or from_events([events[asked]]))], "before_model")
+            return await self._try(state, [*earlier, *(own[-1:] or from_events([asked]))], "before_model")
 
         left, blocked = await trials.try_results(ids, histories, ask, ask_without)
         if isinstance(left, Stop):

@@ -28,10 +28,11 @@ from langgraph.checkpoint.base import (
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from typing_extensions import Unpack
 
-from .. import AsyncFastpaca, Fastpaca, Refused
+from .. import AsyncFastpaca, Fastpaca
 from .._adapters import Store
 from .._adapters.run import patience_of
 from .._adapters.store import store_of
+from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
@@ -225,17 +226,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             return True
         thread = self._thread(of_run["thread_id"])
         # A run begins with a read, so its many writes need not ask again.
-        if not (writes and thread.owner == owner):
-            thread.owner = None
-            try:
-                chat = self._store.conversation(self._store.id_of(of_run["thread_id"]), of_run)
-                await chat.check_owner(creates=writes)
-            except Refused as rejection:
-                if rejection.code != "not_found":
-                    raise
-                return False
+        if writes and thread.owner == owner:
+            return True
+        thread.owner = None
+        with ignoring("not_found"):
+            await self._store.conversation(self._store.id_of(of_run["thread_id"]), of_run).check_owner(creates=writes)
             thread.owner = owner
-        return True
+            return True
+        return False
 
     async def _select(
         self,
@@ -252,21 +250,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         def wanted(place: Place) -> bool:
             return namespace in (None, place[0]) and (not id or place[1] == id) and (not end or place[1] < end)
 
-        async def is_owned(thread_id: str) -> bool:
-            try:
-                return await self._check_owner({"configurable": {**given, "thread_id": thread_id}})
-            except Refused as rejection:
-                # A listing of all threads leaves out those of others.
-                if rejection.code != "not_owner" or "thread_id" in given:
-                    raise
-                return False
-
         found: builtins.list[RunnableConfig] = []
         count = sys.maxsize if limit is None else max(limit, 0)
         for thread_id in [given["thread_id"]] if "thread_id" in given else await self._thread_ids():
-            if len(found) < count and await is_owned(thread_id):
-                places = await self._thread(thread_id).select(self.serde, wanted, filter or {})
-                found += [config_of(thread_id, *place) for place in places]
+            # A listing of all threads leaves out those of others.
+            with nullcontext() if "thread_id" in given else ignoring("not_owner"):
+                if len(found) < count and await self._check_owner({"configurable": {**given, "thread_id": thread_id}}):
+                    places = await self._thread(thread_id).select(self.serde, wanted, filter or {})
+                    found += [config_of(thread_id, *place) for place in places]
         return found[:count]
 
     async def _put(
@@ -322,11 +313,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _delete(self, thread_id: str) -> None:
         # This comes first, since an open reply rejects it, and the checkpoints must then stay too.
         if self._store.keeps_messages:
-            try:
+            with ignoring("not_found", "tombstoned"):
                 await self._store.conversation(self._store.id_of(thread_id)).rewind(0)
-            except Refused as rejection:
-                if rejection.code not in ("not_found", "tombstoned"):
-                    raise
         await self._prune([thread_id], "delete")
 
     async def _delete_for_runs(self, run_ids: Sequence[str]) -> None:

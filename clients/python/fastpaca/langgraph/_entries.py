@@ -23,6 +23,7 @@ import ormsgpack
 
 from .._adapters import Chat
 from .._http import Refused, present
+from .._http.errors import ignoring
 from .._types import Json
 
 # Larger values are split, so that a request stays far below the server's limit.
@@ -218,12 +219,9 @@ class Entries:
         return {entry["key"]: unpack(entry["data"]) for entry in page["entries"]}
 
     async def _page(self, keys: str | None = None) -> Json:
-        try:
+        page: Json = {"reset": True, "entries": [], "cursor": None, "has_more": False}
+        with ignoring("not_found"):
             page = await self.chat.read("checkpoints", cursor=self._cursor, keys=keys)
-        except Refused as rejection:
-            if rejection.code != "not_found":
-                raise
-            page = {"reset": True, "entries": [], "cursor": None, "has_more": False}
         if page["reset"] and self.nodes:
             raise Incomplete if self.is_partial else Stale
         return page

@@ -25,14 +25,7 @@ from .._adapters import Chat
 from .._http import ATTEMPTS_MAX, Refused, present
 from .._http.outage import Outage
 from ._entries import HEAD_KEY, CheckpointDetail, Entries, Entry, Incomplete, Kind, Node, Stale, WritesDetail, new_key
-from ._framework import (
-    INTERRUPT,
-    Transcript,
-    TranscriptRef,
-    TranscriptWrite,
-    delta_channels,
-    parents_of,
-)
+from ._framework import INTERRUPT, Transcript, TranscriptRef, TranscriptWrite, delta_channels, parents_of
 from ._values import Known, Values
 
 T = TypeVar("T")
@@ -86,6 +79,25 @@ class Saved:
 
     def metadata(self, values: Values) -> dict[str, Any]:
         return cast(dict[str, Any], values.decode(self.node.children[1]) if self.node else {})
+
+    async def channels_of(self, child: Checkpoint, new_versions: ChannelVersions, values: Values) -> dict[str, Node]:
+        """Encodes the channels of a checkpoint that follows this one, and shares those that are unchanged."""
+        inherited = self.channels
+        versions = self.checkpoint(values)["channel_versions"]
+        if not self.is_loaded:
+            await values.load(inherited.values(), only_messages=True)
+        channels = dict.fromkeys(child["channel_values"], Node(Kind.DATA))
+        # Other channels may refer to the messages.
+        for name in sorted(channels, key=lambda name: name != "messages"):
+            value = child["channel_values"][name]
+            version = child["channel_versions"].get(name)
+            if name in inherited and name not in new_versions and version and version == versions.get(name):
+                channels[name] = inherited[name]
+            elif isinstance(value, TranscriptWrite | TranscriptRef):
+                channels[name] = values.encode_transcript(value, inherited.get(name))
+            else:
+                channels[name] = values.encode(value, name)
+        return channels
 
     def pending(self) -> list[tuple[str, str, Node]]:
         """The task, channel and value of each write.
@@ -306,21 +318,7 @@ class Thread:
                 self._put_head(values)
             self._entries.metadata = present(**conversation_metadata)
             parent = self._find(namespace, parent_id) or Saved()
-            inherited = parent.channels
-            versions = parent.checkpoint(values)["channel_versions"]
-            if not parent.is_loaded:
-                await values.load(inherited.values(), only_messages=True)
-            channels = dict.fromkeys(checkpoint["channel_values"], Node(Kind.DATA))
-            # Other channels may refer to the messages.
-            for name in sorted(channels, key=lambda name: name != "messages"):
-                value = checkpoint["channel_values"][name]
-                version = checkpoint["channel_versions"].get(name)
-                if name in inherited and name not in new_versions and version and version == versions.get(name):
-                    channels[name] = inherited[name]
-                elif isinstance(value, TranscriptWrite | TranscriptRef):
-                    channels[name] = values.encode_transcript(value, inherited.get(name))
-                else:
-                    channels[name] = values.encode(value, name)
+            channels = await parent.channels_of(checkpoint, new_versions, values)
             rest = {name: value for name, value in checkpoint.items() if name != "channel_values"}
             children = (values.inline(rest), values.inline(metadata), *channels.values())
             detail = CheckpointDetail(namespace, checkpoint["id"], parent_id, tuple(channels))

@@ -19,10 +19,20 @@ from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, System
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.types import Overwrite, Send
 
-from .._adapters.langchain_messages import ERASED, FRAMEWORK, MARK, UNGUARDED, as_input, base_of, input_id, original
+from .._adapters.langchain_messages import (
+    ERASED,
+    FRAMEWORK,
+    MARK,
+    UNGUARDED,
+    as_input,
+    base_of,
+    identity,
+    input_id,
+    original,
+)
 from .._adapters.run import EVENTS_MAX
 from .._data.cache import clone, derived
-from .._http import Refused
+from .._http.errors import ignoring
 from .._types import Json
 from ._entries import (
     Base,
@@ -37,13 +47,7 @@ from ._entries import (
     key_of,
     new_key,
 )
-from ._framework import (
-    DeltaSnapshot,
-    Transcript,
-    TranscriptEntry,
-    TranscriptRef,
-    encrypts,
-)
+from ._framework import DeltaSnapshot, Transcript, TranscriptEntry, TranscriptRef, encrypts
 
 # A smaller value, or a shorter list, is stored in the entry that has it.
 INLINE_BYTES = 256
@@ -119,6 +123,7 @@ class Values:
         self._refers = refers
         self._fetched = dict(known.recent)
         self._copied_bytes = 0
+        self._has_copied_output = False
 
     def encode(self, value: Any, channel: str) -> Node:
         return self._split(value, DEPTH_MAX, self._refers and channel == "messages") or self._blob(value)
@@ -257,6 +262,7 @@ class Values:
         self._known.copies[key] = self._remember(node, self.serde.loads_typed(data), data)
         self._known.is_settled = False
         self._copied_bytes += len(data[1])
+        self._has_copied_output |= message.type != "human"
         return node
 
     def _data_of(self, message: Message) -> tuple[str, bytes]:
@@ -298,7 +304,8 @@ class Values:
         known = self._known
         if not self._refers or known.is_settled:
             return
-        is_current = self._follow_window()
+        # A new process has just read the log, and has no window yet.
+        is_current = self._follow_window() or (known.first_seq and not self._has_copied_output)
         self._replace_copies()
         if not is_current or self._copied_bytes > COPY_BYTES_MAX or (known.inputs and not begins_run):
             await self._read_events(known.first_seq or 1)
@@ -357,15 +364,14 @@ class Values:
         known_from = known.first_seq or from_seq
         ranges: list[tuple[int, int | None]] = [(from_seq, known_from - 1)] if from_seq < known_from else []
         known.first_seq = min(known_from, from_seq)
+        newest = None
         for first, last in [*ranges, (known_from + len(known.events), None)]:
-            try:
-                events = [event async for event in chat.events(first, last, limit=EVENTS_MAX)]
-            except Refused as rejection:
-                if rejection.code != "not_found":
-                    raise
-                return
-            for event in events:
-                self._note_event(event)
+            with ignoring("not_found"):
+                async for event in chat.events(first, last, limit=EVENTS_MAX):
+                    self._note_event(newest := event)
+        if newest:
+            # The middleware need not read it again. Only the version is unknown.
+            chat.note_finished(0, identity(newest, newest["seq"]))
 
     def _note_event(self, event: Json) -> None:
         known = self._known
