@@ -1,3 +1,4 @@
+import gc
 import shutil
 import subprocess
 from pathlib import Path
@@ -6,6 +7,8 @@ import pytest
 from applications import TypeScript
 
 PACKAGE = Path(__file__).parents[2] / "clients/typescript"
+# Full collections visit all objects of the frameworks, so they are made rare.
+gc.set_threshold(*gc.get_threshold()[:2], 1_000)
 
 
 @pytest.fixture(scope="session")

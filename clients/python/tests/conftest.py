@@ -1,4 +1,5 @@
 import asyncio
+import gc
 import inspect
 import os
 import threading
@@ -9,6 +10,8 @@ from support import Proxy
 
 # No framework may report to its maker.
 os.environ.update(LANGSMITH_TRACING="false", OPENAI_AGENTS_DISABLE_TRACING="1", PYDANTIC_AI_NO_BANNER="1")
+# Full collections visit all objects of the frameworks, so they are made rare.
+gc.set_threshold(*gc.get_threshold()[:2], 1_000)
 
 
 class Driven:
