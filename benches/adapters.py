@@ -6,20 +6,27 @@
 In a turn, the model calls one tool and then replies. It is scripted, so nothing hides the cost of the store. Both sides
 give it the whole history, and keep that in a file on disk. The frameworks get their cheapest durable setup: SQLite in
 the same process, through `SqliteSaver`, `SQLiteSession`, and the table of Pydantic AI's example of a chat application.
+
+`--earlier FOLDER` adds the package of another release, such as `clients/python` of its checkout. Each side has a
+process of its own, and they take turns.
 """
 
 import argparse
 import asyncio
+import json
+import multiprocessing
 import os
 import random
 import sqlite3
 import statistics
+import sys
 import tempfile
 import time
 import uuid
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -38,7 +45,7 @@ from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, ToolMe
 from langchain_core.outputs import ChatGeneration, ChatResult
 from langgraph.checkpoint.sqlite import SqliteSaver  # type: ignore[import-not-found, unused-ignore]
 from pydantic_ai import messages as m
-from pydantic_ai.models.function import FunctionModel
+from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 # Takes the user's message, and returns the number of messages that the model got last.
 Turn = Callable[[str], int]
@@ -49,6 +56,8 @@ TURNS = 11
 responses: list[httpx2.Response] = []
 words = random.Random(0)
 loop = asyncio.new_event_loop()
+# In the process of a side: the chat that is being measured.
+current: list[Turn] = []
 
 
 class Past(NamedTuple):
@@ -74,6 +83,58 @@ def look_up(order: int) -> str:
     return text(900)
 
 
+async def read(starting: Awaitable[AsyncIterable[Any]]) -> None:
+    async for _ in await starting:
+        pass
+
+
+def plain(url: str | None, file: str, history: list[Past], streams: bool) -> Turn:
+    """No framework, and so no tool."""
+    client = Fastpaca(url)
+    roles = ["user", "assistant"] * 2
+    old = [
+        {"role": role, "content": content}
+        for asked, _, result, reply in history
+        for role, content in zip(roles, [asked, result, asked, reply], strict=True)
+    ]
+    database = sqlite3.connect(file)
+    database.execute("CREATE TABLE messages (id INTEGER PRIMARY KEY, message TEXT)")
+    seen: list[int] = []
+
+    def store(*messages: dict[str, str]) -> None:
+        with database:
+            database.executemany("INSERT INTO messages (message) VALUES (?)", [[json.dumps(each)] for each in messages])
+
+    def model(request: Any) -> Any:
+        seen.append(len(request["messages"]))
+        reply = {"role": "assistant", "content": text(900)}
+        return {"choices": [{"index": 0, "delta" if streams else "message": reply, "finish_reason": "stop"}]}
+
+    def own_turn(asked: str) -> int:
+        store({"role": "user", "content": asked})
+        stored = [json.loads(row) for (row,) in database.execute("SELECT message FROM messages ORDER BY id")]
+        model({"messages": [{"role": "system", "content": INSTRUCTIONS}, *stored]})
+        store({"role": "assistant", "content": text(900)})
+        return seen[-1]
+
+    def conversation() -> Any:
+        """A web application makes a handle for each request."""
+        return client.conversation(Path(file).name, "openai-chat", context_tokens=CONTEXT_TOKENS)
+
+    def turn(asked: str) -> int:
+        chat = conversation()
+        chat.append({"role": "user", "content": asked})
+        if streams:
+            list(chat.reply(lambda: [model(chat.request(INSTRUCTIONS))]))
+        else:
+            chat.complete(model, instructions=INSTRUCTIONS)
+        return seen[-1]
+
+    for first in range(0, len(old), 1_000):
+        (conversation().append if url else store)(*old[first : first + 1_000])
+    return turn if url else own_turn
+
+
 def langchain_calling(call: str) -> AIMessage:
     return AIMessage("", tool_calls=[{"id": call, "name": "look_up", "args": {"order": 7}}])
 
@@ -95,7 +156,9 @@ class LangChainModel(BaseChatModel):
         return ChatResult(generations=[ChatGeneration(message=reply)])
 
 
-def langchain_turns(store: dict[str, Any], thread: str, history: list[Past], **options: Any) -> Turn:
+def langchain_turns(
+    store: dict[str, Any], thread: str, history: list[Past], streams: bool = False, **options: Any
+) -> Turn:
     """`store` has the agent's middleware and checkpointer, and `options` go to `invoke`. Turn one stores `history`."""
     model = LangChainModel()
     agent = create_agent(model, [look_up], system_prompt=INSTRUCTIONS, **store)
@@ -105,21 +168,27 @@ def langchain_turns(store: dict[str, Any], thread: str, history: list[Past], **o
         unsaved += [ToolMessage(result, tool_call_id=call), AIMessage(reply)]
 
     def turn(asked: str) -> int:
-        agent.invoke({"messages": [*unsaved, HumanMessage(asked)]}, {"configurable": {"thread_id": thread}}, **options)
+        run: Any = {"messages": [*unsaved, HumanMessage(asked)]}, {"configurable": {"thread_id": thread}}
+        if not streams:
+            agent.invoke(*run, **options)
+        elif "middleware" in store:
+            list(store["middleware"][0].reply(agent, *run))
+        else:
+            list(agent.stream(*run, stream_mode="messages"))
         unsaved.clear()
         return model.seen
 
     return turn
 
 
-def langchain(url: str | None, file: str, history: list[Past]) -> Turn:
+def langchain(url: str | None, file: str, history: list[Past], streams: bool) -> Turn:
     store: dict[str, Any] = {"checkpointer": SqliteSaver(sqlite3.connect(file, check_same_thread=False))}
     if url:
         store = {"middleware": [FastpacaMiddleware(Fastpaca(url), context_tokens=CONTEXT_TOKENS)]}
-    return langchain_turns(store, Path(file).name, history)
+    return langchain_turns(store, Path(file).name, history, streams)
 
 
-def openai_agents(url: str | None, file: str, history: list[Past]) -> Turn:
+def openai_agents(url: str | None, file: str, history: list[Past], streams: bool) -> Turn:
     seen: list[int] = []
 
     class Model(agents.Model):
@@ -128,8 +197,13 @@ def openai_agents(url: str | None, file: str, history: list[Past]) -> Turn:
             said = agents.testing.assistant_message(text(900)) if "output" in input[-1] else calling(uuid.uuid4().hex)
             return agents.ModelResponse([said], agents.Usage(), None)
 
-        def stream_response(self, *arguments: Any, **options: Any) -> AsyncIterator[Any]:
-            raise NotImplementedError
+        async def stream_response(self, *arguments: Any, **options: Any) -> AsyncIterator[Any]:
+            output = (await self.get_response(*arguments, **options)).output
+            # Without its input, since this model would copy that.
+            async for event in agents.testing.ScriptedModel([output]).stream_response(
+                None, [], *arguments[2:], **options
+            ):
+                yield event
 
     def calling(call: str) -> Any:
         return agents.testing.function_call("look_up", {"order": 7}, call_id=call)
@@ -150,14 +224,22 @@ def openai_agents(url: str | None, file: str, history: list[Past]) -> Turn:
 
     loop.run_until_complete((session() if url else own).add_items(items))
 
+    async def own_stream(asked: str) -> AsyncIterable[Any]:
+        return agents.Runner.run_streamed(agent, asked, session=own).stream_events()
+
     def turn(asked: str) -> int:
-        loop.run_until_complete(session().run(agent, asked) if url else agents.Runner.run(agent, asked, session=own))
+        if streams:
+            loop.run_until_complete(read(session().reply(agent, asked) if url else own_stream(asked)))
+        else:
+            loop.run_until_complete(
+                session().run(agent, asked) if url else agents.Runner.run(agent, asked, session=own)
+            )
         return seen[-1]
 
     return turn
 
 
-def pydantic(url: str | None, file: str, history: list[Past]) -> Turn:
+def pydantic(url: str | None, file: str, history: list[Past], streams: bool) -> Turn:
     seen: list[int] = []
 
     async def respond(messages: list[m.ModelMessage], info: object) -> m.ModelResponse:
@@ -167,11 +249,21 @@ def pydantic(url: str | None, file: str, history: list[Past]) -> Turn:
         usage = pydantic_ai.RequestUsage(output_tokens=200)
         return m.ModelResponse([m.TextPart(text(900)) if is_result else calling(uuid.uuid4().hex)], usage=usage)
 
+    async def stream(messages: list[m.ModelMessage], info: object) -> AsyncIterator[Any]:
+        part: Any = (await respond(messages, info)).parts[0]
+        is_text = isinstance(part, m.TextPart)
+        yield part.content if is_text else {0: DeltaToolCall("look_up", '{"order": 7}', tool_call_id=part.tool_call_id)}
+
+    async def show(context: object, events: AsyncIterable[Any]) -> None:
+        async for _ in events:
+            pass
+
     def calling(call: str) -> m.ToolCallPart:
         return m.ToolCallPart("look_up", {"order": 7}, call)
 
     stores = [FastpacaHistory(AsyncFastpaca(url), context_tokens=CONTEXT_TOKENS)] if url else []
-    agent = pydantic_ai.Agent(FunctionModel(respond), instructions=INSTRUCTIONS, tools=[look_up], capabilities=stores)
+    model = FunctionModel(respond, stream_function=stream)
+    agent = pydantic_ai.Agent(model, instructions=INSTRUCTIONS, tools=[look_up], capabilities=stores)
     database = sqlite3.connect(file)
     adapter = m.ModelMessagesTypeAdapter
     database.execute("CREATE TABLE messages (id INTEGER PRIMARY KEY, list TEXT)")
@@ -183,12 +275,15 @@ def pydantic(url: str | None, file: str, history: list[Past]) -> Turn:
 
     def turn(asked: str) -> int:
         if url:
-            loop.run_until_complete(agent.run(asked, conversation_id=Path(file).name, message_history=unsaved))
+            run: Any = {"conversation_id": Path(file).name, "message_history": unsaved}
+            loop.run_until_complete(read(stores[0].reply(agent, asked, **run)) if streams else agent.run(asked, **run))
             unsaved.clear()
             return seen[-1]
         rows = database.execute("SELECT list FROM messages ORDER BY id")
         stored = [message for (row,) in rows for message in adapter.validate_json(row)]
-        result = loop.run_until_complete(agent.run(asked, message_history=stored))
+        result = loop.run_until_complete(
+            agent.run(asked, message_history=stored, event_stream_handler=show if streams else None)
+        )
         with database:
             database.execute("INSERT INTO messages (list) VALUES (?)", [result.new_messages_json()])
         return seen[-1]
@@ -196,7 +291,12 @@ def pydantic(url: str | None, file: str, history: list[Past]) -> Turn:
     return turn
 
 
-FRAMEWORKS = {"LangChain": langchain, "OpenAI Agents SDK": openai_agents, "Pydantic AI": pydantic}
+FRAMEWORKS = {
+    "Plain Python": plain,
+    "LangChain": langchain,
+    "OpenAI Agents SDK": openai_agents,
+    "Pydantic AI": pydantic,
+}
 
 
 class Cost(NamedTuple):
@@ -234,38 +334,64 @@ def measure(turn: Turn, pid: int, *, is_database: bool = False) -> Cost:
     return Cost((client + server) * 1e3, server * 1e3, len(responses), downloaded / 1e3, messages)
 
 
-def compare(name: str, messages: int, data: str, port: int, pid: int) -> None:
+def prepare(name: str, url: str | None, file: str, history: list[Past], streams: bool) -> None:
+    current[:] = [FRAMEWORKS[name](url, file, history, streams)]
+
+
+def measure_current(pid: int) -> Cost:
+    return measure(current[0], pid)
+
+
+def start_side(package: str | None) -> ProcessPoolExecutor:
+    """A process that imports `fastpaca` from this folder. It inherits the search path at its first job."""
+    path = sys.path.copy()
+    sys.path[:0] = [package] if package else []
+    side = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
+    side.submit(note_responses).result()
+    sys.path[:] = path
+    return side
+
+
+def compare(sides: list[ProcessPoolExecutor], case: tuple[str, int, bool], data: str, port: int, pid: int) -> None:
+    """The first side has the framework's own store, the second this package, and the others earlier ones."""
+    name, messages, streams = case
     history = list(islice(past(), messages // 4))
-    sides = [FRAMEWORKS[name](url, f"{data}/{uuid.uuid4()}", history) for url in (None, f"http://127.0.0.1:{port}")]
+    for side in sides:
+        url = None if side is sides[0] else f"http://127.0.0.1:{port}"
+        side.submit(prepare, name, url, f"{data}/{uuid.uuid4()}", history, streams).result()
     # The first turns import the history, and read it once.
-    rounds = [[measure(side, pid) for side in sides] for _ in range(2 + TURNS)][2:]
-    if any(own.messages != ours.messages for own, ours in rounds):
+    rounds = [[side.submit(measure_current, pid).result() for side in sides] for _ in range(2 + TURNS)][2:]
+    if any(len({cost.messages for cost in costs}) > 1 for costs in rounds):
         raise RuntimeError(f"the models of {name} got different histories")
-    own, ours = (Cost(*map(statistics.median_low, zip(*side, strict=True))) for side in zip(*rounds, strict=True))
+    medians = [Cost(*map(statistics.median_low, zip(*side, strict=True))) for side in zip(*rounds, strict=True)]
+    own, ours, *earlier = medians
     # A turn that lasts longer than a second also sends heartbeats.
-    requests = min(cost.requests for _, cost in rounds)
-    times = f"{own.cpu:.1f} ms | {ours.cpu:.1f} ms | {ours.server_cpu:.1f} ms | {ours.cpu / own.cpu:.2f}"
-    print(f"| {name} | {messages:,} | {times} | {requests} | {ours.kilobytes:,.0f} KB |", flush=True)
+    requests = min(costs[1].requests for costs in rounds)
+    cells = [f"{name}, streamed" if streams else name, f"{messages:,}"]
+    cells += [f"{cpu:.1f} ms" for cpu in (own.cpu, ours.cpu, ours.server_cpu)]
+    cells += [f"{ours.cpu / other.cpu:.2f}" for other in (own, *earlier)]
+    print("|", " | ".join([*cells, str(requests), f"{ours.kilobytes:,.0f} KB"]), "|", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("server", help="the program `fastpaca`")
-    parser.add_argument("--messages", type=int, nargs="+", default=[100, 1_000], help="lengths of the history")
+    parser.add_argument("--messages", type=int, nargs="+", default=[20, 1_000], help="lengths of the history")
     parser.add_argument("--frameworks", nargs="+", choices=FRAMEWORKS, default=FRAMEWORKS)
+    parser.add_argument("--earlier", nargs="+", default=[], metavar="FOLDER", help="packages of other releases")
     given = parser.parse_args()
     os.environ.update(LANGSMITH_TRACING="false", OPENAI_AGENTS_DISABLE_TRACING="1", PYDANTIC_AI_NO_BANNER="1")
-    note_responses()
     with ExitStack() as stack:
         # Not the system's temporary directory, which may be in memory.
         data = stack.enter_context(tempfile.TemporaryDirectory(dir=Path(__file__).parent.parent / "target"))
         command = ["env", f"FASTPACA_DATA_DIR={data}/fastpaca", "FASTPACA_LISTEN=127.0.0.1:0", given.server, "serve"]
         port, pid = stack.enter_context(serving(command))
-        print("| | Messages | Own store | Fastpaca | of the server | CPU, relative | Requests | Downloaded |")
-        print("| --- | --- | --- | --- | --- | --- | --- | --- |")
-        for name in given.frameworks:
-            for messages in given.messages:
-                compare(name, messages, data, port, pid)
+        sides = [stack.enter_context(start_side(package)) for package in (None, None, *given.earlier)]
+        ratios = [f"CPU against {other}" for other in ("the own store", *given.earlier)]
+        heads = ["", "Messages", "Own store", "Fastpaca", "of the server", *ratios, "Requests", "Downloaded"]
+        print("|", " | ".join(heads), "|\n" + "| --- " * len(heads) + "|")
+        for case in product(given.frameworks, given.messages, (False, True)):
+            compare(sides, case, data, port, pid)
 
 
 if __name__ == "__main__":
