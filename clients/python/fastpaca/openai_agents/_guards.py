@@ -1,64 +1,80 @@
-"""Tries the user messages that no run has brought on a run's input callback and input guardrails."""
+"""Makes the transcript follow a run's guardrails and input callback, where they meet a text that is stored already.
+
+The user messages that no run has brought are tried before the run. A tool's result that may be the final output is
+replaced if an output guardrail rejects it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
-from agents import Agent, InputGuardrail, InputGuardrailTripwireTriggered, RunContextWrapper
+from agents import Agent, InputGuardrailTripwireTriggered, RunContextWrapper
 
-from .._adapters import guards, trials
+from .._adapters import Chat, guards, trials
+from .._adapters.events import text_of
 from .._adapters.guards import Stop
 from .._data.cache import clone
+from .._runtime import Work
 from .._types import Format, Json
-from ._input import Combine, combined_with
-from ._items import FRAMEWORK, content_of, is_user, message_item, parts_of, to_items, window_items
-from ._log import SessionLog
+from . import _items as convert
+from ._input import Input, resolved
+from ._items import call_id, is_result, is_user, parts_of
 
 
 class Screen:
+    """For one run, whose input callback it wraps. `do` runs work that waits for the server."""
+
     format: Format = "openai-responses"
 
     def __init__(
-        self,
-        log: SessionLog,
-        agent: Agent[Any],
-        context: Any,
-        guardrails: Sequence[InputGuardrail[Any]],
-        combine: Combine | None,
-        limit: int | None,
+        self, input: Input, agent: Agent[Any], context: Any, do: Callable[[Work[Any]], Awaitable[Any]]
     ) -> None:
-        self._log = log
+        self._chat = input.log.chat
+        self._input = input
         self._agent = agent
         self._context = context if isinstance(context, RunContextWrapper) else RunContextWrapper(context)
-        self._guardrails = guardrails
-        self._combine = combine
-        self._limit = limit
+        self._do = do
+        self.input_guardrails = agent.input_guardrails + (input.config.get("input_guardrails") or [])
+        self._callback = input.callback
+        input.callback = self._callback and self._combine
+        # Whether a waiting message has passed, until the SDK calls the callback.
+        self._has_waiting = False
+        # By call: the stored outputs of the last response that an output guardrail may still reject.
+        self.unchecked: dict[str, object] = {}
 
-    async def run(self, input: list[Json]) -> bool:
-        """Returns whether a waiting message has passed. Raises if no model may be called."""
-        if not (self._guardrails or self._combine):
-            return False
-        chat = self._log.chat
-        call = self._log.store.run
-        if not (events := guards.unguarded(FRAMEWORK, await call(guards.last_turn(chat)))):
-            return False
-        window = await call(chat.guess_window())
-        window["messages"] = [event for event in window["messages"] if event["seq"] < events[0]["seq"]]
-        history = [item for _, item in await call(window_items(chat, window))]
-        waiting = [(event, await self._items(event)) for event in events]
-        said = list(filter(is_user, [*history, *(item for _, items in waiting for item in items), *input]))
-        found = await trials.try_messages(self, history, waiting, said, message_item("user", trials.GREETING))
-        await call(guards.carry_out(chat, found.verdicts))
-        if stop := found.stop(has_input=bool(input)):
-            raise stop.error or guards.nothing_left(chat)
-        return bool(found.passed)
+    async def before_run(self, input: list[Json]) -> None:
+        """Tries the waiting messages. Raises if no model may be called."""
+        if (self.input_guardrails or self._callback) and (waiting := await self._do(waiting_items(self._chat))):
+            history = await self._do(items_before(self._chat, waiting[0][0]["seq"]))
+            said = list(filter(is_user, [*history, *(item for _, items in waiting for item in items), *input]))
+            greeting = convert.message_item("user", trials.GREETING)
+            found = await trials.try_messages(self, history, waiting, said, greeting)
+            await self._do(guards.carry_out(self._chat, found.verdicts))
+            if stop := found.stop(has_input=bool(input)):
+                raise stop.error or guards.nothing_left(self._chat)
+            self._has_waiting = bool(found.passed)
+
+    def guards_output(self, agent: Agent[Any]) -> bool:
+        return bool(agent.output_guardrails or self._input.config.get("output_guardrails"))
+
+    def guards_results(self, agent: Agent[Any]) -> bool:
+        return self.guards_output(agent) and agent.tool_use_behavior != "run_llm_again"
+
+    async def before_saving(self, items: list[Json]) -> None:
+        """The SDK saves a notice in place of a result that an output guardrail has rejected."""
+        outputs = {str(call_id(item)): item.get("output") for item in items if is_result(item)}
+        await self._replace({id: outputs[id] for id, old in self.unchecked.items() if outputs.get(id, old) != old})
+
+    async def after_output_tripwire(self) -> None:
+        await self._replace(dict.fromkeys(self.unchecked, guards.WITHHELD))
 
     async def ask(self, history: list[Json], message: Json) -> Json | Stop:
-        history = history if self._limit is None else history[max(0, len(history) - self._limit) :]
+        limit = self._input.limit
+        history = history if limit is None else history[max(0, len(history) - limit) :]
         try:
-            items, left = await combined_with(self._combine, clone(history), message)
-            for guardrail in self._guardrails:
+            items, left = await self._combined(clone(history), message)
+            for guardrail in self.input_guardrails:
                 result = await guardrail.run(self._agent, cast(Any, clone(items)), self._context)
                 if result.output.tripwire_triggered:
                     return Stop(InputGuardrailTripwireTriggered(result))
@@ -69,8 +85,52 @@ class Screen:
     def parts(self, message: Json) -> list[Json]:
         return parts_of(message)
 
-    async def _items(self, event: Json) -> list[Json]:
+    async def _combine(self, history: list[Json], new: list[Json]) -> list[Json]:
+        """In a run without input, the callback gets the newest message as that. The log has what it makes of it."""
+        has_waiting, self._has_waiting = self._has_waiting, False
+        if new or not (has_waiting and history and is_user(history[-1])):
+            return await resolved(self._callback(history, new))
+        items, left = await self._combined(history[:-1], history[-1])
+        return [history[-1] if item is left else item for item in items]
+
+    async def _combined(self, history: list[Json], message: Json) -> tuple[list[Json], Json | None]:
+        """The input of a run that brings this user message, and the item in it that the message has become."""
+        old = list(history)
+        own = clone(message)
+        items = await resolved(self._callback(history, [own])) if self._callback else [*history, own]
+        if any(item is own for item in items):
+            return items, own
+        # Nothing identifies a message that the callback has copied.
+        known = set(map(id, old))
+        new = [item for item in trials.added(items, old, lambda item: item) if is_user(item) and id(item) not in known]
+        new += [item for item in items if item == message and id(item) not in known]
+        return items, trials.counterpart(text_of(parts_of(message)), new[::-1], lambda item: text_of(parts_of(item)))
+
+    async def _replace(self, outputs: dict[str, Any]) -> None:
+        if not outputs:
+            return
+        for call in outputs:
+            del self.unchecked[call]
+        verdicts = []
+        for event in await self._do(guards.last_turn(self._chat)):
+            if (id := call_id(item := convert.to_item(event, {}))) in outputs and is_result(item):
+                verdicts.append(guards.Verdict(event["seq"], item | {"output": outputs[id]}))
+        await self._do(guards.carry_out(self._chat, verdicts))
+
+
+async def waiting_items(chat: Chat) -> list[tuple[Json, list[Json]]]:
+    """Each user message that no run has brought, as an event and as items."""
+    found = []
+    for event in guards.unguarded(convert.FRAMEWORK, await guards.last_turn(chat)):
         if guards.RESULTS_APART in event:
             # The server translates such a message only together with its calls.
-            return [{"role": "user", "content": content_of(event["parts"])}]
-        return await self._log.store.run(to_items(self._log.chat, [event]))
+            found.append((event, [{"role": "user", "content": convert.content_of(event["parts"])}]))
+        else:
+            found.append((event, await convert.to_items(chat, [event])))
+    return found
+
+
+async def items_before(chat: Chat, seq: int) -> list[Json]:
+    window = await chat.guess_window()
+    window["messages"] = [event for event in window["messages"] if event["seq"] < seq]
+    return [item for _, item in await convert.window_items(chat, window)]

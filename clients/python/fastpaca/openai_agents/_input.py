@@ -21,8 +21,8 @@ from typing import Any, TypeVar, cast
 from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
 
-from .._adapters import Run, trials
-from .._adapters.events import is_marker, is_rewritten, is_shortened, text_of
+from .._adapters import Run
+from .._adapters.events import is_marker, is_rewritten, is_shortened
 from .._adapters.roles import Layout
 from .._data.cache import clone
 from .._http import Probe
@@ -33,12 +33,11 @@ from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe
 from ._framework import replayed
-from ._items import fingerprint, identity, is_result, is_user, parts_of
+from ._items import fingerprint, identity, is_result
 from ._log import SessionLog, View
 from ._roles import laid_out, leading_summaries, with_summaries
 
 T = TypeVar("T")
-Combine = Callable[[list[Json], list[Json]], list[Json] | Awaitable[list[Json]]]
 
 # The metadata of a result that the model must read before its turn is finished. Other results may be a final output.
 AWAITS_MODEL = {"openai_agents": {"awaits_model": True}}
@@ -46,20 +45,6 @@ AWAITS_MODEL = {"openai_agents": {"awaits_model": True}}
 
 async def resolved(value: T | Awaitable[T]) -> T:
     return cast(T, await value if inspect.isawaitable(value) else value)
-
-
-async def combined_with(combine: Combine | None, history: list[Json], message: Json) -> tuple[list[Json], Json | None]:
-    """The input of a run that brings this user message, and the item in it that the message has become."""
-    old = list(history)
-    own = clone(message)
-    items = [*history, own] if combine is None else await resolved(combine(history, [own]))
-    if any(item is own for item in items):
-        return items, own
-    # Nothing identifies a message that the callback has copied.
-    known = set(map(id, old))
-    new = [item for item in trials.added(items, old, lambda item: item) if is_user(item) and id(item) not in known]
-    new += [item for item in items if item == message and id(item) not in known]
-    return items, trials.counterpart(text_of(parts_of(message)), new[::-1], lambda item: text_of(parts_of(item)))
 
 
 class Input:
@@ -74,17 +59,15 @@ class Input:
     ) -> None:
         self.log = log
         self._chat = log.chat
-        self._config = config
+        self.config = config
         self._save = save
         self.wrapped = {name: unwrapped(config, name) for name in self.callbacks()}
-        self._combine = self.wrapped["session_input_callback"]
+        self.callback = self.wrapped["session_input_callback"]
         self._filter = self.wrapped["call_model_input_filter"]
         self.limit = (settings or SessionSettings()).resolve(config.get("session_settings")).limit
         self._has_history = False
         # Whether the SDK has an input to save.
         self.is_new = False
-        # Whether the guards have passed a user message that no run has brought.
-        self.has_waiting = False
         # The run's history and input.
         self._view = View()
         self._new = list[Json]()
@@ -122,12 +105,8 @@ class Input:
         self._has_history = True
         stored = list(history)
         await self.log.store.run(self._chat.inline_files(new))
-        if self._combine is not None and is_own and self.has_waiting and not new and any(map(is_user, history[-1:])):
-            # The callback gets the newest message as its input. The log has what it makes of that, from the trial.
-            items, left = await combined_with(self._combine, history[:-1], history[-1])
-            combined = [history[-1] if item is left else item for item in items]
-        elif self._combine is not None:
-            combined = await resolved(self._combine(history, new))
+        if self.callback is not None:
+            combined = await resolved(self.callback(history, new))
         else:
             combined = (history if self.limit is None else cut_cleanly(history, self.limit)) + new
         if not isinstance(combined, list):
@@ -156,7 +135,7 @@ class Input:
     def is_plain(self, new: list[Json]) -> bool:
         """Whether `combine` would only join the history and this input, if the last turn has finished."""
         is_said = all(isinstance(item, dict) and item.get("role") == "user" for item in new)
-        return self._combine is None and self.limit is None and is_said and "/files/" not in str(new)
+        return self.callback is None and self.limit is None and is_said and "/files/" not in str(new)
 
     def begin(self, new: list[Json]) -> None:
         """Takes the place of `combine` for a plain input."""
@@ -183,7 +162,7 @@ class Input:
         self.probed = None
         # Without receipts, the server could not drop the reasoning that is bound to an erased excerpt.
         if (self.log.store.context_tokens or self._chat.has_others) and (is_due or self.agent_starts):
-            described = await describe(call, self._config)
+            described = await describe(call, self.config)
             is_due = True
             self.agent_starts = False
             # A streamed run saves its input only after this filter.
@@ -291,7 +270,7 @@ class Input:
             return items
         self._shown = self._replayed(self._shown)
         new = list(map(fingerprint, unsaved))
-        if call and self._combine is None and self.limit is None and self._is_unfiltered(items, new):
+        if call and self.callback is None and self.limit is None and self._is_unfiltered(items, new):
             fitted = self._shown + unsaved
         else:
             if not self._has_history:
@@ -322,7 +301,7 @@ class Input:
                 await self._chat.check_shown([], what, functools.partial(has_identity, name))
 
     def _replayed(self, items: list[Json]) -> list[Json]:
-        return replayed(items, self._config.get("reasoning_item_id_policy"))
+        return replayed(items, self.config.get("reasoning_item_id_policy"))
 
     async def _still_shown(
         self, items: list[Json], shown: list[tuple[Json | None, Json]], unsaved: list[str]

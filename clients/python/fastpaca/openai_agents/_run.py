@@ -34,7 +34,7 @@ from agents import (
 )
 from agents.tool_context import ToolContext
 
-from .._adapters import Run, guards
+from .._adapters import Run
 from .._adapters.events import digest
 from .._data.messages import is_models
 from .._http import Refused, Unreachable
@@ -104,9 +104,7 @@ class AgentRun(RunHooks[Any]):
         config = options.get("run_config") or {}
         self._config: Json = vars(config) if isinstance(config, RunConfig) else config
         self._input = Input(log, session.session_settings, self._config, self._save)
-        guardrails = agent.input_guardrails + (self._config.get("input_guardrails") or [])
-        combine = self._input.wrapped["session_input_callback"]
-        self._screen = Screen(log, agent, options.get("context"), guardrails, combine, self._input.limit)
+        self._screen = Screen(self._input, agent, options.get("context"), self._call)
         changes = self._input.callbacks()
         if log.store.context_tokens:
             settings = changes["model_settings"] = run_settings(agent, self._config, log.store, self._recover)
@@ -121,8 +119,6 @@ class AgentRun(RunHooks[Any]):
         # What must be saved before a tool starts, and what of the last response and its results was saved early.
         self._before_tools: list[Json] = []
         self._saved: set[str] = set()
-        # The outputs among them that an output guardrail may still reject, by call.
-        self._unchecked: dict[str, object] = {}
         self._awaits_model = False
         self._plain_input: list[Json] | None = None
         # The input of the model call in progress. A retry sends the same list.
@@ -143,10 +139,10 @@ class AgentRun(RunHooks[Any]):
         try:
             if await await_session_mutation(self._begin(input)):
                 new = ItemHelpers.input_to_new_input_list(cast(Any, input))
-                self._input.has_waiting = await self._screen.run(cast(list[Json], new))
+                await self._screen.before_run(cast(list[Json], new))
             yield
         except OutputGuardrailTripwireTriggered:
-            await await_session_mutation(self._withhold(dict.fromkeys(self._unchecked, guards.WITHHELD)))
+            await await_session_mutation(self._screen.after_output_tripwire())
             raise
         except UserError as error:
             # The SDK wraps what a hook raises.
@@ -280,12 +276,6 @@ class AgentRun(RunHooks[Any]):
         with suppress(InvalidStateError):
             self.started.set_result(has_started)
 
-    def _guards_output(self, agent: Agent[Any]) -> bool:
-        return bool(agent.output_guardrails or self._config.get("output_guardrails"))
-
-    def _guards_results(self, agent: Agent[Any]) -> bool:
-        return self._guards_output(agent) and agent.tool_use_behavior != "run_llm_again"
-
     async def _save(self, items: list[Json], *, is_early: bool = True) -> None:
         """Saves what is missing. A cancelled run waits for that, since the items may tell of a tool that has run."""
 
@@ -300,21 +290,6 @@ class AgentRun(RunHooks[Any]):
                     self._saved -= {identity(item) for item in items if item.get("type") == "message"}
 
         await await_session_mutation(save())
-
-    async def _withhold(self, outputs: dict[str, Any]) -> None:
-        """Replaces the results of these calls, which were stored before an output guardrail rejected them."""
-        for call in outputs:
-            del self._unchecked[call]
-
-        async def withhold() -> None:
-            verdicts = []
-            for event in await guards.last_turn(self._chat):
-                if (call := call_id(item := to_item(event, {}))) in outputs and is_result(item):
-                    verdicts.append(guards.Verdict(event["seq"], item | {"output": outputs[call]}))
-            await guards.carry_out(self._chat, verdicts)
-
-        if outputs:
-            await self._call(withhold())
 
     async def _store(self, items: list[Json], *, awaits_model: bool) -> None:
         items = [item | {"metadata": AWAITS_MODEL} if awaits_model and is_result(item) else item for item in items]
@@ -343,8 +318,7 @@ class AgentRun(RunHooks[Any]):
 
     async def text(self, agent: Agent[Any], input: RunInput, on_result: OnResult | None) -> AsyncGenerator[str, None]:
         """The model's text. A stop stores what a reply has, so text waits for the guardrails that may reject it."""
-        guardrails = agent.input_guardrails + (self._config.get("input_guardrails") or [])
-        input_guardrails = 0 if isinstance(input, RunState) else len(guardrails)
+        input_guardrails = 0 if isinstance(input, RunState) else len(self._screen.input_guardrails)
         held = list[str]()
         async with (
             self.streamed(agent, input) as result,
@@ -358,7 +332,7 @@ class AgentRun(RunHooks[Any]):
                     elif event.type == "raw_response_event" and event.data.type == "response.output_text.delta":
                         held.append(event.data.delta)
                     passed = sum(not each.output.tripwire_triggered for each in result.input_guardrail_results)
-                    while held and passed >= input_guardrails and not self._guards_output(agent):
+                    while held and passed >= input_guardrails and not self._screen.guards_output(agent):
                         yield held.pop(0)
             except GeneratorExit:
                 # Otherwise closing the events would wait for the end of the run.
@@ -386,9 +360,7 @@ class AgentRun(RunHooks[Any]):
         return items
 
     async def add_items(self, items: list[TResponseInputItem]) -> None:
-        outputs = {str(call_id(item)): item.get("output") for item in cast(list[Json], items) if is_result(item)}
-        checked = {call: outputs[call] for call, early in self._unchecked.items() if outputs.get(call, early) != early}
-        await await_session_mutation(self._withhold(checked))
+        await await_session_mutation(self._screen.before_saving(cast(list[Json], items)))
         await self._save(cast(list[Json], items), is_early=False)
         self._mark_started(True)
 
@@ -422,7 +394,7 @@ class AgentRun(RunHooks[Any]):
         await self._hooks.on_llm_end(context, agent, response)
         self._before_tools = cast(list[Json], response.to_input_items())
         self._saved = set()
-        self._unchecked = {}
+        self._screen.unchecked = {}
         self._awaits_model = agent.tool_use_behavior == "run_llm_again"
         self._receipt = self._input.receipt(self._sent or [])
         self._sent = None
@@ -434,7 +406,7 @@ class AgentRun(RunHooks[Any]):
             if item.get("type") == "reasoning" and self._reasoning_ids == "omit":
                 item.pop("id", None)
         # The SDK saves nothing when such an agent pauses, but an approval is only valid for a call in the log.
-        if self._guards_results(agent) and any(map(call_id, self._before_tools)):
+        if self._screen.guards_results(agent) and any(map(call_id, self._before_tools)):
             await self._save(self._before_tools)
 
     async def on_tool_start(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool) -> None:
@@ -449,8 +421,8 @@ class AgentRun(RunHooks[Any]):
             # An error message does not fit the tool's schema. The SDK saves it later.
             with suppress(UserError):
                 item = result_item(tool, call, result)
-                if self._guards_results(agent):
-                    self._unchecked[call.call_id] = item["output"]
+                if self._screen.guards_results(agent):
+                    self._screen.unchecked[call.call_id] = item["output"]
                 await self._save([item])
         await self._hooks.on_tool_end(context, agent, tool, result)
 

@@ -31,38 +31,32 @@ from pydantic_ai.capabilities import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from .._adapters import Chat, Run, Store, guards, trials
+from .._adapters import Chat, Run, Store, guards
 from .._adapters.cancellation import to_the_end
-from .._adapters.tool_parts import parts_of
-from .._http import Refused, log
+from .._http import log
 from .._http.outage import Outage
 from .._model_call.recovery import Recovery
 from .._recall import other_chats
 from .._recall.excerpts import bypassing
 from .._runtime import Work
 from ._call import describe, enable_cache, places
-from ._edits import Replacement
 from ._framework import (
     Source,
     failed_after,
-    guards_of,
     has_processors,
     is_failure,
     is_from_preparing,
     result_request,
-    run_guards,
     source_of,
     stated_media_type,
     ui_id,
 )
+from ._guards import Screen
 from ._loads import loaded, without_old_removals
-from ._messages import FRAMEWORK, copies, say_the_same, storable
-from ._repeats import drop_repeats, keeping_guarded, newest, taken_for_repeats, unwrap_repeats
+from ._messages import copies, say_the_same, storable
 from ._roles import lay_out
-from ._run import Drift, Recorder, is_waiting
-from ._screen import RESPONSES, LastRound, Screen, Trial, follow_verdicts
+from ._run import Drift, Recorder
 from ._turn import after_last_response
-from ._whole import WholeResults
 
 T = TypeVar("T")
 
@@ -102,6 +96,7 @@ class RunHistory(AbstractCapability[Any]):
 
     _chat: Chat
     _recorder: Recorder
+    _screen: Screen
     _recovery: Recovery
 
     def __init__(self, setup: Setup, ordering: Callable[[], CapabilityOrdering], id: str = "") -> None:
@@ -117,11 +112,6 @@ class RunHistory(AbstractCapability[Any]):
         self._prepared: list[m.ModelMessage] | None = None
         # After a rejection of that request: how the window for the next attempt differs.
         self._retry: Drift | None = None
-        # The calls whose results a trial has checked for that request, and may have changed.
-        self._tried: set[str] = set()
-        # Whether it has results from before the run, which the hooks of a failed one may have changed.
-        self._has_earlier_results = False
-        self._screen = Screen()
         self._outage = Outage()
         self._unavailable: set[str] = set()
         self._tool_errors: list[BaseException] = []
@@ -146,11 +136,12 @@ class RunHistory(AbstractCapability[Any]):
             await self._setup.store.run(self._chat.check_owner(creates=True))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
         run = Run(self._chat, metadata=metadata or None)
-        self._recorder = Recorder(run, ctx.run_id, ctx.conversation_id)
+        self._recorder = recorder = Recorder(run, ctx.run_id, ctx.conversation_id)
+        self._screen = Screen(recorder.writer, recorder.changes, recorder.request, self._do)
         self.is_running = True
         self._setup.runs[run_key(ctx)] = self
         try:
-            await self._screen_before_run(ctx, run)
+            await self._screen.before_run(ctx)
             result = await handler()
         except BaseException as error:
             try:
@@ -169,96 +160,6 @@ class RunHistory(AbstractCapability[Any]):
             source = Source.RUN if error is None or error in self._tool_errors else source_of(error)
             self._outage.is_ending |= error is not None and source is Source.READER
             await self._do(self._recorder.close(self._messages, error, source))
-
-    async def _screen_before_run(self, ctx: RunContext[Any], run: Run) -> None:
-        chat = run.chat
-        if not (guards_of(ctx) and self._screen.unpassed(turn := await self._do(guards.last_turn(chat)))):
-            return
-        if ctx.prompt is None and run.is_conditional:
-            # An edit changes the version, by which one of several workers gets the turn.
-            await self._do(run.lock())
-        window = (await self._do(chat.guess_window()))["messages"]
-        found = await self._screen.before_run(ctx, window, turn)
-        await self._do(guards.carry_out(chat, found.verdicts))
-        if found.undecided:
-            # The hooks may need the run's own settings, so its first request repeats the trial.
-            found = await self._screen.admit(ctx, window, await self._do(guards.last_turn(chat)))
-            await self._do(guards.carry_out(chat, found.verdicts))
-        if stop := found.stop(has_input=ctx.prompt is not None or bool(ctx.messages)):
-            raise stop.error or guards.nothing_left(chat)
-
-    async def _screen_in_request(self, ctx: RunContext[Any], request: ModelRequestContext) -> bool:
-        """Mostly for messages that have joined while tools held no reply. Returns whether the window has changed."""
-        window = self._recorder.window.events
-        if not (self._screen.unpassed(window) and guards_of(ctx)):
-            return False
-        turn = await self._do(guards.last_turn(self._chat))
-        found = await self._screen.in_request(ctx, request, window, turn)
-        stop = None
-        if found.verdicts:
-            await self._do(self._recorder.after_screen(found.verdicts))
-            edited = await self._do(guards.last_turn(self._chat))
-            before, after = (guards.unguarded(FRAMEWORK, events) for events in (turn, edited))
-            stop = follow_verdicts(ctx.messages[-1], before, after, found)
-        if found.undecided:
-            await self._screen_results(ctx, request)
-        if stop := found.undecided or stop:
-            raise stop.error or guards.nothing_left(self._chat)
-        return bool(found.verdicts)
-
-    async def _screen_results(self, ctx: RunContext[Any], request: ModelRequestContext) -> None:
-        """After a hook has failed. The results that are the cause are withheld when the run ends."""
-        trial = Trial(ctx, around_request=guards_of(ctx), request=request, prepares=self._prepared is not None)
-        recorder = self._recorder
-        round = LastRound(recorder.request(ctx.messages), recorder.window.kept())
-        recorder.blocked = await trial.of_results(round, are_new=recorder.has_new_results)
-
-    async def _screen_lost_results(self, ctx: RunContext[Any], request: ModelRequestContext) -> None:
-        """A guard that checks only the newest part would miss a failed run's results, once a prompt follows them."""
-        recorder = self._recorder
-        if not (recorder.has_lost_results() and guards_of(ctx)):
-            return
-        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
-        turn = guards.unseen(recorder.window.kept_events())
-        lost = {part.get("toolCallId") for event in turn if is_waiting(event) for part in parts_of(event)}
-        for back in reversed(range(recorder.count_pieces())):
-            round = LastRound(recorder.request(ctx.messages), recorder.window.kept(), back)
-            if not ((calls := set(round.results) & lost) and (round.prompts or back)):
-                continue
-            left, blocked = await trial.of_lost_results(round)
-            if isinstance(left, guards.Stop):
-                raise left.error or guards.nothing_left(self._chat)
-            before = guards.unguarded(FRAMEWORK, recorder.window.events)
-            unwrap_repeats(left, given := round.messages())
-            self._tried |= set(blocked)
-            passed = round.withholding(set(blocked))
-            whole = await self._try_whole(trial, passed, left)
-            doubted = await taken_for_repeats(trial, passed, left) if self._chat.redacts_guarded else set()
-            await self._do(recorder.after_results(given, left, calls, blocked, whole, doubted))
-            self._tried |= calls
-            after = guards.unguarded(FRAMEWORK, recorder.window.events)
-            # An edit gives the later messages new timestamps.
-            follow_verdicts(ctx.messages[-1], before, after, trials.Findings())
-
-    async def _try_whole(self, trial: Trial, round: LastRound, left: list[m.ModelMessage]) -> dict[str, Replacement]:
-        """After the hooks have passed a round, and `left` this of it."""
-        calls = self._recorder.window.shortened_calls() - self._tried
-        results = (part for part in newest(left) if isinstance(part, m.ToolReturnPart))
-        passed = {result.tool_call_id: result for result in results if result.tool_call_id in calls}
-        if not (passed and trial.around_request):
-            return {}
-        turn = await self._do(guards.last_turn(self._chat))
-        return await WholeResults(trial, round, turn, passed, are_new=not self._has_earlier_results).check()
-
-    async def _check_admitted(self, ctx: RunContext[Any]) -> None:
-        if not self._screen.unadmitted(ctx, self._recorder.window.events):
-            return
-        # The window may have shortened a message that has passed.
-        if self._screen.unadmitted(ctx, await self._do(guards.last_turn(self._chat))):
-            message = (
-                f"a message has joined {self.chat_id!r} that `wrap_run` has not seen. Run the agent again without input"
-            )
-            raise Refused(409, {"error": "moved_on", "message": message})
 
     async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
         if not (self.is_running and isinstance(node, UserPromptNode)):
@@ -303,14 +204,11 @@ class RunHistory(AbstractCapability[Any]):
         self._messages = ctx.messages
         self._prepared = None
         self._retry = None
-        self._tried = set()
         self._recovery = self._chat.recovery()
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
-        self._has_earlier_results = self._recorder.has_earlier_results()
-        await self._screen_lost_results(ctx, request_context)
-        await self._screen_in_request(ctx, request_context)
+        await self._screen.before_hooks(ctx, request_context)
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]), list(request))
         self._expected = copies(storable(request))
@@ -320,9 +218,8 @@ class RunHistory(AbstractCapability[Any]):
                 await self._do(self._recovery.succeeded())
             return response
         except Exception as error:
-            is_before_model = not (self._prepared or self._retry) or is_from_preparing(error)
-            if is_before_model and not isinstance(error, RESPONSES) and source_of(error) is Source.HOOK:
-                await self._screen_results(ctx, request_context)
+            if not (self._prepared or self._retry) or is_from_preparing(error):
+                await self._screen.after_error(ctx, request_context, error, prepares=self._prepared is not None)
             raise
         finally:
             self._outgoing = None
@@ -351,32 +248,16 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> Drift:
         messages = ctx.messages
-        self._drop_repeats([*request.messages, *messages[after_last_response(messages) :]])
+        self._screen.undo_repeats([*request.messages, *messages[after_last_response(messages) :]])
         if storable([outgoing.sent]) != outgoing.parts:
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.sent if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
-        window = self._recorder.window
-        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
-        whole = {}
-        if window.shortened_calls():
-            whole = await self._try_whole(trial, LastRound(outgoing.request, window.kept()), request.messages)
-        doubted = set()
-        if self._chat.redacts_guarded and self._recorder.has_lost_results():
-            doubted = await taken_for_repeats(trial, LastRound(window.as_read(), window.kept()), request.messages)
-        drift = await self._do(self._recorder.after_hooks(messages, outgoing.request, call, whole, doubted))
-        self._tried |= set(whole)
+        made = await self._screen.after_hooks(ctx, request, outgoing.request, messages)
+        drift = await self._do(self._recorder.after_hooks(messages, call, made))
         # `run_stream` runs tools before this request ends.
         self._recorder.unsaved.skip_sent(ctx.messages)
-        has_changed = await self._screen_in_request(ctx, request)
-        await self._check_admitted(ctx)
-        return Drift.ADDED if has_changed else drift
-
-    def _drop_repeats(self, messages: list[m.ModelMessage]) -> None:
-        waiting = guards.unguarded(FRAMEWORK, self._recorder.window.events)
-        drop_repeats(messages, waiting, has_prompt=not self._recorder.turn.is_repeated)
-        if self._tried or self._has_earlier_results:
-            unwrap_repeats(messages, self._recorder.window.kept())
+        return Drift.ADDED if await self._screen.before_model(ctx, request) else drift
 
     async def _with_last_window(
         self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift
@@ -392,11 +273,7 @@ class RunHistory(AbstractCapability[Any]):
         expected = copies(storable(window))
         # The window may have changed only because it now has the hooks' own masks.
         if drift in (Drift.CHANGED, Drift.ADDED) and not say_the_same(storable(request.messages), expected):
-            restore = keeping_guarded(request.messages, window)
-            request.messages = window
-            request = await run_guards(ctx, request)
-            restore(request.messages)
-            self._drop_repeats(request.messages)
+            request = await self._screen.repeat(ctx, request, window)
         # Hooks that have changed only the new input have changed the log too.
         recorder.window.is_rewritten = not say_the_same(storable(request.messages), expected)
         return request

@@ -97,6 +97,18 @@ def to_event(role: str, parts: list[Json], message: m.ModelMessage) -> Json:
     return shared.event(FRAMEWORK, uuid.uuid4().hex, role, parts, original)
 
 
+def edit_of(old: Json, message: m.ModelMessage) -> Json:
+    """The event of a message that replaces `old`, with its ID and metadata."""
+    if isinstance(message, m.ModelResponse):
+        event = response_event(message)
+    else:
+        calls = [part.tool_call_id for part in message.parts if isinstance(part, m.ToolReturnPart)]
+        content = [part for part in message.parts if isinstance(part, m.UserPromptPart) and calls]
+        event = next(request_events(message, calls, content))
+    kept = old["metadata"][FRAMEWORK] | event["metadata"][FRAMEWORK]
+    return {"role": event["role"], "content": event["content"], "metadata": old["metadata"] | {FRAMEWORK: kept}}
+
+
 def with_own_metadata(event: Json, keys: Json) -> Json:
     return with_metadata(event, **{FRAMEWORK: event["metadata"][FRAMEWORK] | keys})
 
@@ -226,6 +238,11 @@ def time_of(event: Json) -> datetime:
     original = original["parts"][0] if original.get("kind") == "request" else original
     written = original.get("timestamp") or event.get("inserted_at")
     return datetime.fromisoformat(written.replace("Z", "+00:00")) if written else FROM_LOG
+
+
+def call_of(message: m.ModelMessage) -> str | None:
+    """The ID of the call that a stored result answers."""
+    return next((part.tool_call_id for part in message.parts[:1] if isinstance(part, m.ToolReturnPart)), None)
 
 
 def merged(messages: Sequence[m.ModelMessage]) -> list[m.ModelMessage]:

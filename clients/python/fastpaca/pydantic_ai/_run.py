@@ -15,19 +15,18 @@ from pydantic_ai import messages as m
 
 from .._adapters import Run, guards
 from .._adapters import events as shared
-from .._adapters.tool_parts import has_results
 from .._data.cache import clone
 from .._data.messages import with_metadata
 from .._http import Refused
 from .._model_call.recovery import Recovery
 from .._types import Json, ModelCall
-from ._changes import Changes, Made
-from ._edits import Replacement, call_of, edit_of
-from ._framework import FINAL_RESULT, Source, is_blocked_by
+from ._framework import Source, is_blocked_by
+from ._guards import Changes, Made
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import (
     FRAMEWORK,
     FROM_LOG,
+    edit_of,
     is_data,
     is_input,
     lost_state,
@@ -40,7 +39,7 @@ from ._messages import (
     timestamps,
     with_unstored,
 )
-from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_finished, is_user
+from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_user
 from ._unsaved import Unsaved
 from ._window import LastWindow
 from ._writer import Writer
@@ -68,36 +67,32 @@ class Recorder:
         self._id = conversation_id
         self.window = LastWindow(run.chat, conversation_id)
         self.unsaved = Unsaved(run_id, self.window)
-        self._writer = Writer(run, self.window)
-        self._changes = Changes(run.chat, run_id, self.window)
+        self.writer = Writer(run, self.window)
+        self.changes = Changes(run.chat, run_id, self.window)
         # The names of the tools that the run's requests have had.
         self.offered: set[str] = set()
         # The ID of the call that holds the run's output.
         self.output_call: str | None = None
-        # Whether the log has results that no request's hooks have accepted.
-        self.has_new_results = False
-        self._is_read_ahead = self._has_processors = False
-        # The calls whose results the hooks of a request have objected to.
-        self.blocked: dict[str, guards.Stop] = {}
+        self._is_read_ahead = False
         # Why no further tool may start.
         self._failure: Exception | None = None
 
     @property
     def turn(self) -> Turn:
-        return self._writer.turn
+        return self.writer.turn
 
     async def open(self, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool) -> None:
         if history or has_answers:
             # Read first, so that a claim notices whatever is appended from now on.
-            await self._writer.read_version()
+            await self.writer.read_version()
         elif not has_prompt and self._run.is_conditional:
             # With no input to store, the reply's own condition decides who has the turn.
             await self._run.lock()
-        turn = self._writer.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
+        turn = self.writer.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
         if turn.feedback:
             await guards.edit(self._chat, turn.feedback[0]["seq"], edit_of(*turn.feedback))
             return await self.open(history, has_prompt, has_answers)
-        self._changes.note(turn.history)
+        self.changes.note(turn.history)
         self.window.replaced = turn.replaces
         self.unsaved.messages = list(turn.adopted)
         self.unsaved.round.open = set(turn.open_calls)
@@ -108,25 +103,25 @@ class Recorder:
         # The first request's window has both, so it is read now if its call can be guessed.
         if not self.turn.history and (guess := self._chat.last_call()):
             self.window.read_for = guess
-            await self._writer.read_window()
+            await self.writer.read_window()
             self._is_read_ahead = True
         names = await last_loaded(self._chat, self.window.events)
         if not names.get("has_data"):
             return load_parts(names)
         if not self._is_read_ahead:
-            await self._writer.read_window()
+            await self.writer.read_window()
         given = timestamps(self.turn.history)
         data = [part for message in self.window.kept() for part in message.parts if is_data(part)]
         return [*load_parts(names), *(clone(part) for part in data if part.timestamp not in given)]
 
     async def resume(self, response: m.ModelResponse) -> None:
         """Takes the turn, to answer the calls of an earlier run."""
-        await self._writer.write(self.unsaved.pop())
+        await self.writer.write(self.unsaved.pop())
         round = self.unsaved.round
         round.resume(response)
-        self.has_new_results = True
-        await self._writer.claim()
-        round.has_crashed = await self._writer.were_started(round.called_at)
+        self.changes.has_new_results = True
+        await self.writer.claim()
+        round.has_crashed = await self.writer.were_started(round.called_at)
 
     async def before_tool(self, messages: list[m.ModelMessage], call: m.ToolCallPart, is_early: bool) -> bool:
         """Stores the call. Returns false if its tool may have run before."""
@@ -135,13 +130,13 @@ class Recorder:
         unsaved = self.unsaved
         unsaved.take(messages)
         try:
-            await self._writer.write(unsaved.pop(max(0, unsaved.response_end - 1)))
-            await self._writer.claim()
+            await self.writer.write(unsaved.pop(max(0, unsaved.response_end - 1)))
+            await self.writer.claim()
             with self._run.probing() as probed:
-                await self._writer.write(unsaved.pop())
+                await self.writer.write(unsaved.pop())
             if is_early and call not in unsaved.round.early:
                 piece = response_event(m.ModelResponse([call], run_id=self._run_id))
-                await self._writer.write([unsaved.round.as_piece(piece)])
+                await self.writer.write([unsaved.round.as_piece(piece)])
                 unsaved.round.add_early(call)
         except Exception as error:
             # The calls are not in the log, so neither this tool nor the others of its round may run.
@@ -149,7 +144,7 @@ class Recorder:
             raise
         await self._run.check(None if is_early else probed)
         if (round := unsaved.round).resumed is not None:
-            await self._writer.mark_started(round.called_at)
+            await self.writer.mark_started(round.called_at)
             round.resumed.add(call.tool_call_id)
         return not round.has_crashed
 
@@ -159,9 +154,9 @@ class Recorder:
         events = self.unsaved.events([result], content)
         round = self.unsaved.round
         round.stored_content += [part.content for part in content]
-        self.has_new_results = True
+        self.changes.has_new_results = True
         with self._run.saving_results():
-            await (self._writer.write_and_release if round.ends_with(call) else self._writer.write)(events)
+            await (self.writer.write_and_release if round.ends_with(call) else self.writer.write)(events)
 
     async def after_failed_hook(
         self, call: m.ToolCallPart, result: m.ModelRequest, notice: m.ModelRequest, error: Exception
@@ -174,51 +169,41 @@ class Recorder:
         events = self.unsaved.events([notice])
         with self._run.saving_results():
             try:
-                await self._writer.write([with_metadata(event, **kept) for event in events])
+                await self.writer.write([with_metadata(event, **kept) for event in events])
             except Refused as rejection:
                 if rejection.status != 413:
                     raise
-                await self._writer.write(events)
+                await self.writer.write(events)
 
     async def before_hooks(self, messages: list[m.ModelMessage], has_processors: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
-        self._has_processors = has_processors
         unsaved = self.unsaved
         if unsaved.taken is None:
             if unsaved.round.resumed is None:
-                self._changes.note(messages)
+                self.changes.note(messages)
             # The first request may be the history's last message.
             unsaved.taken = min(unsaved.start(messages), len(messages) - 1)
         if unsaved.take(messages):
-            await self._writer.write(unsaved.pop(unsaved.response_end))
+            await self.writer.write(unsaved.pop(unsaved.response_end))
         if not (has_processors or unsaved.response_end):
-            await self._writer.write(unsaved.result_events())
+            await self.writer.write(unsaved.result_events())
         is_other_call = self._describe(call, messages)
         if is_other_call or not self._is_read_ahead:
-            await self._writer.read_window()
+            await self.writer.read_window()
         self._is_read_ahead = False
         if not unsaved.response_end:
-            may_be_stored = self.turn.is_repeated or self._writer.has_written
+            may_be_stored = self.turn.is_repeated or self.writer.has_written
             unsaved.drop_stored(timestamps(self.window.kept()) if may_be_stored else set())
 
-    async def after_hooks(
-        self,
-        messages: list[m.ModelMessage],
-        given: list[m.ModelMessage],
-        call: ModelCall,
-        whole: dict[str, Replacement],
-        doubted: set[str],
-    ) -> Drift:
-        """Stores the input as the hooks have left it. They may have changed the `given` messages in place."""
-        writer = self._writer
+    async def after_hooks(self, messages: list[m.ModelMessage], call: ModelCall, made: Made) -> Drift:
+        """Stores the input as the hooks have left it, and what they have `made` of stored messages."""
+        writer = self.writer
         seen = self.window.kept_events()
         events, is_as_given = self._input_events(messages)
         is_changed = self._describe(call, messages) or bool(events) or not writer.has_written
         await (writer.write(events) if writer.has_written else writer.begin_turn(events))
-        self.has_new_results = False
-        # A processor replaces the run's messages by what it has made of the window.
-        lists, own = ([given, messages], []) if self._has_processors else ([given], messages)
-        is_changed |= await self._changes.store(own, Made(seen, lists, whole, doubted))
+        self.changes.has_new_results = False
+        is_changed |= await self.changes.store(made)
         is_changed |= await writer.release()
         await self._run.check()
         if is_changed:
@@ -229,45 +214,6 @@ class Recorder:
         await self._check_window(messages[-1])
         return self._drift(seen, len(events)) or (Drift.NONE if is_as_given else Drift.INPUT)
 
-    async def after_screen(self, verdicts: list[guards.Verdict]) -> None:
-        await guards.carry_out(self._chat, verdicts)
-        await self._writer.read_window()
-
-    def has_earlier_results(self) -> bool:
-        """Whether the run's first request follows results that it neither resumes nor replaces."""
-        if self._writer.has_written or self.has_new_results or self.turn.open_calls or self.turn.replaces:
-            return False
-        kept = self.window.kept()
-        return bool(self._waiting_results()) or any(map(call_of, kept[after_last_response(kept) :]))
-
-    def has_lost_results(self) -> bool:
-        """Whether an earlier run has stored some of those."""
-        return self.has_earlier_results() and any(FRAMEWORK in event["metadata"] for event in self._waiting_results())
-
-    def count_pieces(self) -> int:
-        """How many events the model's last response has. Each has its own results."""
-        return 1 + sum(map(guards.is_response, guards.unseen(self.window.kept_events())))
-
-    async def after_results(
-        self,
-        given: list[m.ModelMessage],
-        left: list[m.ModelMessage],
-        calls: set[str],
-        blocked: dict[str, guards.Stop],
-        whole: dict[str, Replacement],
-        doubted: set[str],
-    ) -> None:
-        """Stores what a trial has made of the results of these calls."""
-        changes = Changes(self._chat, self._run_id, self.window)
-        changes.note(given, are_stored=True)
-        await changes.withhold(blocked)
-        passed = {None, *calls} - set(blocked)
-        for message in left:
-            if isinstance(message, m.ModelRequest):
-                message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in passed]
-        if await changes.store([], Made(self.window.events, [left], whole, doubted)) or blocked:
-            await self._writer.read_window()
-
     async def after_error(self, recovery: Recovery, error: Exception) -> Drift | None:
         """Reads a shorter or plainer window. Returns `None` if that could not help."""
         window = self.window
@@ -277,7 +223,7 @@ class Recorder:
         plainer = await self._chat.retry(recovery, error, window.receipt.get("receipt"), *window.read_for, skips=skips)
         if not plainer:
             return None
-        self._writer.use_window(plainer)
+        self.writer.use_window(plainer)
         window.check_budget()
         return Drift.ADDED if window.added_since(seen) else Drift.CHANGED
 
@@ -286,16 +232,16 @@ class Recorder:
         seen = self.window.events
         if not (window := await self._chat.read_again(self.window.version)):
             return drift
-        self._writer.use_window(window)
+        self.writer.use_window(window)
         if drift is Drift.ADDED or self.window.added_since(seen):
             return Drift.ADDED
         return drift if self.window.events == seen else Drift.CHANGED
 
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """The window, followed by the input that is not stored yet."""
-        self._changes.note(kept := self.window.clones(), are_stored=True)
+        self.changes.note(kept := self.window.clones(), are_stored=True)
         request = with_unstored([*kept, *self.unsaved.messages], messages)
-        if self._waiting_results():
+        if self.window.waiting_results():
             # Hooks that check only the newest message must also meet the results of a failed run.
             start = after_last_response(request)
             request[start:] = merged(request[start:])
@@ -309,32 +255,26 @@ class Recorder:
 
     async def close(self, messages: list[m.ModelMessage], error: BaseException | None, source: Source) -> None:
         """Stores what is left when the run ends, however it ends."""
-        writer = self._writer
+        writer = self.writer
         has_begun = self.unsaved.take(messages) or writer.has_written or writer.is_claimed
         try:
             if error is None:
-                if await self._changes.store(messages):
+                if await self.changes.store(Made(messages)):
                     writer.version = None
                 await writer.write_last(self._final_events())
             elif has_begun and self._failure is None:
                 is_blocked = is_blocked_by(error, source, self._chat.guard_errors)
                 await writer.write_last(await self._interrupted(is_blocked or source is Source.RUN, is_blocked))
-                await self._changes.store(messages)
-                if is_blocked and source is not Source.HOOK and self.has_new_results and isinstance(error, Exception):
+                await self.changes.store(Made(messages))
+                is_reader = is_blocked and source is not Source.HOOK
+                if is_reader and self.changes.has_new_results and isinstance(error, Exception):
                     # Code that reads events cannot be asked which result it has met.
-                    self.blocked = {call.tool_call_id: guards.Stop(error) for call in self.unsaved.round.calls}
-            await self._changes.withhold(self.blocked)
+                    self.changes.blocked = {call.tool_call_id: guards.Stop(error) for call in self.unsaved.round.calls}
+            await self.changes.withhold()
         finally:
             # The tools of a cancelled run are cancelled only after this.
             self._failure = RuntimeError("the run has ended")
             await writer.release()
-
-    def _waiting_results(self) -> list[Json]:
-        """Those of a failed run, and those that `run_stream` has stored before the rest of their response."""
-        results = [event for event in guards.unseen(self.window.kept_events()) if has_results(event)]
-        if not results or (is_finished(results[-1]) and self.count_pieces() == 1):
-            return []
-        return list(filter(is_waiting, results))
 
     def _describe(self, call: ModelCall, messages: list[m.ModelMessage]) -> bool:
         """Has the next window read for this call. Returns whether the last one was read for another."""
@@ -346,7 +286,7 @@ class Recorder:
         """Replaces the unsaved messages by what the hooks have left. Also returns whether that is what they got."""
         unsaved = self.unsaved
         known = timestamps(self.window.kept()) - timestamps(unsaved.messages)
-        adopts = bool(self.turn.adopted) and not self._writer.has_written
+        adopts = bool(self.turn.adopted) and not self.writer.has_written
 
         def is_new(message: m.ModelMessage) -> bool:
             if adopts and message.conversation_id != self._id:
@@ -403,7 +343,7 @@ class Recorder:
         unsaved = self.unsaved
         end = unsaved.response_end
         is_cut = end > 0 and unsaved.messages[end - 1].state == "interrupted"
-        has_reached_tools = is_cut or self._writer.is_claimed or end < len(unsaved.messages)
+        has_reached_tools = is_cut or self.writer.is_claimed or end < len(unsaved.messages)
         if (is_failure and not has_reached_tools) or (is_blocked and end > 0):
             # A validator or a guard has rejected the output, if there is any. No tool of an unsaved response has run.
             del unsaved.messages[max(0, end - 1) :]
@@ -420,11 +360,6 @@ class Recorder:
             # A call without a result leaves the window, so the model would not learn that its tool may have run.
             events += unsaved.events([unsaved.round.interrupted()])
         return events
-
-
-def is_waiting(event: Json) -> bool:
-    """For an event that no model has seen: whether it is a result that the hooks have yet to pass."""
-    return has_results(event) and not guards.is_notice(event, m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT)
 
 
 def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:

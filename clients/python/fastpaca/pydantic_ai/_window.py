@@ -9,12 +9,13 @@ from pydantic_ai import messages as m
 from .._adapters import Chat, guards
 from .._adapters import events as shared
 from .._adapters.roles import Layout
+from .._adapters.tool_parts import has_results
 from .._data.cache import clone
 from .._model_call.receipts import Receipt, changed, receipt_of
 from .._types import Json, ModelCall
-from ._edits import call_of
-from ._messages import FRAMEWORK, arranged, converted, merged, time_of, to_messages
-from ._turn import after_last_response
+from ._framework import FINAL_RESULT
+from ._messages import FRAMEWORK, arranged, call_of, converted, merged, time_of, to_messages
+from ._turn import after_last_response, is_finished
 
 
 class LastWindow:
@@ -72,6 +73,17 @@ class LastWindow:
     def as_read(self) -> list[m.ModelMessage]:
         """As the hooks have got it, without their changes."""
         return merged(to_messages(self.kept_events(), self._id))
+
+    def count_pieces(self) -> int:
+        """How many events the model's last response has. Each has its own results."""
+        return 1 + sum(map(guards.is_response, guards.unseen(self.kept_events())))
+
+    def waiting_results(self) -> list[Json]:
+        """Those of a failed run, and those that `run_stream` has stored before the rest of their response."""
+        results = [event for event in guards.unseen(self.kept_events()) if has_results(event)]
+        if not results or (is_finished(results[-1]) and self.count_pieces() == 1):
+            return []
+        return [x for x in results if not guards.is_notice(x, m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT)]
 
     def shortened_calls(self) -> set[str]:
         """Those whose results no model has seen, and this window has shortened."""

@@ -19,9 +19,9 @@ STARTED = "pydantic_ai_started"
 
 class Writer:
     def __init__(self, run: Run, window: LastWindow) -> None:
-        self._run = run
+        self.run = run
         self._chat = run.chat
-        self._window = window
+        self.window = window
         self.turn = Turn([])
         # The version on which the run's next decision rests.
         self.version: int | None = None
@@ -39,7 +39,7 @@ class Writer:
 
     async def read_window(self) -> None:
         try:
-            window = await self._chat.read_window(*self._window.read_for)
+            window = await self._chat.read_window(*self.window.read_for)
         except Refused as rejection:
             if rejection.code != "not_found" or self.has_written:
                 raise
@@ -47,7 +47,7 @@ class Writer:
         self.use_window(window)
 
     def use_window(self, window: Json) -> None:
-        self._window.use(window)
+        self.window.use(window)
         if self.has_written or self.version is None:
             self.version = window["version"]
 
@@ -64,7 +64,7 @@ class Writer:
 
     async def write_and_release(self, events: list[Json]) -> None:
         """In one request, if that is possible. Otherwise the turn stays claimed."""
-        if await self._run.unlock_with(events):
+        if await self.run.unlock_with(events):
             self.is_claimed = False
         else:
             await self.write(events)
@@ -73,7 +73,7 @@ class Writer:
         """Leaves the last response to the end of the reply, if the run has one."""
         said = max((at for at, event in enumerate(events) if event["role"] == "assistant"), default=len(events))
         await self.write(events[:said])
-        if events[said:] and not self._run.end_with(events[said:]):
+        if events[said:] and not self.run.end_with(events[said:]):
             try:
                 await self.write(events[said:])
             except Refused as rejection:
@@ -104,18 +104,18 @@ class Writer:
         """Holds the turn while tools run, unless the log has moved on since the run chose them."""
         if self.is_claimed:
             return
-        if self._run.reply is None and self.version is not None:
+        if self.run.reply is None and self.version is not None:
             # If the log has changed, the rest finds out how.
             with suppress(Refused):
-                await self._run.lock(self.version)
+                await self.run.lock(self.version)
                 self.is_claimed = True
                 return
-        is_exposed = self._run.reply is None or not self.has_written
-        await self._run.lock()
+        is_exposed = self.run.reply is None or not self.has_written
+        await self.run.lock()
         if is_exposed and self.version is not None:
-            self._run.base = {"version": self.version, "digests": ""}
-            unseen = (await self._run.sync([]))["unseen"]
-            self._run.base = None
+            self.run.base = {"version": self.version, "digests": ""}
+            unseen = (await self.run.sync([]))["unseen"]
+            self.run.base = None
             if unseen:
                 if self.has_written:
                     await self._check_not_overtaken()
@@ -139,20 +139,20 @@ class Writer:
                 await self._chat.update(metadata={STARTED: None}, touch=False)
         finally:
             self.is_claimed = self._is_marked = False
-            have_joined = await self._run.unlock()
+            have_joined = await self.run.unlock()
         return have_joined
 
     def _note_written(self) -> None:
         self.has_written = True
         self.version = None
-        self._window.replaced = None
+        self.window.replaced = None
 
     async def _append(self, events: list[Json]) -> None:
         """Without a reply, nothing keeps a user message from coming between a request and its response."""
-        version = self.version if self._run.reply is None and events[0]["role"] == "assistant" else None
+        version = self.version if self.run.reply is None and events[0]["role"] == "assistant" else None
         for attempt in range(1, ATTEMPTS_MAX + 1):
             try:
-                await self._run.append(events, **present(if_version=version if attempt < ATTEMPTS_MAX else None))
+                await self.run.append(events, **present(if_version=version if attempt < ATTEMPTS_MAX else None))
                 return
             except Refused as rejection:
                 if rejection.code != "conflict" or version is None:
@@ -161,13 +161,13 @@ class Writer:
             await self._check_not_overtaken()
 
     async def _check_not_overtaken(self) -> None:
-        seen = max((event.get("to_seq") or event["seq"] for event in self._window.events), default=0)
+        seen = max((event.get("to_seq") or event["seq"] for event in self.window.events), default=0)
         if any([overtakes(FRAMEWORK, event) async for event in self._chat.events(seen + 1)]):
             raise overtaken(self._chat)
 
     async def _retry(self, events: list[Json]) -> bool:
         """Continues the log's last turn, if it is unfinished and the run has the same user message or none."""
-        window = self._window.events
+        window = self.window.events
         asked = [event for event in window if is_user(event) and "to_seq" not in event]
         if not asked or is_finished(window[-1]) or any(not is_user(event) for event in events):
             return False
@@ -179,13 +179,13 @@ class Writer:
             return False
         if self.turn.message_id not in (None, question.get("id")):
             return False
-        if self._run.if_replying() == "stop" and await self._chat.stop():
+        if self.run.if_replying() == "stop" and await self._chat.stop():
             raise moved_on(self._chat)
-        if has_failed(last := window[-1]) and self._run.if_replying() != "proceed":
+        if has_failed(last := window[-1]) and self.run.if_replying() != "proceed":
             self.version = (await self._chat.rewind(last["seq"] - 1, if_version=self.version))["version"]
         # Rejects the run if that turn's tools are still running, or its reply is open.
-        await self._run.lock(self.version)
-        await self._run.unlock()
+        await self.run.lock(self.version)
+        await self.run.unlock()
         return True
 
     async def _save_input(self, events: list[Json], version: int | None) -> None:
@@ -193,14 +193,14 @@ class Writer:
             is_same = self.turn.message_id or self.turn.is_repeated or not replaces.get("erased")
             if len(events) == 1 and is_user(events[0]) and is_user(replaces) and "id" in replaces and is_same:
                 # The server keeps an unchanged user message, and does not restore a redacted one.
-                await self._run.sync([events[0] | {"id": replaces["id"]}], rewind=True)
+                await self.run.sync([events[0] | {"id": replaces["id"]}], rewind=True)
             elif events:
-                await self._run.append(events, rewind_to=replaces["seq"] - 1, if_version=version)
+                await self.run.append(events, rewind_to=replaces["seq"] - 1, if_version=version)
             else:
-                await self._chat.rewind(replaces["seq"] - 1, if_version=version, if_replying=self._run.if_replying())
-        elif self.version is None and not self._window.events:
-            await self._run.sync(events)
+                await self._chat.rewind(replaces["seq"] - 1, if_version=version, if_replying=self.run.if_replying())
+        elif self.version is None and not self.window.events:
+            await self.run.sync(events)
         else:
-            await self._run.append(events, if_version=None if self.is_claimed else version)
-        if self._run.reply is not None:
-            await self._run.lock()
+            await self.run.append(events, if_version=None if self.is_claimed else version)
+        if self.run.reply is not None:
+            await self.run.lock()

@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 from pydantic_ai import messages as m
 
-from .._adapters import events as shared
-from .._adapters import guards
-from .._adapters.tool_parts import parts_of, with_texts
-from .._types import Json
-from ._messages import FRAMEWORK, request_events, response_event, to_message
-from ._pieces import Key, pieces, words_of
+from ..._adapters import events as shared
+from ..._adapters import guards
+from ..._adapters.tool_parts import parts_of, with_texts
+from ..._types import Json
+from .._messages import FRAMEWORK, call_of, edit_of, to_message
+from .pieces import Key, pieces, words_of
 
 
 class Replacement(NamedTuple):
@@ -77,11 +77,6 @@ class Logged:
         yield guards.Verdict(event["seq"], shared.with_parts(event, parts), stop=stop, is_own=False)
 
 
-def call_of(message: m.ModelMessage) -> str | None:
-    """The ID of the call that a stored result answers."""
-    return next((part.tool_call_id for part in message.parts[:1] if isinstance(part, m.ToolReturnPart)), None)
-
-
 def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
     """The log has the results of a round in the order in which they were ready."""
     places = []
@@ -92,15 +87,3 @@ def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
             calls |= {call.tool_call_id: (at, number) for number, call in enumerate(message.tool_calls, 1)}
         places.append(calls.get(call_of(message), (at, 0)))
     return [stored[at] for at in sorted(range(len(stored)), key=places.__getitem__)]
-
-
-def edit_of(old: Json, message: m.ModelMessage) -> Json:
-    """The event of a message that replaces `old`, with its ID and metadata."""
-    if isinstance(message, m.ModelResponse):
-        event = response_event(message)
-    else:
-        calls = [part.tool_call_id for part in message.parts if isinstance(part, m.ToolReturnPart)]
-        content = [part for part in message.parts if isinstance(part, m.UserPromptPart) and calls]
-        event = next(request_events(message, calls, content))
-    kept = old["metadata"][FRAMEWORK] | event["metadata"][FRAMEWORK]
-    return {"role": event["role"], "content": event["content"], "metadata": old["metadata"] | {FRAMEWORK: kept}}

@@ -11,9 +11,9 @@ from typing import Any
 
 from pydantic_ai import messages as m
 
-from .._adapters import events as shared
-from .._types import Json
-from ._messages import prompt_parts, response_parts, result_parts
+from ..._adapters import events as shared
+from ..._types import Json
+from .._messages import prompt_parts, response_parts, result_parts
 
 Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
 # The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a

@@ -19,14 +19,14 @@ from pydantic_ai import messages as m
 from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 
-from .._adapters import guards, trials
-from .._adapters.events import text_of
-from .._adapters.guards import Stop
-from .._data.cache import clone
-from .._types import Format, Json
-from ._framework import guards_of, processes_history, wraps_run
-from ._messages import FRAMEWORK, merged, prompt_parts, time_of, to_messages
-from ._turn import after_last_response
+from ..._adapters import guards, trials
+from ..._adapters.events import text_of
+from ..._adapters.guards import Stop
+from ..._data.cache import clone
+from ..._types import Format, Json
+from .._framework import processes_history
+from .._messages import merged, prompt_parts, to_messages
+from .._turn import after_last_response
 
 Guard = AbstractCapability[Any]
 # With these, a hook responds in the model's place. The prompt stays in the history, so the other hooks still get it.
@@ -192,45 +192,6 @@ class Trial:
         raise Passed
 
 
-class Screen:
-    """For one run. It remembers which messages have passed, so that each hook gets each of them once."""
-
-    def __init__(self) -> None:
-        self._passed: set[str] = set()
-        # Those that `wrap_run` has passed. It cannot be called again while the run is inside it.
-        self._admitted: set[str] = set()
-
-    def unpassed(self, events: list[Json]) -> list[Json]:
-        return trials.unpassed(guards.unguarded(FRAMEWORK, events), self._passed)
-
-    def unadmitted(self, ctx: RunContext[Any], events: list[Json]) -> list[Json]:
-        waiting = trials.unpassed(guards.unguarded(FRAMEWORK, events), self._admitted)
-        return waiting if waiting and any(map(wraps_run, guards_of(ctx))) else []
-
-    async def before_run(self, ctx: RunContext[Any], window: list[Json], turn: list[Json]) -> trials.Findings:
-        hooks = guards_of(ctx)
-        found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self.unpassed(turn))
-        self._passed |= found.passed
-        self._admitted |= found.passed
-        return found
-
-    async def admit(self, ctx: RunContext[Any], window: list[Json], turn: list[Json]) -> trials.Findings:
-        """Tries `wrap_run` alone, and leaves the other hooks to the first request."""
-        found = await Trial(ctx, around_run=guards_of(ctx)).of_messages(window, self.unadmitted(ctx, turn))
-        self._admitted |= found.passed
-        return found
-
-    async def in_request(
-        self, ctx: RunContext[Any], request: ModelRequestContext, window: list[Json], turn: list[Json]
-    ) -> trials.Findings:
-        hooks = guards_of(ctx)
-        is_admitted = not self.unadmitted(ctx, turn)
-        found = await Trial(ctx, (), hooks, hooks, request).of_messages(window, self.unpassed(turn))
-        self._passed |= found.passed
-        self._admitted |= found.passed if is_admitted else set()
-        return found
-
-
 def through(wrapper: Callable[..., Any], inner: Callable[..., Any]) -> Callable[..., Any]:
     """Calls `inner` even if the wrapper responds in its place."""
 
@@ -244,22 +205,6 @@ def through(wrapper: Callable[..., Any], inner: Callable[..., Any]) -> Callable[
 
 def wrap_request(guard: Guard, ctx: RunContext[Any], request: ModelRequestContext, handler: Any) -> Any:
     return guard.wrap_model_request(ctx, request_context=request, handler=handler)
-
-
-def follow_verdicts(
-    request: m.ModelMessage, before: list[Json], after: list[Json], found: trials.Findings
-) -> Stop | None:
-    """Updates the request of a run whose prompt is one of the waiting messages. Returns a stop if that is blocked."""
-    removed = {verdict.seq: verdict.stop for verdict in found.verdicts if verdict.stop}
-    for part in prompts_of([request])[-1:]:
-        if own := next((event for event in reversed(before) if time_of(event) == part.timestamp), None):
-            if own["seq"] in removed:
-                return removed[own["seq"]]
-            position = [event for event in before if event["seq"] not in removed].index(own)
-            for stored in prompts_of(to_messages(after[position : position + 1], None)):
-                part.content = stored.content
-                part.timestamp = stored.timestamp
-    return None
 
 
 def new_prompts(messages: list[m.ModelMessage], history: list[m.ModelMessage]) -> list[m.UserPromptPart]:

@@ -11,27 +11,28 @@ from typing import NamedTuple
 
 from pydantic_ai import messages as m
 
-from .._adapters import Chat, guards
-from .._adapters.events import is_whole
-from .._types import Json
-from ._edits import Logged, Replacement, call_of
-from ._messages import FRAMEWORK, time_of
-from ._pieces import Key, Piece, form, is_cut, is_nearer, only, pieces, skips_mask, with_pieces
-from ._turn import since
-from ._window import LastWindow
+from ..._adapters import Chat, guards
+from ..._adapters.events import is_whole
+from ..._types import Json
+from .._messages import FRAMEWORK, call_of, time_of
+from .._turn import since
+from .._window import LastWindow
+from .edits import Logged, Replacement
+from .pieces import Key, Piece, form, is_cut, is_nearer, only, pieces, skips_mask, with_pieces
 
 Messages = Sequence[m.ModelMessage]
 
 
 class Made(NamedTuple):
-    """What hooks have made of a window."""
+    """What hooks have made of the run's `own` messages, whose changes count last, and in `lists` of a `window`."""
 
-    window: list[Json]
-    lists: Sequence[Messages]
+    own: Messages
+    window: Sequence[Json] = ()
+    lists: Sequence[Messages] = ()
     # By call: what a trial has made of the whole of each shortened result.
-    whole: Mapping[str, Replacement]
+    whole: Mapping[str, Replacement] = {}
     # The calls whose results the log keeps in any case.
-    doubted: Collection[str]
+    doubted: Collection[str] = ()
 
 
 class Changes:
@@ -42,16 +43,19 @@ class Changes:
         # For each piece, digests of the forms that no hook has made. A window may have shortened it, for example.
         self._known: dict[Key, set[str]] = {}
         self._stored: set[Key] = set()
+        # Whether the log has results that no request's hooks have accepted.
+        self.has_new_results = False
+        # The calls whose results the hooks have objected to.
+        self.blocked: dict[str, guards.Stop] = {}
 
     def note(self, messages: Messages, *, are_stored: bool = False) -> None:
         for key, piece in pieces(self._recent(messages)):
             self._known.setdefault(key, set()).add(form(piece))
             self._stored.update([key] * are_stored)
 
-    async def store(self, own: Messages, made: Made | None = None) -> bool:
-        """Takes the run's `own` messages, whose changes count last. Returns whether it has edited an event."""
-        made = made or Made([], [], {}, ())
-        in_window, in_run = self._changed(*made.lists), self._changed(own)
+    async def store(self, made: Made) -> bool:
+        """Returns whether it has edited an event."""
+        in_window, in_run = self._changed(*made.lists), self._changed(made.own)
         if not ((found := in_window + in_run) or made.whole):
             return False
         oldest = min((time for (time, _), _ in found if time), default=None)
@@ -83,8 +87,9 @@ class Changes:
             if (each := replacement(old, new, short, whole.get(id(old))))
         }
 
-    async def withhold(self, blocked: Mapping[str, guards.Stop]) -> None:
-        """Replaces the results of these calls of the last round by a notice. The calls stay answered."""
+    async def withhold(self) -> None:
+        """Replaces the `blocked` results of the last round by a notice. The calls stay answered."""
+        blocked = self.blocked
         log = Logged(await guards.last_turn(self._chat) if blocked else [])
         notices = {}
         for call, old in log.results.items():

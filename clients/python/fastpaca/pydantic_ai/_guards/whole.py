@@ -10,14 +10,14 @@ from dataclasses import replace
 
 from pydantic_ai import messages as m
 
-from .._adapters import trials
-from .._adapters.guards import Stop
-from .._http import log
-from .._types import Json
-from ._edits import Logged, Replacement
-from ._pieces import length, only, pieces, with_pieces, words_of
-from ._repeats import unwrap_repeats
-from ._screen import LastRound, Trial
+from ..._adapters import trials
+from ..._adapters.guards import Stop
+from ..._http import log
+from ..._types import Json
+from .edits import Logged, Replacement
+from .pieces import length, only, pieces, with_pieces, words_of
+from .repeats import unwrap_repeats
+from .trial import LastRound, Trial
 
 # By the ID of their call.
 Results = dict[str, m.ModelMessage]

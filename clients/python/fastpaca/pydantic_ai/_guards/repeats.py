@@ -12,15 +12,15 @@ from typing import Any
 
 from pydantic_ai import messages as m
 
-from .._adapters import trials
-from .._adapters.events import text_of
-from .._adapters.guards import Stop
-from .._data.cache import clone
-from .._types import Json
-from ._messages import time_of
-from ._pieces import words_of
-from ._screen import LastRound, Trial, prompts_of, words
-from ._turn import after_last_response
+from ..._adapters import trials
+from ..._adapters.events import text_of
+from ..._adapters.guards import Stop
+from ..._data.cache import clone
+from ..._types import Json
+from .._messages import time_of
+from .._turn import after_last_response
+from .pieces import words_of
+from .trial import LastRound, Trial, prompts_of, words
 
 Messages = Sequence[m.ModelMessage]
 Text = m.UserPromptPart | m.ToolReturnPart

@@ -1,0 +1,248 @@
+"""Decides which texts are tried on the hooks at each point of a run, and carries out the verdicts."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from pydantic_ai import RunContext
+from pydantic_ai import messages as m
+from pydantic_ai.models import ModelRequestContext
+
+from ..._adapters import guards, trials
+from ..._adapters.tool_parts import parts_of
+from ..._http import Refused
+from ..._runtime import Work
+from ..._types import Json
+from .._framework import Source, guards_of, has_processors, run_guards, source_of, wraps_run
+from .._messages import FRAMEWORK, call_of, time_of, to_messages
+from .._turn import after_last_response
+from .._writer import Writer
+from .changes import Changes, Made
+from .edits import Replacement
+from .repeats import drop_repeats, keeping_guarded, newest, taken_for_repeats, unwrap_repeats
+from .trial import RESPONSES, LastRound, Trial, prompts_of
+from .whole import WholeResults
+
+Context = RunContext[Any]
+Messages = list[m.ModelMessage]
+
+
+class Screen:
+    """For one run, which calls the public methods in their order. `do` runs work that waits for the server."""
+
+    def __init__(
+        self,
+        writer: Writer,
+        changes: Changes,
+        request_for: Callable[[Messages], Messages],
+        do: Callable[[Work[Any]], Awaitable[Any]],
+    ) -> None:
+        self._writer = writer
+        self._chat = writer.run.chat
+        self._window = writer.window
+        self._changes = changes
+        self._request_for = request_for
+        self._do = do
+        # The waiting messages that have passed, so that each hook gets each of them once.
+        self._passed: set[str] = set()
+        # Those that `wrap_run` has passed. It cannot be called again while the run is inside it.
+        self._admitted: set[str] = set()
+        # The calls whose results a trial has checked for the request in progress, and may have changed.
+        self._tried: set[str] = set()
+        # Whether that request follows results from before the run, which a failed run's hooks may have changed.
+        self._has_earlier_results = False
+
+    async def before_run(self, ctx: Context) -> None:
+        """Tries the waiting messages on all hooks, including those around the run."""
+        if not ((hooks := guards_of(ctx)) and self._unpassed(turn := await self._last_turn())):
+            return
+        if ctx.prompt is None and self._writer.run.is_conditional:
+            # An edit changes the version, by which one of several workers gets the turn.
+            await self._do(self._writer.run.lock())
+        window = (await self._do(self._chat.guess_window()))["messages"]
+        found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self._unpassed(turn))
+        self._passed |= found.passed
+        self._admitted |= found.passed
+        await self._do(guards.carry_out(self._chat, found.verdicts))
+        if found.undecided:
+            # The other hooks may need the run's own settings, so its first request repeats their trial.
+            waiting = self._unadmitted(ctx, await self._last_turn())
+            found = await Trial(ctx, around_run=hooks).of_messages(window, waiting)
+            self._admitted |= found.passed
+            await self._do(guards.carry_out(self._chat, found.verdicts))
+        if stop := found.stop(has_input=ctx.prompt is not None or bool(ctx.messages)):
+            raise stop.error or guards.nothing_left(self._chat)
+
+    async def before_hooks(self, ctx: Context, request: ModelRequestContext) -> None:
+        """Tries what the hooks of this request would miss, since it is not the newest part."""
+        self._tried = set()
+        self._has_earlier_results = self._follows_earlier_results()
+        if self._has_lost_results() and guards_of(ctx):
+            await self._try_lost_results(ctx, request)
+        await self._try_waiting(ctx, request)
+
+    async def after_error(self, ctx: Context, request: ModelRequestContext, error: Exception, prepares: bool) -> None:
+        """After an error before the model's call. `prepares` says that `prepare_model_request` has raised it."""
+        if not isinstance(error, RESPONSES) and source_of(error) is Source.HOOK:
+            await self._find_blocked(ctx, request, prepares)
+
+    def undo_repeats(self, messages: Messages) -> None:
+        """Takes out of the newest messages what the hooks have added to them for the second time."""
+        waiting = guards.unguarded(FRAMEWORK, self._window.events)
+        drop_repeats(messages, waiting, has_prompt=not self._writer.turn.is_repeated)
+        if self._tried or self._has_earlier_results:
+            unwrap_repeats(messages, self._window.kept())
+
+    async def after_hooks(self, ctx: Context, request: ModelRequestContext, given: Messages, own: Messages) -> Made:
+        """What the hooks have made of the `given` request, also in place, and of the run's `own` messages."""
+        window = self._window
+        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
+        whole = {}
+        if window.shortened_calls():
+            whole = await self._try_whole(trial, LastRound(given, window.kept()), request.messages)
+        doubted = set()
+        if self._chat.redacts_guarded and self._has_lost_results():
+            doubted = await taken_for_repeats(trial, LastRound(window.as_read(), window.kept()), request.messages)
+        self._tried |= set(whole)
+        # A processor replaces the run's messages by what it has made of the window.
+        lists, own = ([given, own], []) if has_processors(ctx) else ([given], own)
+        return Made(own, window.kept_events(), lists, whole, doubted)
+
+    async def before_model(self, ctx: Context, request: ModelRequestContext) -> bool:
+        """Tries the messages that have joined since the hooks began. Returns whether the window has changed."""
+        has_changed = await self._try_waiting(ctx, request)
+        # The window may have shortened a message that has passed.
+        if self._unadmitted(ctx, self._window.events) and self._unadmitted(ctx, await self._last_turn()):
+            message = f"a message has joined {self._chat.id!r} that `wrap_run` has not seen"
+            raise Refused(409, {"error": "moved_on", "message": f"{message}. Run the agent again without input"})
+        return has_changed
+
+    async def repeat(self, ctx: Context, request: ModelRequestContext, window: Messages) -> ModelRequestContext:
+        """Runs the hooks of a request again, on a window that has changed since they have seen it."""
+        restore = keeping_guarded(request.messages, window)
+        request.messages = window
+        request = await run_guards(ctx, request)
+        restore(request.messages)
+        self.undo_repeats(request.messages)
+        return request
+
+    async def _try_waiting(self, ctx: Context, request: ModelRequestContext) -> bool:
+        """Mostly for messages that have joined while tools held no reply. Returns whether the window has changed."""
+        if not (self._unpassed(self._window.events) and (hooks := guards_of(ctx))):
+            return False
+        turn = await self._last_turn()
+        is_admitted = not self._unadmitted(ctx, turn)
+        found = await Trial(ctx, (), hooks, hooks, request).of_messages(self._window.events, self._unpassed(turn))
+        self._passed |= found.passed
+        self._admitted |= found.passed if is_admitted else set()
+        stop = await self._carry_out(ctx, turn, found.verdicts)
+        if found.undecided:
+            await self._find_blocked(ctx, request, prepares=False)
+        if stop := found.undecided or stop:
+            raise stop.error or guards.nothing_left(self._chat)
+        return bool(found.verdicts)
+
+    async def _carry_out(self, ctx: Context, turn: list[Json], verdicts: list[guards.Verdict]) -> guards.Stop | None:
+        """Edits or removes waiting messages. Returns a stop if that removes the run's own request."""
+        if not verdicts:
+            return None
+        await self._do(guards.carry_out(self._chat, verdicts))
+        await self._do(self._writer.read_window())
+        return follow_verdicts(ctx.messages[-1], turn, await self._last_turn(), verdicts)
+
+    async def _find_blocked(self, ctx: Context, request: ModelRequestContext, prepares: bool) -> None:
+        """After a hook has failed. The results that are the cause are withheld when the run ends."""
+        trial = Trial(ctx, around_request=guards_of(ctx), request=request, prepares=prepares)
+        round = LastRound(self._request_for(ctx.messages), self._window.kept())
+        self._changes.blocked = await trial.of_results(round, are_new=self._changes.has_new_results)
+
+    async def _try_lost_results(self, ctx: Context, request: ModelRequestContext) -> None:
+        """A guard that checks only the newest part would miss a failed run's results, once a prompt follows them."""
+        window = self._window
+        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
+        lost = {part.get("toolCallId") for event in window.waiting_results() for part in parts_of(event)}
+        for back in reversed(range(window.count_pieces())):
+            round = LastRound(self._request_for(ctx.messages), window.kept(), back)
+            if not ((calls := set(round.results) & lost) and (round.prompts or back)):
+                continue
+            left, blocked = await trial.of_lost_results(round)
+            if isinstance(left, guards.Stop):
+                raise left.error or guards.nothing_left(self._chat)
+            before = window.events
+            unwrap_repeats(left, given := round.messages())
+            self._tried |= set(blocked)
+            passed = round.withholding(set(blocked))
+            whole = await self._try_whole(trial, passed, left)
+            doubted = await taken_for_repeats(trial, passed, left) if self._chat.redacts_guarded else set()
+            made = Made([], window.events, [with_results_of(calls - set(blocked), left)], whole, doubted)
+            await self._do(self._store_tried(ctx, given, made, blocked))
+            self._tried |= calls
+            # An edit gives the later messages new timestamps.
+            follow_verdicts(ctx.messages[-1], before, window.events, [])
+
+    async def _store_tried(self, ctx: Context, given: Messages, made: Made, blocked: dict[str, guards.Stop]) -> None:
+        changes = Changes(self._chat, ctx.run_id, self._window)
+        changes.note(given, are_stored=True)
+        changes.blocked = blocked
+        await changes.withhold()
+        if await changes.store(made) or blocked:
+            await self._writer.read_window()
+
+    async def _try_whole(self, trial: Trial, round: LastRound, left: Messages) -> dict[str, Replacement]:
+        """After the hooks have passed a round, and `left` this of it."""
+        calls = self._window.shortened_calls() - self._tried
+        results = (part for part in newest(left) if isinstance(part, m.ToolReturnPart))
+        passed = {result.tool_call_id: result for result in results if result.tool_call_id in calls}
+        if not (passed and trial.around_request):
+            return {}
+        turn = await self._last_turn()
+        return await WholeResults(trial, round, turn, passed, are_new=not self._has_earlier_results).check()
+
+    def _follows_earlier_results(self) -> bool:
+        """Whether this is the run's first request, and follows results that it neither resumes nor replaces."""
+        turn = self._writer.turn
+        if self._writer.has_written or self._changes.has_new_results or turn.open_calls or turn.replaces:
+            return False
+        kept = self._window.kept()
+        return bool(self._window.waiting_results()) or any(map(call_of, kept[after_last_response(kept) :]))
+
+    def _has_lost_results(self) -> bool:
+        """Whether an earlier run has stored some of those."""
+        return self._has_earlier_results and any(FRAMEWORK in x["metadata"] for x in self._window.waiting_results())
+
+    async def _last_turn(self) -> list[Json]:
+        turn: list[Json] = await self._do(guards.last_turn(self._chat))
+        return turn
+
+    def _unpassed(self, events: list[Json]) -> list[Json]:
+        return trials.unpassed(guards.unguarded(FRAMEWORK, events), self._passed)
+
+    def _unadmitted(self, ctx: Context, events: list[Json]) -> list[Json]:
+        waiting = trials.unpassed(guards.unguarded(FRAMEWORK, events), self._admitted)
+        return waiting if waiting and any(map(wraps_run, guards_of(ctx))) else []
+
+
+def with_results_of(calls: set[str], messages: Messages) -> Messages:
+    """Drops the results of all other calls, in place."""
+    for message in messages:
+        if isinstance(message, m.ModelRequest):
+            message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in {None, *calls}]
+    return messages
+
+
+def follow_verdicts(
+    request: m.ModelMessage, old: list[Json], new: list[Json], verdicts: list[guards.Verdict]
+) -> guards.Stop | None:
+    """Updates the request of a run whose prompt is one of the waiting messages. Returns a stop if that is blocked."""
+    before, after = guards.unguarded(FRAMEWORK, old), guards.unguarded(FRAMEWORK, new)
+    removed = {verdict.seq: verdict.stop for verdict in verdicts if verdict.stop}
+    for part in prompts_of([request])[-1:]:
+        if own := next((event for event in reversed(before) if time_of(event) == part.timestamp), None):
+            if own["seq"] in removed:
+                return removed[own["seq"]]
+            position = [event for event in before if event["seq"] not in removed].index(own)
+            for stored in prompts_of(to_messages(after[position : position + 1], None)):
+                part.content = stored.content
+                part.timestamp = stored.timestamp
+    return None
