@@ -475,3 +475,28 @@ async def test_no_tool_starts_and_no_model_is_called_after_a_run_was_stopped(ses
         with pytest.raises(Refused, match="reply_ended"):
             await session.run(shop.agent, f"Stop {hook}.", hooks=hooks)
         assert shop.ran == ran and len(shop.model.calls) == 1
+
+
+@pytest.mark.parametrize("config", [{}, {"session_settings": {"limit": 20}}, {"session_input_callback": list.__add__}])
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (lambda chat: None, ["rs_1", "msg_1", "rs_2", "msg_2"]),
+        (lambda chat: chat.redact(2), ["rs_2", "msg_2"]),
+        (lambda chat: chat.remove(2), ["rs_2", "msg_2"]),
+        (lambda chat: chat.edit(3, {"role": "assistant", "content": "Hi.", "id": "msg_1"}), ["rs_2", "msg_2"]),
+    ],
+    ids=["unchanged", "redacted", "removed", "edited"],
+)
+async def test_a_reply_has_its_id_only_together_with_its_reasoning(session, chat, change, expected, config):
+    def response(number):
+        reasoning = responses.ResponseReasoningItem(type="reasoning", id=f"rs_{number}", summary=[])
+        return [reasoning, assistant_message("Yes.", item_id=f"msg_{number}")]
+
+    shop = Shop(response(1), response(2), "Bye.")
+    for text in ("One?", "Two?"):
+        await session.run(shop.agent, text)
+    change(chat)
+    await session.run(shop.agent, "Three?", run_config=config)
+    sent = shop.model.last_call.input
+    assert [item["id"] for item in sent if "id" in item] == expected and sum("role" in item for item in sent) == 5

@@ -44,7 +44,7 @@ from .._types import ConversationOptions, Json, ReplyOptions
 from . import _framework
 from . import _items as convert
 from ._input import Input
-from ._log import SessionLog, View, saving
+from ._log import SessionLog, saving
 from ._run import AgentRun, OnResult, RunInput, is_inside_a_tool
 
 if TYPE_CHECKING:
@@ -106,6 +106,7 @@ class FastpacaSession(SessionABC):
     `others` is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
+    With `trials=False`, hooks are called only when the framework calls them.
 
     Do not wrap it in `OpenAIResponsesCompactionSession`, which would erase the log. Pass `summarise` instead.
     """
@@ -121,13 +122,16 @@ class FastpacaSession(SessionABC):
         session_settings: SessionSettings | Json | None = None,
         redact_guarded: bool = False,
         guard_errors: Sequence[type[Exception]] = (),
+        trials: bool = True,
         **settings: Unpack[ConversationOptions],
     ) -> None:
         _framework.check()
         self.session_id = conversation_id(session_id)
         self.session_settings = SessionSettings().resolve(session_settings)
         errors: list[type[Exception]] = [InputGuardrailTripwireTriggered, *guard_errors]
-        self._store = Store(client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors)
+        self._store = Store(
+            client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors, trials=trials
+        )
         self._log = SessionLog(self._store, self.session_id)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
@@ -201,14 +205,11 @@ class FastpacaSession(SessionABC):
         """The window's items. With a limit, the newest items that were not popped."""
         if limit is None and self.session_settings:
             limit = self.session_settings.limit
-        view = View(is_for_run=wrapper is not None)
-        items = await self._store.run(self._log.read(limit, view))
-        view.items = items
+        view = self._log.view = await self._store.run(self._log.read(limit))
+        view.is_for_run = wrapper is not None
         view.saved_count = len(self._log.saved)
-        view.fingerprints = view.fingerprints or list(map(convert.fingerprint, items))
         self._log.stored.update(view.fingerprints)
-        self._log.view = view
-        return cast(list[TResponseInputItem], clone(items))
+        return cast(list[TResponseInputItem], clone(view.items))
 
     async def add_items(self, items: list[TResponseInputItem], *, wrapper: Wrapper = None) -> None:
         """Appends the items. In a reply, its end stores the model's last message."""

@@ -10,16 +10,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, cast
 
-from agents import (
-    Agent,
-    FunctionTool,
-    ModelRetrySettings,
-    ModelSettings,
-    RetryDecision,
-    RetryPolicyContext,
-    RunContextWrapper,
-)
+from agents import Agent, FunctionTool, ModelRetrySettings, ModelSettings, RetryDecision, RunContextWrapper
 from agents.models import get_default_model
+from agents.retry import RetryPolicyContext
 from agents.run import CallModelData
 
 from .._adapters.store import Store
@@ -72,20 +65,24 @@ def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
     return agents
 
 
-def run_settings(first: Agent[Any], config: Json, store: Store, recover: Recover) -> ModelSettings:
-    """The run's `model_settings`. They apply to every agent, so each addition must suit them all."""
+def run_settings(first: Agent[Any], config: Json, store: Store, recover: Recover) -> tuple[ModelSettings, list[Json]]:
+    """The run's `model_settings`, and the list of cache breakpoints that was added to them.
+
+    They apply to every agent, so each addition must suit them all.
+    """
     agents = agents_of(first)
     settings = ModelSettings().resolve(config.get("model_settings"))
     own = [agent.model_settings.resolve(settings) for agent in agents]
     names = [model_name(agent, config).lower() for agent in agents]
     is_claude = agents and all(name.startswith("litellm/") and store.is_claude(name) for name in names)
+    marks: list[Json] = []
     if is_claude and not any({BREAKPOINTS, "cache_control"} & set(each.extra_args or {}) for each in own):
         control = present(type="ephemeral", ttl=store.cache_ttl)
-        points = [{"location": "message", "index": index, "control": control} for index in (0, -1)]
-        settings = settings.resolve(ModelSettings(extra_args={BREAKPOINTS: points}))
+        marks = [{"location": "message", "index": index, "control": control} for index in (0, -1)]
+        settings = settings.resolve(ModelSettings(extra_args={BREAKPOINTS: marks}))
     if own and all(each.retry == own[0].retry for each in own):
         settings = replace(settings, retry=with_recovery(own[0].retry or ModelRetrySettings(), recover))
-    return settings
+    return settings, marks
 
 
 def with_recovery(own: ModelRetrySettings, recover: Recover) -> ModelRetrySettings:

@@ -5,26 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, cast
 
-from agents import (
-    Agent,
-    FunctionTool,
-    Handoff,
-    ItemHelpers,
-    Model,
-    ModelResponse,
-    ModelRetrySettings,
-    ModelSettings,
-    RetryDecision,
-    RunConfig,
-    RunContextWrapper,
-    RunHooks,
-    Runner,
-    RunState,
-    SQLiteSession,
-    Usage,
-    function_tool,
-    handoff,
-)
+import agents
+from agents import Agent, FunctionTool, Handoff, ItemHelpers, RunContextWrapper, RunHooks, RunState
 from agents.run import CallModelData, ModelInputData
 from agents.tool_context import ToolContext
 from openai.types.responses import ResponseFunctionToolCall
@@ -90,17 +72,14 @@ async def probe() -> None:
         steps.append("tool")
         return "paid"
 
-    async def refund() -> str:
-        return "refunded"
-
-    class Scripted(Model):
+    class Scripted(agents.Model):
         async def get_response(self, system_instructions: Any, input: Any, *more: Any, **options: Any) -> Any:
             steps.append(input[0]["content"])
             if input[0]["content"] == "window":
                 raise ConnectionError
             name = "refund" if results else "pay"
             call = ResponseFunctionToolCall(type="function_call", name=name, call_id=name, arguments="{}")
-            return ModelResponse([call], Usage(), None)
+            return agents.ModelResponse([call], agents.Usage(), None)
 
         def stream_response(self, *arguments: Any, **options: Any) -> AsyncIterator[Any]:
             raise NotImplementedError
@@ -124,21 +103,20 @@ async def probe() -> None:
     def window(call: CallModelData[Any]) -> ModelInputData:
         return ModelInputData([{"role": "user", "content": "window"}], None)
 
-    def retry(_: object) -> RetryDecision:
+    def retry(_: object) -> agents.RetryDecision:
         spy.sent[:] = [{"role": "user", "content": "retry"}]
-        return RetryDecision(retry=True, delay=0)
+        return agents.RetryDecision(retry=True, delay=0)
 
     spy = Spy()
-    session = SQLiteSession("probe")
-    agent = Agent[Any](
-        "probe", model=Scripted(), tools=[function_tool(pay), function_tool(refund, needs_approval=True)]
-    )
-    settings = ModelSettings(retry=ModelRetrySettings(max_retries=1, policy=retry))
-    config = RunConfig(
+    session = agents.SQLiteSession("probe")
+    refund = agents.function_tool(pay, name_override="refund", needs_approval=True)
+    agent = Agent[Any]("probe", model=Scripted(), tools=[agents.function_tool(pay), refund])
+    settings = agents.ModelSettings(retry=agents.ModelRetrySettings(max_retries=1, policy=retry))
+    config = agents.RunConfig(
         call_model_input_filter=window, model_settings=settings, reasoning_item_id_policy="omit", tracing_disabled=True
     )
     try:
-        state = (await Runner.run(agent, "prompt", session=session, hooks=spy, run_config=config)).to_state()
+        state = (await agents.Runner.run(agent, "prompt", session=session, hooks=spy, run_config=config)).to_state()
         saved = await await_session_mutation(session.get_items())
     finally:
         session.close()
@@ -149,6 +127,6 @@ async def probe() -> None:
     assume([item["call_id"] for item in paused_response(state)] == ["refund"], "a paused run reveals its response")
     reasoning = {"type": "reasoning", "id": "rs_1", "summary": []}
     assume("id" not in replayed([reasoning], "omit")[0], "it can apply the policy for the IDs of reasoning")
-    outer = Agent[Any]("outer", handoffs=[handoff(agent)], tools=[agent.as_tool("inner", "")], output_type=int)
+    outer = Agent[Any]("outer", handoffs=[agents.handoff(agent)], tools=[agent.as_tool("inner", "")], output_type=int)
     assume(agents_after(outer) == [agent, agent], "handoffs and tools reveal their agents")
     assume(get_output_schema(outer) and await get_handoffs(outer, RunContextWrapper(None)), "it can describe a call")

@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
-from agents import Agent, InputGuardrailTripwireTriggered, RunContextWrapper
+from agents import Agent, InputGuardrailTripwireTriggered, OutputGuardrailTripwireTriggered, RunContextWrapper
 
 from .._adapters import Chat, guards, trials
-from .._adapters.events import text_of
+from .._adapters.events import is_shortened, text_of
 from .._adapters.guards import Stop
 from .._data.cache import clone
 from .._runtime import Work
 from .._types import Format, Json
 from . import _items as convert
 from ._input import Input, resolved
-from ._items import call_id, is_result, is_user, parts_of
+from ._items import FRAMEWORK, call_id, is_result, is_user, parts_of
 
 
 class Screen:
@@ -40,20 +40,24 @@ class Screen:
         input.callback = self._callback and self._combine
         # Whether a waiting message has passed, until the SDK calls the callback.
         self._has_waiting = False
+        self._has_input = True
         # By call: the stored outputs of the last response that an output guardrail may still reject.
         self.unchecked: dict[str, object] = {}
 
-    async def before_run(self, input: list[Json]) -> None:
-        """Tries the waiting messages. Raises if no model may be called."""
-        if (self.input_guardrails or self._callback) and (waiting := await self._do(waiting_items(self._chat))):
-            history = await self._do(items_before(self._chat, waiting[0][0]["seq"]))
-            said = list(filter(is_user, [*history, *(item for _, items in waiting for item in items), *input]))
-            greeting = convert.message_item("user", trials.GREETING)
-            found = await trials.try_messages(self, history, waiting, said, greeting)
-            await self._do(guards.carry_out(self._chat, found.verdicts))
-            if stop := found.stop(has_input=bool(input)):
-                raise stop.error or guards.nothing_left(self._chat)
-            self._has_waiting = bool(found.passed)
+    async def before_run(self, input: list[Json]) -> bool:
+        """Tries the waiting messages, and returns whether that has changed any. Raises if no model may be called."""
+        self._has_input = bool(input)
+        has_hooks = self._chat.has_trials and (self.input_guardrails or self._callback)
+        if not (has_hooks and (waiting := await self._do(waiting_items(self._chat)))):
+            return False
+        history = await self._do(items_before(self._chat, waiting[0][0]["seq"]))
+        said = list(filter(is_user, [*history, *(item for _, items in waiting for item in items), *input]))
+        found = await trials.try_messages(self, history, waiting, said, convert.message_item("user", trials.GREETING))
+        await self._do(guards.carry_out(self._chat, found.verdicts))
+        if stop := found.stop(has_input=self._has_input):
+            raise stop.error or guards.nothing_left(self._chat)
+        self._has_waiting = bool(found.passed)
+        return bool(found.verdicts)
 
     def guards_output(self, agent: Agent[Any]) -> bool:
         return bool(agent.output_guardrails or self._input.config.get("output_guardrails"))
@@ -66,8 +70,17 @@ class Screen:
         outputs = {str(call_id(item)): item.get("output") for item in items if is_result(item)}
         await self._replace({id: outputs[id] for id, old in self.unchecked.items() if outputs.get(id, old) != old})
 
-    async def after_output_tripwire(self) -> None:
-        await self._replace(dict.fromkeys(self.unchecked, guards.WITHHELD))
+    async def after_error(self, error: Exception, *, is_before_model: bool) -> None:
+        is_tripwire = isinstance(error, InputGuardrailTripwireTriggered)
+        is_verdict = is_tripwire or (is_before_model and isinstance(error, self._chat.guard_errors))
+        if isinstance(error, OutputGuardrailTripwireTriggered):
+            await self._replace(dict.fromkeys(self.unchecked, guards.WITHHELD))
+        elif is_verdict and not self._chat.has_trials:
+            # A callback may have hidden a part of the message from the guardrails.
+            is_whole = not (self._callback or is_shortened(self._input.view.items[-1:]))
+            await self._do(
+                guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=self._has_input, is_whole=is_whole)
+            )
 
     async def ask(self, history: list[Json], message: Json) -> Json | Stop:
         limit = self._input.limit
@@ -89,7 +102,7 @@ class Screen:
         """In a run without input, the callback gets the newest message as that. The log has what it makes of it."""
         has_waiting, self._has_waiting = self._has_waiting, False
         if new or not (has_waiting and history and is_user(history[-1])):
-            return await resolved(self._callback(history, new))
+            return cast(list[Json], await resolved(self._callback(history, new)))
         items, left = await self._combined(history[:-1], history[-1])
         return [history[-1] if item is left else item for item in items]
 
@@ -121,7 +134,7 @@ class Screen:
 async def waiting_items(chat: Chat) -> list[tuple[Json, list[Json]]]:
     """Each user message that no run has brought, as an event and as items."""
     found = []
-    for event in guards.unguarded(convert.FRAMEWORK, await guards.last_turn(chat)):
+    for event in guards.unguarded(FRAMEWORK, await guards.last_turn(chat)):
         if guards.RESULTS_APART in event:
             # The server translates such a message only together with its calls.
             found.append((event, [{"role": "user", "content": convert.content_of(event["parts"])}]))

@@ -33,7 +33,7 @@ from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe
 from ._framework import replayed
-from ._items import fingerprint, identity, is_result
+from ._items import call_id, fingerprint, identity, is_result, is_user
 from ._log import SessionLog, View
 from ._roles import laid_out, leading_summaries, with_summaries
 
@@ -69,7 +69,7 @@ class Input:
         # Whether the SDK has an input to save.
         self.is_new = False
         # The run's history and input.
-        self._view = View()
+        self.view = View([])
         self._new = list[Json]()
         log.has_filter = True
         # Whether the next model call is the first of one of the run's own agents.
@@ -80,6 +80,9 @@ class Input:
         self._shown: list[Json] = []
         # Whether the SDK asks `retry` after a rejection.
         self.can_retry = False
+        # The cache breakpoints that the adapter adds, and those of the next attempt. The run's settings have that list.
+        self.own_marks: list[Json] = []
+        self.marks: list[Json] = []
         # Once that call has failed.
         self._recovery: Recovery | None = None
         # The input of that call before and after `_outgoing`, and its instructions.
@@ -99,8 +102,7 @@ class Input:
     async def combine(self, history: list[Json], new: list[Json]) -> list[Json]:
         """The input of a run. The SDK stores those of its items that are not from `history`."""
         # An agent that is a tool inherits this callback, but has read another session.
-        view = self.log.view
-        self.log.view = None
+        view, self.log.view = self.log.view, None
         is_own = not (self._save and self._has_history)
         self._has_history = True
         stored = list(history)
@@ -110,41 +112,39 @@ class Input:
         else:
             combined = (history if self.limit is None else cut_cleanly(history, self.limit)) + new
         if not isinstance(combined, list):
-            return combined  # The SDK explains the mistake.
+            return cast(list[Json], combined)  # The SDK explains the mistake.
         old = set(map(id, stored))
         added = [item for item in combined if id(item) not in old]
-        kept = [item for item in combined if id(item) in old]
-        markers = view.markers if view else []
-        users = (at for at, item in enumerate(stored, 1) if item.get("role") == "user" and item not in markers)
-        end = max(users, default=0)
-        asked = stored[max(0, end - len(added)) : end]
-        seqs = {name: seq for seq, name in view.identities.items()} if view else {}
-        said = [await self.log.store.run(self._whole(seqs.get(identity(item)), item)) for item in asked]
-        is_repeated = added and said == added and set(map(id, asked)) <= set(map(id, kept))
-        if is_repeated and (end == len(stored) or await self.log.store.run(self._awaits_model(stored[-1]))):
-            combined = kept
+        if await self.log.store.run(self._is_retry(view or View([]), stored, combined, added)):
+            combined = [item for item in combined if id(item) in old]
             added = []
         self.is_new = bool(added)
         if view is not None and is_own:
-            self._view = view
-            self._new = added
-            self._unavailable.clear()
-            self.agent_starts = True
+            self.begin(view, added)
         return combined
 
     def is_plain(self, new: list[Json]) -> bool:
         """Whether `combine` would only join the history and this input, if the last turn has finished."""
-        is_said = all(isinstance(item, dict) and item.get("role") == "user" for item in new)
+        is_said = all(isinstance(item, dict) and is_user(item) for item in new)
         return self.callback is None and self.limit is None and is_said and "/files/" not in str(new)
 
-    def begin(self, new: list[Json]) -> None:
-        """Takes the place of `combine` for a plain input."""
-        view = self.log.view or View()
+    def begin(self, view: View, new: list[Json]) -> None:
+        """Notes a run's history and input. For a plain input, it takes the place of `combine`."""
         self.log.view = None
-        self._view = view
+        self.view = view
         self._new = new
         self.is_new = bool(new)
+        self._unavailable.clear()
         self._has_history = self.agent_starts = True
+
+    async def _is_retry(self, view: View, stored: list[Json], combined: list[Json], added: list[Json]) -> bool:
+        """Whether the input repeats the user messages of an unfinished turn, which the model gets too."""
+        end = max((at for at, item in enumerate(stored, 1) if is_user(item) and item not in view.markers), default=0)
+        asked = stored[max(0, end - len(added)) : end]
+        seqs = {name: seq for seq, name in view.identities.items()}
+        said = [await self._whole(seqs.get(identity(item)), item) for item in asked]
+        is_repeated = bool(added) and said == added and set(map(id, asked)) <= set(map(id, combined))
+        return is_repeated and (end == len(stored) or await self._awaits_model(stored[-1]))
 
     async def _awaits_model(self, last: Json) -> bool:
         # An agent that is a tool inherits this callback, and may have another session.
@@ -180,7 +180,7 @@ class Input:
         return replace(filtered, input=cast(Any, await self._outgoing(items)), instructions=self._instructions)
 
     def _layout(self) -> Layout:
-        return Layout.of(self._window) if self._window else self._view.layout
+        return Layout.of(self._window) if self._window else self.view.layout
 
     async def _outgoing(self, items: list[Json]) -> list[Json]:
         """Expands the references to other chats, and arranges the roles."""
@@ -226,6 +226,7 @@ class Input:
         recovery = self._recovery = self._recovery or self._chat.recovery()
         # A filter that hides something in tool results would not find them once they are text.
         skips = [] if self.receipt(sent) == receipt_of(self._window) else ["text"]
+        skips += [] if self.own_marks else ["uncached"]
         retrying = self._chat.retry(recovery, error, self._window.get("receipt"), described, skips=skips)
         if (window := await self.log.store.run(retrying)) is None:
             return None
@@ -251,20 +252,18 @@ class Input:
         return call.model_data if self._filter is None else await resolved(self._filter(call))
 
     def _unsaved(self) -> list[Json]:
-        return self._new if len(self.log.saved) == self._view.saved_count else []
+        return self._new if len(self.log.saved) == self.view.saved_count else []
 
     async def _fit(self, items: list[Json], call: ModelCall, window: Json | None) -> list[Json]:
         unsaved = self._unsaved() if call else []
-        if unsaved and not self._view.fingerprints:
+        if unsaved and not self.view.fingerprints:
             return items  # The conversation may not exist yet.
-        retry: Json | None = None if self.can_retry else {}
-        window = window or await (
-            self._chat.read_window(call, retry=retry) if call else self._chat.read_changes({}, {})
-        )
+        window = window or await self._read(call)
         # Until the input is saved, this is about the previous run.
         self._chat.check_budget(None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)
         self._window = window
+        self.marks[:] = [] if window.get("uncached") else self.own_marks
         self._shown = [item for _, item in shown]
         if items == self._shown:
             return items
@@ -279,46 +278,37 @@ class Input:
         await self._check_turn(items, fitted)
         return clone(fitted)
 
+    async def _read(self, call: ModelCall) -> Json:
+        if not call:
+            return await self._chat.read_changes({}, {})
+        return await self._chat.read_window(call, retry=None if self.can_retry else {})
+
     def _is_unfiltered(self, items: list[Json], unsaved: list[str]) -> bool:
         """Whether the SDK's input has the history and the run's own items, and nothing else."""
-        history = self._view.items
-        known = self.log.saved[self._view.saved_count :] + unsaved
+        history = self.view.items
+        known = self.log.saved[self.view.saved_count :] + unsaved
         if (start := items[: len(history)]) == history or start == self._replayed(history):
             return Counter(map(fingerprint, items[len(history) :])) == Counter(known)
-        return Counter(map(fingerprint, items)) == Counter(self._view.fingerprints + known)
+        return Counter(map(fingerprint, items)) == Counter(self.view.fingerprints + known)
 
     async def _check_turn(self, items: list[Json], fitted: list[Json]) -> None:
         """Raises if the window has lost the newest user message or results. Earlier calls have checked the others."""
-        asked = (item for item in reversed(items) if item.get("role") == "user" and item not in self._view.markers)
+        asked = (item for item in reversed(items) if is_user(item) and item not in self.view.markers)
         for item in [*itertools.islice(asked, 1), *itertools.takewhile(is_result, reversed(items))]:
             name = identity(item)
             if not any(identity(other) == name for other in reversed(fitted)):
-                what = (
-                    f"the result of the call {convert.call_id(item)!r}"
-                    if is_result(item)
-                    else "the newest user message"
-                )
+                what = f"the result of the call {call_id(item)!r}" if is_result(item) else "the newest user message"
                 await self._chat.check_shown([], what, functools.partial(has_identity, name))
 
     def _replayed(self, items: list[Json]) -> list[Json]:
         return replayed(items, self.config.get("reasoning_item_id_policy"))
 
-    async def _still_shown(
-        self, items: list[Json], shown: list[tuple[Json | None, Json]], unsaved: list[str]
-    ) -> list[Json]:
+    async def _still_shown(self, items: list[Json], shown: convert.Found, unsaved: list[str]) -> list[Json]:
         """The window's version of the stored items, with its summaries in place of those that it lacks."""
-        current: defaultdict[str, list[Json]] = defaultdict(list)
-        summaries: list[Json] = []
-        rewritten: set[str] = set()
+        current: defaultdict[str, convert.Found] = defaultdict(list)
         for event, item in shown:
-            name = identity(item)
-            if event and "to_seq" in event:
-                summaries += [] if is_marker(event) else [item]
-            elif event:
-                name = await self._identity(event, item)
-                rewritten |= {name} if is_rewritten(event) else set()
-            current[name].append(item)
-
+            name = await self._identity(event, item) if event and "to_seq" not in event else identity(item)
+            current[name].append((event, item))
         kept: list[Json] = []
         for item in reversed(items):
             if fingerprint(item) in unsaved:
@@ -327,32 +317,23 @@ class Input:
             elif fingerprint(item) not in self.log.stored:
                 kept.append(item)  # A callback or a handoff has written it.
             elif versions := current[identity(item)]:
-                version = versions.pop()
-                may_change = is_result(item) or "role" in item or any(map(is_shortened, (item, version)))
-                is_changed = identity(item) in rewritten or (may_change and fingerprint(version) != fingerprint(item))
+                event, version = versions.pop()
+                is_changed = (event and is_rewritten(event)) or has_changed(item, version)
                 kept += self._replayed([version]) if is_changed else [item]
         kept.reverse()
-        if len(kept) == len(items):
-            return kept
-        start = next((at for at, item in enumerate(kept) if item.get("role") not in ("system", "developer")), 0)
-        kept[start:start] = [summary for summary in summaries if summary not in kept]
-        for (event, marker), (_, following) in itertools.pairwise(shown):
-            names = list(map(identity, kept)) if event and is_marker(event) and marker not in kept else []
-            if identity(following) in names:
-                kept.insert(names.index(identity(following)), marker)
-        return convert.without_orphans(kept)
+        return kept if len(kept) == len(items) else convert.without_orphans(with_gaps(kept, shown))
 
     async def _identity(self, event: Json, item: Json) -> str:
         seq = event["seq"]
-        if seq not in self._view.identities:
+        if seq not in self.view.identities:
             # The SDK has saved it since, so it has the whole item.
             whole = self._logged(seq, item) if is_rewritten(event) else self._whole(seq, item)
-            self._view.identities[seq] = identity(await whole)
-        return self._view.identities[seq]
+            self.view.identities[seq] = identity(await whole)
+        return self.view.identities[seq]
 
     async def _whole(self, seq: int | None, item: Json) -> Json:
         """The log's version of a message that a window may have shortened."""
-        if seq is None or convert.call_id(item) or not is_shortened(item):
+        if seq is None or call_id(item) or not is_shortened(item):
             return item
         return await self._logged(seq, item)
 
@@ -372,9 +353,27 @@ class Input:
         is_redacted = any(event.get("erased") for event in events)
         stored = await convert.to_items(self._chat, list(filter(convert.is_item, reversed(events))))
         stored += [item for item in items if is_redacted or item.get("role") == "system"]
-        stored += [item for item in items if convert.call_id(item) and is_shortened(item)]
+        stored += [item for item in items if call_id(item) and is_shortened(item)]
         self.log.stored.update(map(fingerprint, stored))
         self._has_history = True
+
+
+def has_changed(item: Json, version: Json) -> bool:
+    """Whether a window's `version` of the item is shortened or edited, or has lost its ID."""
+    may_change = is_result(item) or "role" in item or any(map(is_shortened, (item, version)))
+    return ("id" in item and "id" not in version) or (may_change and fingerprint(version) != fingerprint(item))
+
+
+def with_gaps(items: list[Json], shown: convert.Found) -> list[Json]:
+    """Adds the window's summaries and markers, which stand for the items that it has lost."""
+    start = next((at for at, item in enumerate(items) if item.get("role") not in ("system", "developer")), 0)
+    summaries = [item for event, item in shown if event and "to_seq" in event and not is_marker(event)]
+    items = [*items[:start], *(summary for summary in summaries if summary not in items), *items[start:]]
+    for (event, marker), (_, following) in itertools.pairwise(shown):
+        names = list(map(identity, items)) if event and is_marker(event) and marker not in items else []
+        if identity(following) in names:
+            items.insert(names.index(identity(following)), marker)
+    return items
 
 
 def has_identity(name: str, event: Json) -> bool:

@@ -19,6 +19,9 @@ from .._data.messages import is_models, is_note, with_metadata
 from .._http import Refused
 from .._types import Json
 
+# Items, each with its event unless the server has translated it from another format.
+Found = list[tuple[Json | None, Json]]
+
 FRAMEWORK = "openai_agents"
 # What the server adds to a message.
 STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_at", "created_at", "taken_back"}
@@ -26,6 +29,8 @@ STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_
 UNSTABLE_FIELDS = ("id", "status", "metadata", "created_by", "_agents_tool_description", "_agents_tool_title")
 ROLES = ("user", "assistant", "system", "developer")
 CONTENT_TYPES = ("input_text", "input_image", "input_file", "input_audio", "output_text", "refusal")
+# How the IDs of OpenAI's messages and calls begin. They are optional in a request.
+BOUND_IDS = ("msg_", "fc_", "ctc_")
 # The note that holds an item which the server cannot read, such as an encrypted one.
 OPAQUE = "data-agents-item"
 
@@ -110,13 +115,10 @@ async def to_items(chat: Chat, events: list[Json]) -> list[Json]:
     return [item for _, item in await with_events(chat, events)]
 
 
-async def with_events(chat: Chat, events: list[Json]) -> list[tuple[Json | None, Json]]:
-    """The items, each with its event unless the server has translated it from another format.
-
-    Those of a window are shared with later reads, so they must not be changed.
-    """
+async def with_events(chat: Chat, events: list[Json]) -> Found:
+    """The items of a window are shared with later reads, so they must not be changed."""
     calls: dict[str, str] = {}
-    found: list[tuple[Json | None, Json]] = []
+    found: Found = []
     for group in groups(events):
         if any(derived(event, is_foreign) for event in group):
             query = {"format": "openai-responses", "from_seq": group[0]["seq"], "to_seq": group[-1]["seq"]}
@@ -139,7 +141,7 @@ async def with_events(chat: Chat, events: list[Json]) -> list[tuple[Json | None,
 
 def ordinary_item(event: Json) -> Json | None:
     """The item of an event that needs neither the server nor other events to convert it."""
-    is_special = event.get("erased") or is_foreign(event) or is_stray(event) or is_rewritten(event)
+    is_special = event.get("erased") or is_foreign(event) or is_rewritten(event)
     return None if is_special else to_item(event, {})
 
 
@@ -174,72 +176,49 @@ def file_content(file: Json) -> Json:
     return {"type": "input_file", **({"file_url": url} if is_url(file) else {"file_data": url, "filename": "file"})}
 
 
-def is_stray(event: Json) -> bool:
-    """Whether a window has turned this result into text."""
-    return bool(event.get("sent_as") == "item" and event["parts"][0]["type"] == "text")
-
-
 def own_fingerprint(event: Json) -> str:
     return fingerprint(to_item(event, {}))
 
 
-def fingerprints(found: list[tuple[Json | None, Json]]) -> list[str]:
+def fingerprints(found: Found) -> list[str]:
     return [
         derived(event, own_fingerprint) if event and derived(event, ordinary_item) else fingerprint(item)
         for event, item in found
     ]
 
 
-async def rejoined(chat: Chat, messages: list[Json]) -> list[Json]:
-    """Restores the calls of a response that also has items of the provider's own, such as a tool search.
-
-    A window ends a round at those. It then leaves out the calls before them, and turns their results into text.
-    """
-    by_seq = {message["seq"]: message for message in messages if "to_seq" not in message}
-    for message in filter(is_stray, messages):
-        if events := await exchange_of(chat, message["seq"]):
-            if is_shortened(message) and events[-1]["parts"][0]["type"] == "function_call_output":
-                events[-1]["parts"][0]["output"] = text_of(message["parts"])
-            by_seq |= {event["seq"]: event for event in events if event is events[-1] or event["seq"] not in by_seq}
-    joined: list[Json] = []
-    restored = sorted(by_seq.keys() - {message["seq"] for message in messages}, reverse=True)
-    for message in messages:
-        while restored and restored[-1] < message["seq"]:
-            joined.append(by_seq[restored.pop()])
-        # The fallback may have made several messages of one seq.
-        joined.append(message if "to_seq" in message or is_rewritten(message) else by_seq[message["seq"]])
-    return joined
-
-
-async def exchange_of(chat: Chat, seq: int) -> list[Json]:
-    """The result at `seq`, its call, and the reasoning that leads to the call. Empty if the user spoke in between."""
-    found: list[Json] = []
-    async with aclosing(chat.events(to_seq=seq, order="desc", include_taken_back=False, limit=20)) as log:
-        async for event in log:
-            item = event["parts"][0] if event.get("sent_as") == "item" else {}
-            if len(found) == 2:
-                return [event, *found] if item.get("type") == "reasoning" else found
-            if event["role"] == "user" or (not found and (event["seq"] != seq or not call_id(item))):
-                break
-            if not found or call_id(item) == call_id(found[0]["parts"][0]):
-                found.insert(0, event)
-    return found if len(found) == 2 else []
-
-
-async def window_items(chat: Chat, window: Json) -> list[tuple[Json | None, Json]]:
-    items = [derived(event, ordinary_item) for event in window["messages"]]
-    if all(items) and all(is_models(b) for a, b in pairwise(items) if a and b and a.get("type") == "reasoning"):
-        return list(zip(window["messages"], cast(list[Json], items), strict=True))
-    found = await with_events(chat, await rejoined(chat, window["messages"]))
+async def window_items(chat: Chat, window: Json) -> Found:
+    messages = window["messages"]
+    items = cast(list[Json], [derived(event, ordinary_item) for event in messages])
+    if all(items) and all(is_models(b) for a, b in pairwise(items) if a.get("type") == "reasoning"):
+        return without_stale_ids(list(zip(messages, items, strict=True)))
+    found = without_stale_ids(await with_events(chat, messages))
     # `omitted` does not count the old results that the policy `auto` cuts.
-    if any(event is None for event, _ in found) and (
-        window.get("omitted") or any(map(is_shortened, window["messages"]))
-    ):
+    if any(event is None for event, _ in found) and (window.get("omitted") or any(map(is_shortened, messages))):
         # The transcript has whole calls and results where the window has shortened them.
         with suppress(Refused):
             shown = {identity(item): item for item in await chat.translated(window) if call_id(item)}
             return [(event, item if event else shown.get(identity(item), item)) for event, item in found]
     return found
+
+
+def without_stale_ids(found: Found, next_seq: int | None = 1) -> Found:
+    """OpenAI rejects an item's ID without the reasoning that has led to it, and reasoning without its item.
+
+    So from a gap in the log to the next reasoning, a response loses its IDs, and the reasoning right before them.
+    """
+    kept: Found = []
+    is_stale = False
+    for event, item in found:
+        follows = event and event["seq"] == next_seq
+        next_seq = event["seq"] + 1 if event and "to_seq" not in event else None
+        is_stale = (is_stale or not follows) and is_models(item) and item.get("type") != "reasoning"
+        while is_stale and kept and kept[-1][0] and str(kept[-1][1].get("id")).startswith("rs_"):
+            kept.pop()
+        if is_stale and event and str(item.get("id")).startswith(BOUND_IDS):
+            item = {name: value for name, value in item.items() if name != "id"}
+        kept.append((event, item))
+    return kept
 
 
 def groups(events: list[Json]) -> Iterator[list[Json]]:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextvars
 import sys
 from contextlib import nullcontext
-from dataclasses import dataclass, field
+from functools import cached_property
 
 from .._adapters import Run, Store
 from .._adapters import events as shared
 from .._adapters.roles import Layout
 from .._data.messages import is_models, is_note, with_metadata
-from .._http import Refused, log
+from .._http import log
+from .._http.errors import ignoring
 from .._model_call.receipts import Receipt, with_receipt
 from .._types import Json
 from . import _items as convert
@@ -22,21 +23,26 @@ saving: contextvars.ContextVar[Run | None] = contextvars.ContextVar("fastpaca_ag
 is_final: contextvars.ContextVar[bool] = contextvars.ContextVar("fastpaca_agents_final", default=False)
 
 
-@dataclass
 class View:
-    """One read of a session."""
+    """One read of a session. It `is_finished` if the log ends with a reply, so no call is open and no message waits."""
 
-    items: list[Json] = field(default_factory=list)
-    fingerprints: list[str] = field(default_factory=list)
-    # How many items the session had saved by then.
-    saved_count: int = 0
-    # What each event was when a window first had it, since later ones may shorten it or replace its files.
-    identities: dict[int, str] = field(default_factory=dict)
-    # The items that look like user messages, but only show where messages are missing.
-    markers: list[Json] = field(default_factory=list)
-    layout: Layout = field(default_factory=Layout)
-    # Whether the SDK has read it, for a run.
-    is_for_run: bool = False
+    def __init__(self, found: convert.Found, window: Json | None = None, *, is_finished: bool = False) -> None:
+        self.found = found
+        self.items = [item for _, item in found]
+        self.fingerprints = convert.fingerprints(found)
+        # The items that look like user messages, but only show where messages are missing.
+        self.markers = [item for event, item in found if event and "to_seq" in event and shared.is_marker(event)]
+        self.layout = Layout.of(window or {})
+        self.is_finished = is_finished
+        # How many items the session had saved by then, and whether the SDK has read it, for a run.
+        self.saved_count = 0
+        self.is_for_run = False
+
+    @cached_property
+    def identities(self) -> dict[int, str]:
+        """What each event was when a window first had it, since later ones may shorten it or replace its files."""
+        named = zip(self.found, self.fingerprints, strict=True)
+        return {e["seq"]: convert.identity(item, name) for (e, item), name in named if e and "to_seq" not in e}
 
 
 class SessionLog:
@@ -62,68 +68,63 @@ class SessionLog:
         # A format would deduplicate by ID, but some model providers give all their items the same one.
         run = saving.get() or Run(self.chat, format=None)
         waiting = run.last_events
-        is_last = bool(items) and items[-1].get("role") == "assistant" and items[-1].get("type") == "message"
-        is_last = is_last and not any(convert.call_id(item) or item.get("role") == "user" for item in items)
-        if is_last:
+        if ends_turn(items):
             # A response without this key was imported.
             items = [*items[:-1], with_metadata(items[-1], **{convert.FRAMEWORK: {"ends_turn": True}})]
-        if is_last and run.end_with(waiting + items):
-            return
-        if is_last and is_final.get() and (version := await run.unlock_with(items)):
-            self.chat.finished_at = version
-        elif waiting or items:
-            with run.saving_results() if any(map(convert.is_result, items)) else nullcontext():
-                appended = await run.append(waiting + list(map(convert.to_event, items))) or {}
-            known = self._last_seq
-            self._last_seq = appended.get("last_seq")
-            before = (self._last_seq or 0) - len(items)
-            if run.reply is None and known is not None and before > known and any(map(is_models, items)):
-                await self._warn_if_overtaken(known + 1, before)
+            if run.end_with(waiting + items):
+                return
+            if is_final.get() and (version := await run.unlock_with(items)):
+                self.chat.finished_at = version
+                return
+        if waiting or items:
+            await self._append(run, waiting, items)
+
+    async def _append(self, run: Run, waiting: list[Json], items: list[Json]) -> None:
+        with run.saving_results() if any(map(convert.is_result, items)) else nullcontext():
+            appended = await run.append(waiting + list(map(convert.to_event, items))) or {}
+        known, self._last_seq = self._last_seq, appended.get("last_seq")
+        before = (self._last_seq or 0) - len(items)
+        if run.reply is None and known is not None and before > known and any(map(is_models, items)):
+            await self._warn_if_overtaken(known + 1, before)
 
     async def _warn_if_overtaken(self, from_seq: int, to_seq: int) -> None:
         """An error would lose the record of tools that have run, since a plain `Runner` saves them only afterwards."""
+        message = "A response follows event %d of %r, which it has not seen. Queueing needs the session's `run`."
         async for event in self.chat.events(from_seq, to_seq, include_taken_back=False):
             if event["role"] == "user" and not is_note(event):
-                log.warning(
-                    "A response follows event %d of %r, which it has not seen. Queueing needs the session's `run`.",
-                    event["seq"],
-                    self.chat.id,
-                )
+                log.warning(message, event["seq"], self.chat.id)
 
     async def flush(self) -> None:
         """Appends the messages that wait for the end of the reply, because they were not its last after all."""
         await self.add([])
 
-    async def read(self, limit: int | None, view: View) -> list[Json]:
+    async def read(self, limit: int | None) -> View:
         await self.flush()
         self._last_seq = None
-        if limit is not None and limit >= 0:
-            return (await convert.to_items(self.chat, await convert.newest(self.chat, limit)))[-limit:]
+        if limit is None or limit < 0:
+            with ignoring("not_found"):
+                return await self._read_window()
+            return View([])
+        events = await convert.newest(self.chat, limit)
+        found = await convert.with_events(self.chat, events)
+        if found and limit != sys.maxsize:
+            found = convert.without_stale_ids(found, events[0]["seq"])
+        return View(found[-limit:], is_finished=is_reply(found))
+
+    async def _read_window(self) -> View:
+        """`over_budget` is no error here: it is about the previous run, and this one brings a new user message."""
         finished_at = self.chat.finished_at
-        # `over_budget` is no error here: it is about the previous run, and this one brings a new user message.
-        try:
-            if self.has_filter and self.store.context_tokens:
-                # Only the filter knows the call, and so the room to plan a summary for. The last one is close.
-                window = await self.chat.guess_window()
-            else:
-                window = await self.chat.read_changes({}, {})
-        except Refused as rejection:
-            if rejection.code != "not_found":
-                raise
-            return []
-        self._last_seq = max((event.get("to_seq") or event["seq"] for event in window["messages"]), default=0)
-        # The server cannot tell which encrypted items belong together, so they are in no window.
-        is_current = window["messages"] and window["messages"][-1]["seq"] == window["version"]
-        is_current = is_current or finished_at == window["version"]
-        if not is_current and any(map(convert.is_opaque, await convert.newest(self.chat, 1))):
-            return await self.read(sys.maxsize, view)
+        # Only the filter knows the call, and so the room to plan a summary for. The last one is close.
+        is_guess = self.has_filter and self.store.context_tokens
+        window = await (self.chat.guess_window() if is_guess else self.chat.read_changes({}, {}))
+        messages = window["messages"]
+        self._last_seq = max((event.get("to_seq") or event["seq"] for event in messages[-1:]), default=0)
+        # A window may lack the end of the log: open calls, and encrypted items, which the server cannot group.
+        has_end = window["version"] in (finished_at, messages[-1]["seq"] if messages else 0)
+        if not has_end and any(map(convert.is_opaque, await convert.newest(self.chat, 1))):
+            return await self.read(sys.maxsize)
         found = await convert.window_items(self.chat, window)
-        view.layout = Layout.of(window)
-        view.fingerprints = convert.fingerprints(found)
-        named = zip(found, view.fingerprints, strict=True)
-        view.identities = {e["seq"]: convert.identity(item, n) for (e, item), n in named if e and "to_seq" not in e}
-        view.markers = [item for event, item in found if event and shared.is_marker(event)]
-        return [item for _, item in found]
+        return View(found, window, is_finished=has_end and (is_reply(found) or not found))
 
     async def pop(self) -> Json | None:
         for event in await convert.newest(self.chat, 1):
@@ -136,9 +137,16 @@ class SessionLog:
         return None
 
     async def clear(self) -> None:
-        try:
+        with ignoring("not_found"):
             await self.chat.erase()
-        except Refused as rejection:
-            if rejection.code != "not_found":
-                raise
         await self.chat.create()
+
+
+def ends_turn(items: list[Json]) -> bool:
+    is_said = bool(items) and items[-1].get("role") == "assistant" and items[-1].get("type") == "message"
+    return is_said and not any(convert.call_id(item) or convert.is_user(item) for item in items)
+
+
+def is_reply(found: convert.Found) -> bool:
+    """Whether the items end with the last one of a run."""
+    return any(event and "ends_turn" in shared.kept_by(convert.FRAMEWORK, event) for event, _ in found[-1:])

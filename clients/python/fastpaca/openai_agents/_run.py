@@ -15,29 +15,17 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from agents import (
-    Agent,
-    AgentHookContext,
-    FunctionTool,
-    ItemHelpers,
-    ModelResponse,
-    OutputGuardrailTripwireTriggered,
-    RunConfig,
-    RunContextWrapper,
-    RunHooks,
-    Runner,
-    RunResultStreaming,
-    RunState,
-    Tool,
-    TResponseInputItem,
-    UserError,
-)
+import agents
+from agents import Agent, ModelResponse, RunConfig, RunContextWrapper, RunHooks, RunResultStreaming, RunState
+from agents.items import TResponseInputItem
+from agents.tool import Tool
 from agents.tool_context import ToolContext
 
 from .._adapters import Run
 from .._adapters.events import digest
 from .._data.messages import is_models
 from .._http import Refused, Unreachable
+from .._http.errors import ignoring
 from .._http.outage import Outage
 from .._model_call.receipts import Receipt, with_receipt
 from .._runtime import Work
@@ -47,7 +35,7 @@ from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reas
 from ._guards import Screen
 from ._input import AWAITS_MODEL, Input, resolved
 from ._items import call_id, identity, is_hosted, is_item, is_result, to_item
-from ._log import SessionLog, is_final, saving
+from ._log import SessionLog, View, is_final, saving
 
 if TYPE_CHECKING:
     from . import FastpacaSession
@@ -76,6 +64,9 @@ class Round:
 
     items: list[Json] = field(default_factory=list)
     resumed: list[str] = field(default_factory=list)
+
+    def is_finished(self) -> bool:
+        return bool(self.items) and self.items[-1].get("role") == "assistant"
 
     def open_calls(self, new: list[Json]) -> list[Json]:
         done = {call_id(item) for item in self.items + new if is_result(item)}
@@ -107,7 +98,9 @@ class AgentRun(RunHooks[Any]):
         self._screen = Screen(self._input, agent, options.get("context"), self._call)
         changes = self._input.callbacks()
         if log.store.context_tokens:
-            settings = changes["model_settings"] = run_settings(agent, self._config, log.store, self._recover)
+            settings, self._input.marks = run_settings(agent, self._config, log.store, self._recover)
+            changes["model_settings"] = settings
+            self._input.own_marks = list(self._input.marks)
             self._input.can_retry = has_recovery(settings)
             self._chat.count_for(model_name(agent, self._config))
         config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
@@ -120,7 +113,8 @@ class AgentRun(RunHooks[Any]):
         self._before_tools: list[Json] = []
         self._saved: set[str] = set()
         self._awaits_model = False
-        self._plain_input: list[Json] | None = None
+        # The items that the run has read ahead, until the SDK asks for them.
+        self._history: list[TResponseInputItem] | None = None
         # The input of the model call in progress. A retry sends the same list.
         self._sent: list[Json] | None = None
         self._reported: Exception | None = None
@@ -137,19 +131,19 @@ class AgentRun(RunHooks[Any]):
         self.is_running = True
         current.set(self)
         try:
-            if await await_session_mutation(self._begin(input)):
-                new = ItemHelpers.input_to_new_input_list(cast(Any, input))
-                await self._screen.before_run(cast(list[Json], new))
+            if isinstance(input, RunState):
+                await await_session_mutation(self._resume(input))
+            else:
+                await self._begin(cast(list[Json], agents.ItemHelpers.input_to_new_input_list(input)))
             yield
-        except OutputGuardrailTripwireTriggered:
-            await await_session_mutation(self._screen.after_output_tripwire())
-            raise
-        except UserError as error:
+        except agents.UserError as error:
             # The SDK wraps what a hook raises.
             if isinstance(error.__cause__, Refused | Unreachable):
                 raise error.__cause__ from None
             raise
         except Exception as error:
+            is_before_model = self._sent is None and not self._before_tools
+            await await_session_mutation(self._screen.after_error(error, is_before_model=is_before_model))
             # If the SDK could not retry an overflow, the next run fits.
             with suppress(Exception):
                 await self._recover(error)
@@ -179,63 +173,53 @@ class AgentRun(RunHooks[Any]):
         self._sent[:] = items
         return True
 
-    async def _begin(self, input: RunInput) -> bool:
-        """Takes the turn. Returns whether queued messages may have joined since the last run."""
-        if isinstance(input, RunState):
-            # An outdated approval must not stop the reply of a later turn.
-            self._check_pause(input, await self._call(self._last_round()))
-        elif await self._call(self._lock_finished_turn()):
-            self._skip_callback(input)
-            return False
-        await self._call(self._lock())
-        last = await self._call(self._last_round())
-        if isinstance(input, RunState):
-            self._saved = set(map(identity, last.items))
-            self._awaits_model = getattr(paused_agent(input), "tool_use_behavior", None) == "run_llm_again"
-            self._reasoning_ids = self._reasoning_ids or paused_reasoning_ids(input)
-            if self._check_pause(input, last):
-                await self._save(self._before_tools)
-            self._mark_started(True)
-            return False
-        # The SDK would hide these calls from the model, which might then repeat them.
-        calls = last.open_calls([] if isinstance(input, str) else cast(list[Json], input))
-        await self._store(
-            [
-                {"type": f"{call['type']}_output", "call_id": call["call_id"], "output": INTERRUPTED}
-                for call in calls
-                if call["type"] in ("function_call", "custom_tool_call") and not call.get("async")
-            ],
-            awaits_model=True,
-        )
-        if not calls and last.items and last.items[-1].get("role") == "assistant":
-            self._skip_callback(input)
-        return True
-
-    def _skip_callback(self, input: str | list[TResponseInputItem]) -> None:
-        """After a finished turn, no input is a retry. For any callback, the SDK would copy and index the history."""
-        new = cast(list[Json], ItemHelpers.input_to_new_input_list(input))
-        if self._input.is_plain(new):
+    async def _begin(self, new: list[Json]) -> None:
+        await await_session_mutation(self._call(self._lock()))
+        # The history mostly shows that the last turn has finished, which saves a read of the log's end.
+        self._log.view = None
+        self._history = await self.get_items(self._input.limit)
+        view = self._log.view or View([])
+        if not (view.is_finished or await await_session_mutation(self._close_round(new))):
+            if await self._screen.before_run(new):
+                self._history = None
+        elif self._input.is_plain(new):
+            # After a finished turn, no input is a retry. For any callback, the SDK would copy and index the history.
             config = self.options["run_config"]
             (vars(config) if isinstance(config, RunConfig) else config)["session_input_callback"] = None
-            self._plain_input = new
+            self._input.begin(view, new)
 
-    async def _lock_finished_turn(self) -> bool:
-        """Takes the turn, if nothing has happened since this process has finished the last one."""
-        version = self._chat.finished_at
-        if version is not None and self._run.reply is None:
-            with suppress(Refused):
-                await self._run.lock(version)
-                return True
-        return False
+    async def _close_round(self, new: list[Json]) -> bool:
+        """Answers the calls that an earlier run has left open. Returns whether the last turn had finished."""
+        last = await self._call(self._last_round())
+        # The SDK would hide these calls from the model, which might then repeat them.
+        calls = last.open_calls(new)
+        results = [
+            {"type": f"{call['type']}_output", "call_id": call["call_id"], "output": INTERRUPTED}
+            for call in calls
+            if call["type"] in ("function_call", "custom_tool_call") and not call.get("async")
+        ]
+        if results:
+            self._history = None
+            await self._store(results, awaits_model=True)
+        return not calls and last.is_finished()
+
+    async def _resume(self, state: RunState[Any]) -> None:
+        # An outdated approval must not stop the reply of a later turn.
+        self._check_pause(state, await self._call(self._last_round()))
+        await self._call(self._lock())
+        last = await self._call(self._last_round())
+        self._saved = set(map(identity, last.items))
+        self._awaits_model = getattr(paused_agent(state), "tool_use_behavior", None) == "run_llm_again"
+        self._reasoning_ids = self._reasoning_ids or paused_reasoning_ids(state)
+        if self._check_pause(state, last):
+            await self._save(self._before_tools)
+        self._mark_started(True)
 
     async def _lock(self) -> None:
-        try:
-            await self._run.lock()
-        except Refused as rejection:
-            if rejection.code != "not_found":
-                raise
-            await self._chat.sync([], format="openai-responses", metadata=self._metadata, base_version=0, partial=True)
-            await self._run.lock()
+        with ignoring("not_found"):
+            return await self._run.lock()
+        await self._chat.sync([], format="openai-responses", metadata=self._metadata, base_version=0, partial=True)
+        await self._run.lock()
 
     async def _end(self) -> None:
         async with self._saving:
@@ -249,10 +233,9 @@ class AgentRun(RunHooks[Any]):
                 if not is_item(event):
                     continue
                 has_response = any(call_id(item) and not is_result(item) for item in last.items)
-                is_finished = last.items and last.items[-1].get("role") == "assistant"
                 item = to_item(event, {})
                 is_answer = event["role"] == "tool" and not is_hosted(item)
-                if event["role"] == "user" or (is_answer and (has_response or is_finished)):
+                if event["role"] == "user" or (is_answer and (has_response or last.is_finished())):
                     break
                 last.items.insert(0, item)
         return last
@@ -307,7 +290,7 @@ class AgentRun(RunHooks[Any]):
     @asynccontextmanager
     async def streamed(self, agent: Agent[Any], input: RunInput) -> AsyncIterator[RunResultStreaming]:
         async with self.holding_the_turn(input):
-            result = Runner.run_streamed(agent, input, **self.options)
+            result = agents.Runner.run_streamed(agent, input, **self.options)
             try:
                 yield result
             finally:
@@ -352,12 +335,11 @@ class AgentRun(RunHooks[Any]):
     # The SDK's `Session`.
 
     async def get_items(self, limit: int | None = None) -> list[TResponseInputItem]:
+        history, self._history = self._history, None
+        if history is not None and limit == self._input.limit:
+            return history
         with self._outage.shared():
-            items = await self._session.get_items(limit)
-        if self._plain_input is not None:
-            self._input.begin(self._plain_input)
-            self._plain_input = None
-        return items
+            return await self._session.get_items(limit)
 
     async def add_items(self, items: list[TResponseInputItem]) -> None:
         await await_session_mutation(self._screen.before_saving(cast(list[Json], items)))
@@ -417,16 +399,16 @@ class AgentRun(RunHooks[Any]):
 
     async def on_tool_end(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool, result: object) -> None:
         call = context.tool_call if isinstance(context, ToolContext) else None
-        if isinstance(tool, FunctionTool) and call is not None:
+        if isinstance(tool, agents.FunctionTool) and call is not None:
             # An error message does not fit the tool's schema. The SDK saves it later.
-            with suppress(UserError):
+            with suppress(agents.UserError):
                 item = result_item(tool, call, result)
                 if self._screen.guards_results(agent):
                     self._screen.unchecked[call.call_id] = item["output"]
                 await self._save([item])
         await self._hooks.on_tool_end(context, agent, tool, result)
 
-    async def on_agent_start(self, context: AgentHookContext[Any], agent: Agent[Any]) -> None:
+    async def on_agent_start(self, context: agents.AgentHookContext[Any], agent: Agent[Any]) -> None:
         self._input.agent_starts = True
         await self._hooks.on_agent_start(context, agent)
 
