@@ -130,3 +130,25 @@ def test_a_missing_id_or_prefix_is_rejected(fastpaca):
         with pytest.raises((TypeError, ValueError)):
             langchain(fastpaca, None, {"user": "ana"}, "Hello", has_middleware=has_middleware, has_saver=True)
     assert list(fastpaca.conversations()) == []
+
+
+@pytest.mark.parametrize("option", ["owned_by", "others"])
+def test_pydantic_ai_warns_if_messages_cannot_know_the_owner(fastpaca, caplog, option):
+    history = FastpacaHistory(fastpaca, **{option: lambda ctx: ctx.deps})
+    Agent(TestModel(), capabilities=[history]).run_sync("Hello", conversation_id="chat", deps={"user": "ana"})
+    assert history.messages_sync("chat", owned_by={"user": "ana"}) and not caplog.text
+    assert history.messages_sync("chat") and "messages(id, owned_by=" in caplog.text
+
+
+@pytest.mark.parametrize("others", [None, lambda ctx: None])
+@pytest.mark.parametrize("owned_by", [{"user": "ana"}, lambda ctx: {"user": "ana"}])
+def test_pydantic_ai_offers_no_recall_of_other_chats_if_that_is_off(fastpaca, caplog, owned_by, others):
+    history = FastpacaHistory(fastpaca, owned_by=owned_by, others=others)
+    agent = Agent(model := TestModel(), tools=[history.recall_others_tool()], capabilities=[history])
+    agent.run_sync("Hello", conversation_id="chat")
+    assert not model.last_model_request_parameters.function_tools and not caplog.text
+    fastpaca.put("other", metadata={"user": "ben"})
+    with pytest.raises(Refused, match="not_owner"):
+        agent.run_sync("Hello", conversation_id="other")
+    with pytest.raises(ValueError, match="owned_by"):
+        Agent(model, capabilities=[FastpacaHistory(fastpaca, others=others)]).run_sync("Hello", conversation_id="other")

@@ -586,3 +586,32 @@ async def test_another_capability_may_choose_the_history_for_a_run(fp):
     shop.agent = Agent(FunctionModel(shop.respond), capabilities=[Choosing()])
     await shop.run("Hi.")
     assert await shop.log() == ["Hi.", "Done."]
+
+
+@pytest.mark.parametrize("priority", ["asap", "when_idle"])
+@pytest.mark.parametrize("cause", ["queued message", "long result", "new window"])
+@pytest.mark.asyncio
+async def test_what_a_hook_enqueues_in_a_further_call_stays_out_of_the_run(fastpaca, cause, priority):
+    steps = []
+
+    async def remind(ctx, request):
+        steps.append(ctx.run_step)
+        if cause == "new window" and len(steps) == 1:
+            chat.append({"role": "user", "content": "And?"})
+        # It adds no more once the model has replied.
+        if "Done." not in words(ctx.messages):
+            ctx.enqueue(m.UserPromptPart("Be brief."), priority=priority)
+        return request
+
+    limits = {"context_tokens": 3_000, "output_tokens": 100}
+    chat = fastpaca.conversation("chat", "openai-chat", **limits)
+    chat.append({"role": "user", "content": "Hello."}, {"role": "assistant", "content": "Hi."})
+    script = [["read"]] * (cause == "long result")
+    shop = Shop(fastpaca, *script, capabilities=[Hooks(before_model_request=remind)], **limits)
+    shop.agent.tool_plain(name="read")(lambda amount: "stock " * 9_000)
+    if cause == "queued message":
+        chat.append({"role": "user", "content": "And?"})
+    await shop.run("Read.")
+    assert len(steps) > len(shop.inputs)
+    # Each model request before the reply has enqueued it once.
+    assert str(shop.inputs[-1]).count("Be brief.") <= (await shop.log()).count("Be brief.") == 1 + len(script)

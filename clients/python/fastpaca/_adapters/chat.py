@@ -120,6 +120,9 @@ class Chat(AsyncConversation[Any]):
             return Expansion(self._others, nowhere, False, unavailable)
         return Expansion(self._others, find, any(map(is_rewritten, window)), unavailable)
 
+    def warn_once(self, topic: str, message: str) -> None:
+        self._http.warn_once(topic, message)
+
     def warn_of_references(self, items: list[Json], remedy: str) -> None:
         """For a model's input that no expansion has seen."""
         if not self._others.is_off and self.expansion(in_json, [], set()).references(items):

@@ -24,11 +24,7 @@ from pydantic_ai import (
 )
 from pydantic_ai import messages as m
 from pydantic_ai.agent import AbstractAgent
-from pydantic_ai.capabilities import (
-    AbstractCapability,
-    CapabilityOrdering,
-    CombinedCapability,
-)
+from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering, CombinedCapability
 from pydantic_ai.models import Model
 from pydantic_ai.output import OutputSpec
 from pydantic_ai.toolsets import AbstractToolset
@@ -49,6 +45,7 @@ __all__ = ["FastpacaHistory", "RunOptions"]
 
 OnResult = Callable[[AgentRunResult[Any]], object]
 OfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any]]
+OptionalOfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
 Prompt = str | Sequence[m.UserContent] | None
 
 
@@ -77,9 +74,11 @@ class FastpacaHistory(AbstractCapability[Any]):
     With `context_tokens`, each model request fits that size, including its instructions, tools and output.
     `owned_by`, or what it returns for a run, is metadata that a new conversation gets and an existing one must have.
     `others`, likewise, is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
+    If it is `None`, which needs `owned_by`, the model lacks that tool.
     What `conversation_metadata` returns for a run is merged into its conversation's metadata.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
+    With `trials=False`, hooks are called only when the framework calls them.
     """
 
     def __init__(
@@ -90,19 +89,21 @@ class FastpacaHistory(AbstractCapability[Any]):
         prefix: str = "",
         redact_guarded: bool = False,
         guard_errors: Sequence[type[Exception]] = (),
+        trials: bool = True,
         conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
         owned_by: OfRun = OMITTED,
-        others: OfRun = OMITTED,
-        others_except: OfRun = OMITTED,
+        others: OptionalOfRun = OMITTED,
+        others_except: OptionalOfRun = OMITTED,
         **options: Unpack[ChatOptions],
     ) -> None:
         _framework.check()
         given = {"owned_by": owned_by, "others": others, "others_except": others_except}
-        of_run = {name: value for name, value in given.items() if callable(value)}
+        # `None` is valid only beside the owner, which may depend on the run.
+        of_run = {name: x for name, x in given.items() if callable(x) or (x is None and callable(owned_by))}
         fixed = {name: value for name, value in given.items() if value is not OMITTED and name not in of_run}
         settings = cast(ConversationOptions, options | fixed)
         self._store = Store(
-            client, summarise, settings, prefix, redact_guarded=redact_guarded, guard_errors=guard_errors
+            client, summarise, settings, prefix, redact_guarded=redact_guarded, guard_errors=guard_errors, trials=trials
         )
         self._setup = Setup(self._store, conversation_metadata, of_run)
         self._is_bound = False
@@ -164,7 +165,9 @@ class FastpacaHistory(AbstractCapability[Any]):
             chat = self._setup.owned_conversation(ctx)
             return await self._store.run(chat.recall_others(arguments, max_tokens=max_tokens))
 
-        return Tool.from_schema(recall, other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), takes_ctx=True)
+        tool = Tool.from_schema(recall, other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), takes_ctx=True)
+        tool.prepare = lambda ctx, offered: offered if self._setup.owned_conversation(ctx).offers_recall() else None
+        return tool
 
     @classmethod
     def get_serialization_name(cls) -> None:
@@ -200,6 +203,9 @@ class FastpacaHistory(AbstractCapability[Any]):
 
     async def _messages(self, conversation_id: str, owner: OwnerOption) -> list[m.ModelMessage]:
         chat = self._store.conversation(self._store.id_of(conversation_id), owner)
+        if self._setup.of_run.keys() & {"owned_by", "others"} and not (owner.get("owned_by") or owner.get("others")):
+            message = "messages() returns anybody's chat, since the owner is a function of the run."
+            chat.warn_once("no_owner", f"{message} Pass it too, as in messages(id, owned_by={{'user': user_id}}).")
         return to_messages(await since(chat, lambda _: False), conversation_id)
 
     def _text(

@@ -19,8 +19,9 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
     """`messages` have the run's system prompts."""
     parameters = request.model_request_parameters
     settings = settings_of(request)
-    prompts = [p for x in messages for p in x.parts if isinstance(p, m.SystemPromptPart) and p.timestamp != FROM_LOG]
-    texts = [part.content for part in prompts] + [part.content for part in parameters.instruction_parts or []]
+    prompts = [part for message in messages for part in message.parts if isinstance(part, m.SystemPromptPart)]
+    texts = [part.content for part in prompts if part.timestamp != FROM_LOG]
+    texts += [part.content for part in parameters.instruction_parts or []]
     tools = [
         {"name": tool.name, "description": tool.description or "", "parameters": tool.parameters_json_schema}
         for tool in parameters.declared_tool_defs.values()
@@ -46,12 +47,12 @@ def places(messages: list[m.ModelMessage]) -> Iterator[Place]:
             yield Place(vars(part), "content", True, part.tool_name)
 
 
-def enable_cache(request: ModelRequestContext, store: Store) -> None:
-    """Caches the conversation, unless the application has decided on that."""
+def enable_cache(request: ModelRequestContext, store: Store) -> bool:
+    """Caches the conversation, and returns true, unless the application has decided on that."""
     settings: Json = dict(settings_of(request))
     has_breakpoints = request.model.system == "anthropic" or store.is_claude(request.model.model_name)
-    if not has_breakpoints or "cache" in settings:
-        return
+    if not (store.context_tokens and has_breakpoints) or "cache" in settings:
+        return False
     ttl = store.cache_ttl
     added: Any = {"cache": ttl or True}
     # Pydantic AI ignores `cache` if there is a setting of the provider's own.
@@ -62,6 +63,7 @@ def enable_cache(request: ModelRequestContext, store: Store) -> None:
             # A longer lifetime must not follow a shorter one.
             added[f"{provider}_cache_messages"] = ttl if ttl and lifetimes == {"1h"} else True
     request.model_settings = (request.model_settings or {}) | added
+    return True
 
 
 def settings_of(request: ModelRequestContext) -> ModelSettings:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import traceback
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
 from enum import Enum, auto
 from typing import Any
 
-from pydantic_ai import Agent, RetryModelRequest, RunContext, ToolDefinition, UserPromptNode
+from pydantic_ai import Agent, RetryModelRequest, RunContext, Tool, ToolDefinition, UserPromptNode
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import (
     AbstractCapability,
@@ -20,6 +21,7 @@ from pydantic_ai.capabilities import (
     WrapperCapability,
 )
 from pydantic_ai.models import ModelRequestContext
+from pydantic_ai.models.function import FunctionModel
 
 from .._adapters.versions import assume, importing, unsupported, verify
 
@@ -51,6 +53,14 @@ NOT_GUARDS = ("fastpaca", "pydantic_ai", "pydantic_graph", "asyncio", "anyio")
 READ_BY = ("pydantic_ai.agent", "pydantic_ai.run", "pydantic_ai.result")
 # These functions call the other handlers of events.
 HANDLED_BY = {"on_event", "_run_handler"}
+# The fields of a run's context in which hooks leave work for the run. Older versions lack some.
+OUTBOXES = (
+    "pending_messages",
+    "_appended_messages",
+    "_compaction_requests",
+    "_event_stream_buffer",
+    "_pending_immediate_dispatches",
+)
 
 
 class Source(Enum):
@@ -168,20 +178,22 @@ def result_request(ctx: RunContext[Any], call: m.ToolCallPart, tool: ToolDefinit
     return m.ModelRequest([result, *(part for part in added if isinstance(part, m.UserPromptPart))], run_id=ctx.run_id)
 
 
+def detached(ctx: RunContext[Any], **changes: Any) -> RunContext[Any]:
+    """For a further call of hooks. The messages, events and compactions that they ask for do not enter the run."""
+    empty = {name: type(value)() for name in OUTBOXES if (value := getattr(ctx, name, None)) is not None}
+    return replace(ctx, **empty, **changes)
+
+
 async def run_guards(ctx: RunContext[Any], request: ModelRequestContext) -> ModelRequestContext:
     """Runs the history processors and the `before_model_request` hooks again. The run's messages stay as they are."""
     if (root := ctx.root_capability) is None:
         raise RuntimeError(unsupported(PACKAGES, "the run does not reveal its capabilities"))
-    # The framework has already noted where the new messages begin in this list.
-    messages = list(ctx.messages)
-    try:
-        # In older versions, `before_model_request` runs the processors.
-        if has_processors(ctx) and not hasattr(root, "_before_model_request_step"):
-            ctx.messages[:] = await root.process_history(ctx, list(request.messages))
-            request.messages = list(ctx.messages)
-        return await root.before_model_request(ctx, request)
-    finally:
-        ctx.messages[:] = messages
+    ctx = detached(ctx, messages=list(ctx.messages))
+    # In older versions, `before_model_request` runs the processors.
+    if has_processors(ctx) and not hasattr(root, "_before_model_request_step"):
+        ctx.messages[:] = await root.process_history(ctx, list(request.messages))
+        request.messages = list(ctx.messages)
+    return await root.before_model_request(ctx, request)
 
 
 def stated_media_type(file: m.FileUrl) -> str | None:
@@ -203,10 +215,15 @@ async def probe() -> None:
         await probe_guards(with_processor)
     await probe_tools()
     await probe_errors()
-    await probe_failed_hook()
     loaded = VercelAIAdapter.load_messages([UIMessage(id="m1", role="user", parts=[TextUIPart(text="Hello")])])
     assume(ui_id(loaded[0]) == "m1" and loaded[0].run_id is None, "a browser's messages can be recognised")
     assume(stated_media_type(m.ImageUrl("a", media_type="image/gif")) == "image/gif", "a file keeps its media type")
+
+
+def untraced(model: FunctionModel, **options: Any) -> Agent[Any, Any]:
+    agent = Agent(model, **options)
+    agent.instrument = False
+    return agent
 
 
 def asking(text: str) -> list[m.ModelMessage]:
@@ -219,8 +236,6 @@ def asked(messages: Sequence[m.ModelMessage]) -> str:
 
 async def probe_guards(with_processor: bool) -> None:
     """Each guard adds its name to the prompt."""
-    from pydantic_ai.models.function import FunctionModel
-
     guards = "processor hook" if with_processor else "hook"
     window = asking("window")
     sent: list[str] = []
@@ -262,24 +277,21 @@ async def probe_guards(with_processor: bool) -> None:
             raise RetryModelRequest if isinstance(error, ConnectionError) else error
 
     processors = [ProcessHistory[Any](lambda messages: asking(f"{asked(messages)} processor"))] * with_processor
-    agent = Agent(FunctionModel(respond), capabilities=[*processors, Hooks(before_model_request=hook), Outermost()])
-    agent.instrument = False
+    agent = untraced(FunctionModel(respond), capabilities=[*processors, Hooks(before_model_request=hook), Outermost()])
     await agent.run("prompt")
     assume(sent == [f"attempt-0 {guards}", f"attempt-1 {guards}"], "it can run the guards once more on a new window")
 
 
 async def probe_tools() -> None:
-    from pydantic_ai.models.function import FunctionModel
-
     steps: list[str] = []
+    pay = m.ToolCallPart("pay")
 
-    async def pay() -> str:
+    async def run_tool() -> str:
         steps.append("tool")
         return "paid"
 
     async def respond(messages: list[m.ModelMessage], _: object) -> m.ModelResponse:
-        call = m.ToolCallPart("final_result", {"response": 1}) if "tool" in steps else m.ToolCallPart("pay")
-        return m.ModelResponse([call])
+        return m.ModelResponse([m.ToolCallPart("final_result", {"response": 1}) if "tool" in steps else pay])
 
     class Spy(AbstractCapability[Any]):
         async def before_node_run(self, ctx: RunContext[Any], *, node: Any) -> Any:
@@ -288,50 +300,31 @@ async def probe_tools() -> None:
 
         async def wrap_tool_execute(self, ctx: RunContext[Any], *, args: Any, handler: Any, **named: Any) -> Any:
             steps.extend(["call"] if named["call"] in ctx.messages[-1].parts else [])
-            steps.append(result := await handler(args))
-            return result
+            try:
+                await handler(args)
+            except ConnectionError as error:
+                steps.extend(failed_after(named["call"], error))
 
-    agent = Agent(FunctionModel(respond), tools=[pay], output_type=int, capabilities=[Spy()])
-    agent.instrument = False
-    result = await agent.run("prompt")
-    assume(steps == ["prompt", "call", "tool", "paid"], "it sees a call before its tool runs, and then its result")
+        async def after_tool_execute(self, ctx: RunContext[Any], **named: Any) -> Any:
+            raise ConnectionError
+
+    tools = [Tool(run_tool, name="pay")]
+    result = await untraced(FunctionModel(respond), tools=tools, output_type=int, capabilities=[Spy()]).run("prompt")
+    assume(steps[:3] == ["prompt", "call", "tool"], "it sees a call before its tool runs")
+    assume(steps[3:] == ["paid"], "it can keep a result at which a hook has failed")
     last = result.all_messages()[-1].parts[-1]
     assume(getattr(last, "content", None) == FINAL_RESULT, "an output tool has a fixed result")
 
 
 async def probe_errors() -> None:
-    from pydantic_ai.models.function import FunctionModel
-
     async def stream(*_: object) -> AsyncIterator[str]:
         yield "Half"
         # As in a provider's SDK, which is another package than this.
         json.loads("")
 
-    agent = Agent(FunctionModel(stream_function=stream))
-    agent.instrument = False
     try:
-        async with agent.run_stream_events("prompt") as events:
+        async with untraced(FunctionModel(stream_function=stream)).run_stream_events("prompt") as events:
             async for _ in events:
                 pass
     except ValueError as error:
         assume(source_of(error) is Source.RUN, "it can tell a provider's error from a guard's")
-
-
-async def probe_failed_hook() -> None:
-    from pydantic_ai.models.function import FunctionModel
-
-    call = m.ToolCallPart("pay")
-
-    async def pay() -> str:
-        return "paid"
-
-    async def fail(ctx: RunContext[Any], /, **named: Any) -> Any:
-        raise ConnectionError
-
-    model = FunctionModel(lambda *_: m.ModelResponse([call]))
-    agent = Agent(model, tools=[pay], capabilities=[Hooks(after_tool_execute=fail)])
-    agent.instrument = False
-    try:
-        await agent.run("prompt")
-    except ConnectionError as error:
-        assume(failed_after(call, error) == ["paid"], "it can keep a result at which a hook has failed")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
@@ -39,21 +40,12 @@ from .._model_call.recovery import Recovery
 from .._recall import other_chats
 from .._recall.excerpts import bypassing
 from .._runtime import Work
+from . import _framework as framework
 from ._call import describe, enable_cache, places
-from ._framework import (
-    Source,
-    failed_after,
-    has_processors,
-    is_failure,
-    is_from_preparing,
-    result_request,
-    source_of,
-    stated_media_type,
-    ui_id,
-)
+from ._framework import Source
 from ._guards import Screen
 from ._loads import loaded, without_old_removals
-from ._messages import copies, say_the_same, storable
+from ._messages import copies, prompts_of, say_the_same, storable
 from ._roles import lay_out
 from ._run import Drift, Recorder
 from ._turn import after_last_response
@@ -71,12 +63,14 @@ class Setup:
     store: Store
     metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
     # The options `owned_by`, `others` and `others_except`, as far as they depend on the run.
-    of_run: Mapping[str, Callable[[RunContext[Any]], Mapping[str, Any]]]
+    of_run: Mapping[str, Any]
     runs: dict[object, RunHistory] = field(default_factory=dict)
 
-    def owned_conversation(self, ctx: RunContext[Any]) -> Chat:
-        of_run = {name: option(ctx) for name, option in self.of_run.items()}
-        return self.store.conversation(self.store.id_of(ctx.conversation_id), of_run)
+    def owned_conversation(self, ctx: RunContext[Any], run: RunHistory | None = None) -> Chat:
+        """The tools of a run share its check of the owner."""
+        of_run = {name: option and option(ctx) for name, option in self.of_run.items()}
+        invocation = run or next(reversed(callers.get()), None)
+        return self.store.conversation(self.store.id_of(ctx.conversation_id), of_run, invocation)
 
 
 class Outgoing(NamedTuple):
@@ -112,6 +106,8 @@ class RunHistory(AbstractCapability[Any]):
         self._prepared: list[m.ModelMessage] | None = None
         # After a rejection of that request: how the window for the next attempt differs.
         self._retry: Drift | None = None
+        # Whether the adapter has added cache breakpoints to a request.
+        self._is_cached = False
         self._outage = Outage()
         self._unavailable: set[str] = set()
         self._tool_errors: list[BaseException] = []
@@ -131,12 +127,11 @@ class RunHistory(AbstractCapability[Any]):
         if is_inside_tool or run_key(ctx) in self._setup.runs:
             self._is_nested = True
             return await handler()
-        self._chat = self._setup.owned_conversation(ctx)
+        self._chat = self._setup.owned_conversation(ctx, self)
         if self._setup.of_run:
             await self._setup.store.run(self._chat.check_owner(creates=True))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
-        run = Run(self._chat, metadata=metadata or None)
-        self._recorder = recorder = Recorder(run, ctx.run_id, ctx.conversation_id)
+        self._recorder = recorder = Recorder(Run(self._chat, metadata=metadata), ctx.run_id, ctx.conversation_id)
         self._screen = Screen(recorder.writer, recorder.changes, recorder.request, self._do)
         self.is_running = True
         self._setup.runs[run_key(ctx)] = self
@@ -157,33 +152,36 @@ class RunHistory(AbstractCapability[Any]):
     async def close(self, error: BaseException | None = None) -> None:
         if self.is_running:
             self.is_running = False
-            source = Source.RUN if error is None or error in self._tool_errors else source_of(error)
+            source = Source.RUN if error is None or error in self._tool_errors else framework.source_of(error)
             self._outage.is_ending |= error is not None and source is Source.READER
             await self._do(self._recorder.close(self._messages, error, source))
 
     async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
-        if not (self.is_running and isinstance(node, UserPromptNode)):
-            # The first node replaces the list.
-            self._messages = ctx.messages
-            if self.is_running and (final := getattr(node, "final_result", None)):
-                self._recorder.output_call = final.tool_call_id
-            return node
+        if self.is_running and isinstance(node, UserPromptNode):
+            return await self._open(ctx, node)
+        # The first node replaces the list.
+        self._messages = ctx.messages
+        if self.is_running and (final := getattr(node, "final_result", None)):
+            self._recorder.output_call = final.tool_call_id
+        return node
+
+    async def _open(self, ctx: RunContext[Any], node: UserPromptNode[Any, Any]) -> UserPromptNode[Any, Any]:
+        """Gives the run the history that it continues."""
         answers = node.deferred_tool_results
         given = list(ctx.messages)
-        has_history = bool(ctx.messages)
         await self._do(self._recorder.open(given, node.user_prompt is not None, answers is not None))
-        turn = self._recorder.turn
+        turn = self._recorder.writer.turn
         ctx.messages[:] = turn.history
-        for part in (part for message in turn.history for part in message.parts if isinstance(part, m.UserPromptPart)):
+        for part in prompts_of(turn.history):
             part.content = await self._with_files(part.content)
         if node.user_prompt is not None:
             node.user_prompt = await self._with_files(node.user_prompt)
         # A browser's history has no loads, and is replaced by the turn's.
-        is_from_log = not has_history or any(map(ui_id, given))
+        is_from_log = not given or any(map(framework.ui_id, given))
         if is_from_log and (turn.history or node.user_prompt is not None):
             earlier = await self._do(self._recorder.earlier_parts())
             ctx.messages[:0] = [m.ModelRequest(earlier)] if earlier else []
-        if ctx.messages and not has_history and ctx.agent is not None:
+        if ctx.messages and not given and ctx.agent is not None:
             # Pydantic AI adds system prompts only to an empty history.
             ctx.messages.insert(0, m.ModelRequest(await ctx.agent.system_prompt_parts(deps=ctx.deps, usage=ctx.usage)))
         return replace(node, deferred_tool_results=without(answers, turn.answered)) if answers is not None else node
@@ -207,7 +205,7 @@ class RunHistory(AbstractCapability[Any]):
         self._recovery = self._chat.recovery()
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
-        await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
+        await self._do(self._recorder.before_hooks(ctx.messages, framework.has_processors(ctx), call))
         await self._screen.before_hooks(ctx, request_context)
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]), list(request))
@@ -218,7 +216,7 @@ class RunHistory(AbstractCapability[Any]):
                 await self._do(self._recovery.succeeded())
             return response
         except Exception as error:
-            if not (self._prepared or self._retry) or is_from_preparing(error):
+            if not (self._prepared or self._retry) or framework.is_from_preparing(error):
                 await self._screen.after_error(ctx, request_context, error, prepares=self._prepared is not None)
             raise
         finally:
@@ -236,14 +234,16 @@ class RunHistory(AbstractCapability[Any]):
         expansion = self._chat.expansion(places, self._recorder.window.events, self._unavailable)
         if self._prepared is None:
             drift = self._retry or await self._after_hooks(ctx, request_context, self._outgoing)
-            if not self._retry and await self._do(expansion.needs_new_window(request_context.messages)):
+            is_replaced = bool(self._retry) or await self._do(expansion.needs_new_window(request_context.messages))
+            if is_replaced and not self._retry:
                 drift = await self._do(self._recorder.read_again(drift))
-            request_context = await self._with_last_window(ctx, request_context, drift)
+            may_repeat = is_replaced or self._chat.has_trials
+            request_context = await self._with_last_window(ctx, request_context, drift, may_repeat)
             self._prepared = request_context.messages
         request_context.messages = without_old_removals(await self._do(expansion.of(self._prepared)), offered)
         lay_out(request_context, self._recorder.window.layout)
-        if self._setup.store.context_tokens:
-            enable_cache(request_context, self._setup.store)
+        if not self._recorder.window.is_uncached:
+            self._is_cached |= enable_cache(request_context, self._setup.store)
         return request_context
 
     async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> Drift:
@@ -260,12 +260,12 @@ class RunHistory(AbstractCapability[Any]):
         return Drift.ADDED if await self._screen.before_model(ctx, request) else drift
 
     async def _with_last_window(
-        self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift
+        self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift, may_repeat: bool
     ) -> ModelRequestContext:
         """The window may have moved since the guards have seen it, because the input was stored or a call failed."""
         recorder = self._recorder
         recorder.window.is_rewritten = storable(request.messages) != self._expected
-        if not (recorder.window.is_rewritten or drift is Drift.ADDED):
+        if not (recorder.window.is_rewritten or (drift is Drift.ADDED and may_repeat)):
             if drift is not Drift.NONE:
                 request.messages = recorder.request(request.messages)
             return request
@@ -273,7 +273,11 @@ class RunHistory(AbstractCapability[Any]):
         expected = copies(storable(window))
         # The window may have changed only because it now has the hooks' own masks.
         if drift in (Drift.CHANGED, Drift.ADDED) and not say_the_same(storable(request.messages), expected):
-            request = await self._screen.repeat(ctx, request, window)
+            if may_repeat:
+                request = await self._screen.repeat(ctx, request, window)
+            else:
+                # Only the hooks' own result has their masks. If it is too long, the retry gets the new window.
+                request.messages = [*request.messages, *self._screen.joined()]
         # Hooks that have changed only the new input have changed the log too.
         recorder.window.is_rewritten = not say_the_same(storable(request.messages), expected)
         return request
@@ -283,7 +287,7 @@ class RunHistory(AbstractCapability[Any]):
     ) -> m.ModelResponse:
         if self._outgoing is None:
             raise error
-        if not (drift := await self._do(self._recorder.after_error(self._recovery, error))):
+        if not (drift := await self._do(self._recorder.after_error(self._recovery, error, self._is_cached))):
             raise self._recovery.error
         self._prepared = None
         self._retry = drift
@@ -304,6 +308,7 @@ class RunHistory(AbstractCapability[Any]):
         self._messages = ctx.messages
         if not await self._do(self._recorder.before_tool(ctx.messages, call, self._outgoing is not None)):
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
+        as_request = functools.partial(framework.result_request, ctx, call, tool_def)
         token = callers.set((*callers.get(), self))
         try:
             with bypassing(call.tool_name != other_chats.NAME):
@@ -311,15 +316,15 @@ class RunHistory(AbstractCapability[Any]):
         except Exception as error:
             self._tool_errors.append(error)
             returned = [self._returned[call.tool_call_id]] if call.tool_call_id in self._returned else []
-            if is_failure(error) and (found := failed_after(call, error) or returned):
-                whole, notice = (result_request(ctx, call, tool_def, value) for value in (found[0], guards.WITHHELD))
+            if framework.is_failure(error) and (found := framework.failed_after(call, error) or returned):
+                whole, notice = as_request(found[0]), as_request(guards.WITHHELD)
                 await self._do(self._recorder.after_failed_hook(call, whole, notice, error))
             raise
         finally:
             self._returned.pop(call.tool_call_id, None)
             callers.reset(token)
         if not isinstance(result, ToolDenied):
-            await self._do(self._recorder.after_tool(call, result_request(ctx, call, tool_def, result)))
+            await self._do(self._recorder.after_tool(call, as_request(result)))
         return result
 
     async def after_tool_execute(self, ctx: RunContext[Any], *, call: m.ToolCallPart, result: Any, **_: Any) -> Any:
@@ -333,7 +338,7 @@ class RunHistory(AbstractCapability[Any]):
         chat = store.conversation(self.chat_id)
         for at, item in enumerate(content):
             if isinstance(item, m.FileUrl) and (file := await store.run(chat.linked_file(item.url))):
-                content[at] = m.BinaryContent(file[0], media_type=stated_media_type(item) or file[1])
+                content[at] = m.BinaryContent(file[0], media_type=framework.stated_media_type(item) or file[1])
                 prompt = content
         return prompt
 

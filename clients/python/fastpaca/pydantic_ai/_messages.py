@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import uuid
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timezone
@@ -38,7 +38,7 @@ def is_input(part: object) -> TypeGuard[m.UserPromptPart | m.RetryFeedbackPart |
 
 def is_stored(part: object) -> TypeGuard[m.ToolReturnPart | m.UserPromptPart | m.RetryFeedbackPart | m.CapabilityPart]:
     """The other parts of a request, such as system prompts and changes of tools, describe only the current run."""
-    return isinstance(part, m.ToolReturnPart) or is_input(part)
+    return isinstance(part, (m.ToolReturnPart, m.UserPromptPart)) or is_input(part)
 
 
 def response_parts(response: m.ModelResponse) -> list[Json]:
@@ -74,14 +74,13 @@ def request_events(
     The data of capabilities is stored with the last prompt, so that a turn still begins with one event.
     """
     check_parts(request)
-    results = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in open_calls]
+    results = [result for result in results_of([request]) if result.tool_call_id in open_calls]
     for result in results:
         extras = tool_content if result is results[-1] else []
         content = result_parts(result) + [item for extra in extras for item in prompt_parts(extra)]
         stored = shared.tool_result(result.tool_call_id, result.tool_name, content, result.outcome != "success")
         yield to_event("tool", [stored], replace(request, parts=[result, *extras], instructions=None))
-    prompts = [p for p in request.parts if isinstance(p, m.UserPromptPart) and p.timestamp != FROM_LOG]
-    prompts = [prompt for prompt in prompts if prompt not in tool_content]
+    prompts = [p for p in prompts_of([request]) if p.timestamp != FROM_LOG and p not in tool_content]
     for part in request.parts:
         if isinstance(part, m.UserPromptPart) and part in prompts:
             parts = [each for each in request.parts if each is part or (part is prompts[-1] and is_data(each))]
@@ -102,9 +101,8 @@ def edit_of(old: Json, message: m.ModelMessage) -> Json:
     if isinstance(message, m.ModelResponse):
         event = response_event(message)
     else:
-        calls = [part.tool_call_id for part in message.parts if isinstance(part, m.ToolReturnPart)]
-        content = [part for part in message.parts if isinstance(part, m.UserPromptPart) and calls]
-        event = next(request_events(message, calls, content))
+        calls = [result.tool_call_id for result in results_of([message])]
+        event = next(request_events(message, calls, prompts_of([message]) if calls else []))
     kept = old["metadata"][FRAMEWORK] | event["metadata"][FRAMEWORK]
     return {"role": event["role"], "content": event["content"], "metadata": old["metadata"] | {FRAMEWORK: kept}}
 
@@ -132,7 +130,7 @@ def content_parts(content: Sequence[object]) -> Iterator[Json]:
 
 
 def to_messages(events: list[Json], conversation_id: str | None) -> list[m.ModelMessage]:
-    return arranged(map(clone, converted(events)), conversation_id)
+    return arranged(clone(converted(events)), conversation_id)
 
 
 def converted(events: list[Json]) -> list[m.ModelMessage]:
@@ -140,30 +138,29 @@ def converted(events: list[Json]) -> list[m.ModelMessage]:
     return list(filter(None, shared.converted(events, to_message)))
 
 
-def arranged(stored: Iterable[m.ModelMessage], conversation_id: str | None) -> list[m.ModelMessage]:
+def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
+    """The log has the results of a round in the order in which they were ready."""
+    places = []
+    # For each call's ID: the position of its response, and its own position there.
+    calls: dict[str | None, tuple[int, int]] = {}
+    for at, message in enumerate(stored):
+        if isinstance(message, m.ModelResponse):
+            calls |= {call.tool_call_id: (at, number) for number, call in enumerate(message.tool_calls, 1)}
+        places.append(calls.get(call_of(message), (at, 0)))
+    return [stored[at] for at in sorted(range(len(stored)), key=places.__getitem__)]
+
+
+def arranged(stored: list[m.ModelMessage], conversation_id: str | None) -> list[m.ModelMessage]:
     """Results are stored one by one as tools finish, and return as one request, in call order."""
     messages: list[m.ModelMessage] = []
-    # For each call's ID: the request that follows the call, and the call's position in its response.
-    rounds: dict[str, tuple[m.ModelRequest, int]] = {}
-    results: list[tuple[int, m.ModelRequest, m.ModelRequest]] = []
-    for message in stored:
-        if isinstance(message, m.ModelResponse):
-            following = m.ModelRequest([])
-            rounds |= {call.tool_call_id: (following, at) for at, call in enumerate(message.tool_calls)}
-            messages += [message, following]
-        elif isinstance(first := message.parts[0], m.ToolReturnPart) and first.tool_call_id in rounds:
-            following, position = rounds[first.tool_call_id]
-            results.append((position, following, message))
-        else:
-            messages.append(message)
-    for _, following, result in sorted(results, key=lambda found: found[0]):
-        parts_so_far = [*following.parts, *result.parts]
-        following.parts = sorted(parts_so_far, key=lambda part: not isinstance(part, m.ToolReturnPart))
-        following.run_id = result.run_id
-        following.timestamp = result.timestamp
-    for message in messages:
+    for message in in_call_order(stored):
+        if call_of(message):
+            earlier = messages.pop().parts if messages and call_of(messages[-1]) else []
+            parts: list[Any] = sorted([*earlier, *message.parts], key=lambda p: not isinstance(p, m.ToolReturnPart))
+            message = m.ModelRequest(parts, run_id=message.run_id, timestamp=message.timestamp)
         message.conversation_id = conversation_id
-    return [message for message in messages if message.parts or isinstance(message, m.ModelResponse)]
+        messages.append(message)
+    return messages
 
 
 def to_message(event: Json, role: str, parts: list[Json]) -> m.ModelMessage | None:
@@ -171,7 +168,8 @@ def to_message(event: Json, role: str, parts: list[Json]) -> m.ModelMessage | No
         return parsed(original)
     if original := shared.shortened(FRAMEWORK, event):
         return parsed(original) if role == "user" else rebuilt_response(parts, event, original)
-    return message if (message := rebuilt(role, parts, event)).parts else None
+    message = plain_response(parts, event) if role == "assistant" else plain_request(role, parts, event)
+    return message if message.parts else None
 
 
 def parsed(original: Json) -> m.ModelMessage:
@@ -183,8 +181,7 @@ def parsed(original: Json) -> m.ModelMessage:
 
 def rebuilt_response(parts: list[Json], event: Json, original: Json) -> m.ModelMessage:
     """A response that the window has changed, with its signatures, and its reasoning unless that was left out."""
-    response = rebuilt("assistant", parts, event)
-    assert isinstance(response, m.ModelResponse)
+    response = plain_response(parts, event)
     signed = {part["tool_call_id"]: part for part in original["parts"] if part["part_kind"] == "tool-call"}
     for call in response.tool_calls:
         call.provider_name = signed.get(call.tool_call_id, {}).get("provider_name")
@@ -195,17 +192,17 @@ def rebuilt_response(parts: list[Json], event: Json, original: Json) -> m.ModelM
     return replace(thoughts, parts=[*thoughts.parts, *response.parts])
 
 
-def rebuilt(role: str, parts: list[Json], event: Json) -> m.ModelMessage:
+def plain_response(parts: list[Json], event: Json) -> m.ModelResponse:
+    said = [
+        m.TextPart(p["text"]) if "text" in p else m.ToolCallPart(p["toolName"], p["input"], p["toolCallId"])
+        for p in parts
+    ]
+    state: m.ModelResponseState = "interrupted" if event["metadata"].get("interrupted") else "complete"
+    return m.ModelResponse(said, timestamp=FROM_LOG if shared.is_marker(event) else time_of(event), state=state)
+
+
+def plain_request(role: str, parts: list[Json], event: Json) -> m.ModelRequest:
     time = FROM_LOG if role == "system" or shared.is_marker(event) else time_of(event)
-    if role == "assistant":
-        said = [
-            m.TextPart(part["text"])
-            if "text" in part
-            else m.ToolCallPart(part["toolName"], part["input"], part["toolCallId"])
-            for part in parts
-        ]
-        state: m.ModelResponseState = "interrupted" if event["metadata"].get("interrupted") else "complete"
-        return m.ModelResponse(said, timestamp=time, state=state)
     request: list[m.ModelRequestPart] = []
     files = files_of(parts)
     for part in parts:
@@ -240,9 +237,18 @@ def time_of(event: Json) -> datetime:
     return datetime.fromisoformat(written.replace("Z", "+00:00")) if written else FROM_LOG
 
 
+def prompts_of(messages: Sequence[m.ModelMessage]) -> list[m.UserPromptPart]:
+    return [part for message in messages for part in message.parts if isinstance(part, m.UserPromptPart)]
+
+
+def results_of(messages: Sequence[m.ModelMessage]) -> list[m.ToolReturnPart]:
+    return [part for message in messages for part in message.parts if isinstance(part, m.ToolReturnPart)]
+
+
 def call_of(message: m.ModelMessage) -> str | None:
     """The ID of the call that a stored result answers."""
-    return next((part.tool_call_id for part in message.parts[:1] if isinstance(part, m.ToolReturnPart)), None)
+    first = message.parts[0] if message.parts else None
+    return first.tool_call_id if isinstance(first, m.ToolReturnPart) else None
 
 
 def merged(messages: Sequence[m.ModelMessage]) -> list[m.ModelMessage]:
@@ -273,7 +279,7 @@ def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -
             elif not is_stored(part) and getattr(part, "timestamp", None) != FROM_LOG:
                 after.setdefault(anchor if anchor in present else None, []).append(part)
 
-    result: list[m.ModelMessage] = []
+    result: list[Any] = []
     due = after.pop(None, [])
     for message in stored:
         if isinstance(message, m.ModelResponse):
@@ -287,7 +293,8 @@ def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -
             elif is_stored(part) or getattr(part, "timestamp", None) == FROM_LOG:
                 parts += [*due, part]
                 due = after.pop(part.timestamp, []) if is_stored(part) else []
-        result.append(replace(message, parts=[*parts, *due]))
+        result += copies([message])
+        result[-1].parts = [*parts, *due]
         due = []
     return [*result, m.ModelRequest(due)] if due else result
 
@@ -310,9 +317,9 @@ def storable(messages: Sequence[m.ModelMessage]) -> list[object]:
     return [p for x in messages for p in x.parts if isinstance(x, m.ModelResponse) or is_stored(p)]
 
 
-def copies(parts: list[Any]) -> list[object]:
+def copies(parts: list[Any]) -> list[Any]:
     """Like `copy.copy` of each, in a fraction of the time."""
-    new: list[object] = [object.__new__(type(part)) for part in parts]
+    new: list[Any] = [object.__new__(type(part)) for part in parts]
     for copy, part in zip(new, parts, strict=True):
         copy.__dict__.update(part.__dict__)
     return new

@@ -8,18 +8,18 @@ from itertools import takewhile
 from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
-from .._adapters.roles import OPENING, Layout
+from .._adapters.roles import Layout, opened
 from ._messages import FROM_LOG, merged
 
 
 class Parts:
-    """The dialect of responses, and of requests that have one part."""
+    """The dialect of responses, and of requests that have one part. Any request with a prompt is the user's."""
 
     def role(self, message: m.ModelMessage) -> str | None:
         if isinstance(message, m.ModelResponse):
             return "assistant"
-        roles = {m.SystemPromptPart: "system", m.UserPromptPart: "user", m.ToolReturnPart: "tool"}
-        return next((role for kind, role in roles.items() if isinstance(message.parts[0], kind)), None)
+        roles = {m.UserPromptPart: "user", m.SystemPromptPart: "system", m.ToolReturnPart: "tool"}
+        return next((role for kind, role in roles.items() for part in message.parts if isinstance(part, kind)), None)
 
     def text(self, message: m.ModelMessage) -> str:
         return str(getattr(message.parts[0], "content", ""))
@@ -47,7 +47,7 @@ def lay_out(request: ModelRequestContext, layout: Layout) -> None:
     if layout.rule is None or (layout.rule == "joined" and not layout.is_cut):
         # For Bedrock, Pydantic AI adds an opening of its own.
         if layout.needs_opening and request.model.system != "bedrock":
-            request.messages = opened(request.messages)
+            request.messages = merged(opened(request.messages, Parts()))
         return
     single: list[m.ModelMessage] = []
     for message in request.messages:
@@ -59,15 +59,6 @@ def lay_out(request: ModelRequestContext, layout: Layout) -> None:
     if arranged and isinstance(first := arranged[0], m.ModelRequest):
         arranged[0] = replace(first, parts=with_one_prompt(list(first.parts), request))
     request.messages = arranged
-
-
-def opened(messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
-    """Puts a user message before a response that would come first."""
-    leading = list(takewhile(lambda message: isinstance(message, m.ModelRequest), messages))
-    rest = messages[len(leading) :]
-    if not rest or any(isinstance(part, m.UserPromptPart) for message in leading for part in message.parts):
-        return messages
-    return [*merged([*leading, Parts().make("user", OPENING)]), *rest]
 
 
 def with_one_prompt(parts: list[m.ModelRequestPart], request: ModelRequestContext) -> list[m.ModelRequestPart]:

@@ -5,11 +5,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime
 from enum import Enum, auto
-from itertools import takewhile
+from itertools import filterfalse, takewhile
+from typing import Any
 
 from pydantic_ai import messages as m
 
@@ -20,26 +21,12 @@ from .._data.messages import with_metadata
 from .._http import Refused
 from .._model_call.recovery import Recovery
 from .._types import Json, ModelCall
+from . import _messages as convert
 from ._framework import Source, is_blocked_by
 from ._guards import Changes, Made
 from ._loads import last_loaded, load_parts, preamble_id
-from ._messages import (
-    FRAMEWORK,
-    FROM_LOG,
-    edit_of,
-    is_data,
-    is_input,
-    lost_state,
-    merged,
-    prompt_parts,
-    request_events,
-    response_event,
-    storable,
-    time_of,
-    timestamps,
-    with_unstored,
-)
-from ._turn import ENDS_RUN, Turn, after_last_response, find_turn, is_user
+from ._messages import FRAMEWORK, FROM_LOG, is_data, is_input, prompts_of, results_of, storable, timestamps
+from ._turn import ENDS_RUN, after_last_response, find_turn, is_user
 from ._unsaved import Unsaved
 from ._window import LastWindow
 from ._writer import Writer
@@ -77,10 +64,6 @@ class Recorder:
         # Why no further tool may start.
         self._failure: Exception | None = None
 
-    @property
-    def turn(self) -> Turn:
-        return self.writer.turn
-
     async def open(self, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool) -> None:
         if history or has_answers:
             # Read first, so that a claim notices whatever is appended from now on.
@@ -90,7 +73,7 @@ class Recorder:
             await self._run.lock()
         turn = self.writer.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
         if turn.feedback:
-            await guards.edit(self._chat, turn.feedback[0]["seq"], edit_of(*turn.feedback))
+            await guards.edit(self._chat, turn.feedback[0]["seq"], convert.edit_of(*turn.feedback))
             return await self.open(history, has_prompt, has_answers)
         self.changes.note(turn.history)
         self.window.replaced = turn.replaces
@@ -101,7 +84,7 @@ class Recorder:
     async def earlier_parts(self) -> list[m.ModelRequestPart]:
         """What the framework must know of earlier runs: their loads, and the state that the model still sees."""
         # The first request's window has both, so it is read now if its call can be guessed.
-        if not self.turn.history and (guess := self._chat.last_call()):
+        if not self.writer.turn.history and (guess := self._chat.last_call()):
             self.window.read_for = guess
             await self.writer.read_window()
             self._is_read_ahead = True
@@ -110,7 +93,7 @@ class Recorder:
             return load_parts(names)
         if not self._is_read_ahead:
             await self.writer.read_window()
-        given = timestamps(self.turn.history)
+        given = timestamps(self.writer.turn.history)
         data = [part for message in self.window.kept() for part in message.parts if is_data(part)]
         return [*load_parts(names), *(clone(part) for part in data if part.timestamp not in given)]
 
@@ -135,7 +118,7 @@ class Recorder:
             with self._run.probing() as probed:
                 await self.writer.write(unsaved.pop())
             if is_early and call not in unsaved.round.early:
-                piece = response_event(m.ModelResponse([call], run_id=self._run_id))
+                piece = convert.response_event(m.ModelResponse([call], run_id=self._run_id))
                 await self.writer.write([unsaved.round.as_piece(piece)])
                 unsaved.round.add_early(call)
         except Exception as error:
@@ -150,7 +133,7 @@ class Recorder:
 
     async def after_tool(self, call: m.ToolCallPart, result: m.ModelRequest) -> None:
         """Stores the result before any guard of the next request has seen it, because the process may die first."""
-        content = [part for part in result.parts if isinstance(part, m.UserPromptPart)]
+        content = prompts_of([result])
         events = self.unsaved.events([result], content)
         round = self.unsaved.round
         round.stored_content += [part.content for part in content]
@@ -162,10 +145,8 @@ class Recorder:
         self, call: m.ToolCallPart, result: m.ModelRequest, notice: m.ModelRequest, error: Exception
     ) -> None:
         """The hooks around a tool cannot be asked again, so the model gets the notice."""
-        content = [part for part in result.parts if isinstance(part, m.UserPromptPart)]
-        kept = guards.unchecked(
-            self._chat, error, next(request_events(result, [call.tool_call_id], content))["content"]
-        )
+        whole = next(convert.request_events(result, [call.tool_call_id], prompts_of([result])))
+        kept = guards.unchecked(self._chat, error, whole["content"])
         events = self.unsaved.events([notice])
         with self._run.saving_results():
             try:
@@ -192,7 +173,7 @@ class Recorder:
             await self.writer.read_window()
         self._is_read_ahead = False
         if not unsaved.response_end:
-            may_be_stored = self.turn.is_repeated or self.writer.has_written
+            may_be_stored = self.writer.turn.is_repeated or self.writer.has_written
             unsaved.drop_stored(timestamps(self.window.kept()) if may_be_stored else set())
 
     async def after_hooks(self, messages: list[m.ModelMessage], call: ModelCall, made: Made) -> Drift:
@@ -205,21 +186,23 @@ class Recorder:
         self.changes.has_new_results = False
         is_changed |= await self.changes.store(made)
         is_changed |= await writer.release()
-        await self._run.check()
-        if is_changed:
-            await writer.read_window()
-        if lost := lost_state(self.window.kept(), messages):
+        with self._run.probing() as probed:
+            if is_changed:
+                await writer.read_window()
+        await self._run.check(probed)
+        if lost := convert.lost_state(self.window.kept(), messages):
             await writer.write(self.unsaved.events([m.ModelRequest(lost, run_id=self._run_id)]))
             await writer.read_window()
         await self._check_window(messages[-1])
         return self._drift(seen, len(events)) or (Drift.NONE if is_as_given else Drift.INPUT)
 
-    async def after_error(self, recovery: Recovery, error: Exception) -> Drift | None:
+    async def after_error(self, recovery: Recovery, error: Exception, is_cached: bool) -> Drift | None:
         """Reads a shorter or plainer window. Returns `None` if that could not help."""
         window = self.window
         seen = window.events
         # A guard that hides something in tool results would not find them once they are text.
         skips = ["text"] if window.is_rewritten else []
+        skips += [] if is_cached else ["uncached"]
         plainer = await self._chat.retry(recovery, error, window.receipt.get("receipt"), *window.read_for, skips=skips)
         if not plainer:
             return None
@@ -240,15 +223,15 @@ class Recorder:
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """The window, followed by the input that is not stored yet."""
         self.changes.note(kept := self.window.clones(), are_stored=True)
-        request = with_unstored([*kept, *self.unsaved.messages], messages)
+        request = convert.with_unstored([*kept, *self.unsaved.messages], messages)
         if self.window.waiting_results():
             # Hooks that check only the newest message must also meet the results of a failed run.
             start = after_last_response(request)
-            request[start:] = merged(request[start:])
+            request[start:] = convert.merged(request[start:])
         if isinstance(last := messages[-1], m.ModelResponse):
             # The provider has suspended this response, and continues it now.
             return [*request, last]
-        lost = lost_state(request, messages)
+        lost = convert.lost_state(request, messages)
         if request and isinstance(outgoing := request[-1], m.ModelRequest):
             return [*request[:-1], replace(last, parts=[*outgoing.parts, *lost])]
         return [*request, replace(last, parts=lost)]
@@ -286,7 +269,7 @@ class Recorder:
         """Replaces the unsaved messages by what the hooks have left. Also returns whether that is what they got."""
         unsaved = self.unsaved
         known = timestamps(self.window.kept()) - timestamps(unsaved.messages)
-        adopts = bool(self.turn.adopted) and not self.writer.has_written
+        adopts = bool(self.writer.turn.adopted) and not self.writer.has_written
 
         def is_new(message: m.ModelMessage) -> bool:
             if adopts and message.conversation_id != self._id:
@@ -296,7 +279,8 @@ class Recorder:
                 return message.run_id == self._run_id and not is_stored and message.state != "suspended"
             return message.run_id == self._run_id or message is messages[-1]
 
-        new = [without_prompts(message, known) for message in takewhile(is_new, reversed(messages))][::-1]
+        newest_first = takewhile(is_new, reversed(messages))
+        new = [without(each, lambda part: is_input(part) and part.timestamp in known) for each in newest_first][::-1]
         events = unsaved.events(new)
         if not (adopts or after_last_response(new)):
             # A result that a processor has dropped is stored all the same, since its tool has run.
@@ -321,13 +305,13 @@ class Recorder:
         self.window.check_budget()
         if isinstance(request, m.ModelRequest):
             content = self.unsaved.tool_content(request)
-            prompts = [p for p in request.parts if isinstance(p, m.UserPromptPart) and p not in content]
+            prompts = [prompt for prompt in prompts_of([request]) if prompt not in content]
             # A message of another writer has come from the log, where its parts may have another format.
-            foreign = set(map(time_of, guards.unguarded(FRAMEWORK, self.window.events)))
+            foreign = set(map(convert.time_of, guards.unguarded(FRAMEWORK, self.window.events)))
             newest = next((p for p in reversed(prompts) if p.timestamp != FROM_LOG), None)
-            asked = prompt_parts(newest) if newest and newest.timestamp not in foreign else None
+            asked = convert.prompt_parts(newest) if newest and newest.timestamp not in foreign else None
             # Results before a prompt are the end of a history, which the log overrides.
-            calls = [p.tool_call_id for p in request.parts if isinstance(p, m.ToolReturnPart) and not prompts]
+            calls = [] if prompts else [result.tool_call_id for result in results_of([request])]
             await self._chat.check_turn(FRAMEWORK, self.window.events, asked, calls)
 
     def _final_events(self) -> list[Json]:
@@ -355,20 +339,13 @@ class Recorder:
         if is_cut and is_failure and events:
             events[-1]["metadata"]["interrupted"] = "failed"
         # No hook has accepted the user messages and the data among the rest.
-        events += [event for event in unsaved.events(list(map(without_data, unsaved.messages))) if not is_user(event)]
+        events += filterfalse(is_user, unsaved.events([without(message, is_data) for message in unsaved.messages]))
         if has_reached_tools:
             # A call without a result leaves the window, so the model would not learn that its tool may have run.
             events += unsaved.events([unsaved.round.interrupted()])
         return events
 
 
-def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:
-    if isinstance(message, m.ModelResponse):
-        return message
-    return replace(message, parts=[p for p in message.parts if not (is_input(p) and p.timestamp in known)])
-
-
-def without_data(message: m.ModelMessage) -> m.ModelMessage:
-    if isinstance(message, m.ModelResponse):
-        return message
-    return replace(message, parts=[part for part in message.parts if not is_data(part)])
+def without(message: m.ModelMessage, is_dropped: Callable[[Any], bool]) -> m.ModelMessage:
+    """Drops some parts of a request."""
+    return replace(message, parts=[*filterfalse(is_dropped, message.parts)]) if message.kind == "request" else message

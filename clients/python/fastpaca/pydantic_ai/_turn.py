@@ -19,7 +19,7 @@ from .._data.messages import is_note
 from .._http import Refused, log
 from .._types import Json
 from ._framework import FINAL_RESULT, ui_id
-from ._messages import FRAMEWORK, prompt_parts, time_of, to_messages
+from ._messages import FRAMEWORK, prompt_parts, prompts_of, results_of, time_of, to_messages
 
 # In an event's metadata, next to the original: a run has returned after this event.
 ENDS_RUN = "ends_run"
@@ -86,7 +86,7 @@ async def turn_from_log(chat: Chat, id: str | None, has_prompt: bool, has_answer
 
 async def regenerated(chat: Chat, request: m.ModelMessage) -> Json | None:
     """If no response marks the place of a history, only an equal user message can be regenerated."""
-    said = [prompt_parts(part) for part in request.parts if isinstance(part, m.UserPromptPart)]
+    said = list(map(prompt_parts, prompts_of([request])))
 
     def is_same(event: Json) -> bool:
         return is_user(event) and event["parts"] == said[-1]
@@ -122,22 +122,17 @@ async def continue_after(chat: Chat, id: str | None, turn: Turn, end: list[m.Mod
     turn.answered = {call.tool_call_id for call in response.tool_calls} - turn.open_calls
     if awaits and (missing := turn.answered & unanswered(end)):
         # An earlier attempt has run these tools.
-        parts = [p for p in stored[-1].parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in missing]
+        parts = [result for result in results_of(stored[-1:]) if result.tool_call_id in missing]
         turn.history = [*turn.history, m.ModelRequest(parts)]
 
 
 def feedback_on(results: list[Json], following: list[m.ModelMessage]) -> tuple[Json, m.ModelRequest] | None:
     """`all_messages(output_tool_return_content=...)` replaces the result of the output tool."""
-    outputs = {
-        p["toolCallId"]: e
-        for e in results
-        if FRAMEWORK in e["metadata"]
-        for p in parts_of(e)
-        if p.get("text") == FINAL_RESULT
-    }
+    own = [event for event in results if FRAMEWORK in event["metadata"]]
+    outputs = {p["toolCallId"]: event for event in own for p in parts_of(event) if p.get("text") == FINAL_RESULT}
     for request in takewhile(lambda message: isinstance(message, m.ModelRequest), following):
-        for part in request.parts:
-            if isinstance(part, m.ToolReturnPart) and part.tool_call_id in outputs and part.content != FINAL_RESULT:
+        for part in results_of([request]):
+            if part.tool_call_id in outputs and part.content != FINAL_RESULT:
                 return outputs[part.tool_call_id], m.ModelRequest([part], run_id=request.run_id)
     return None
 
@@ -145,16 +140,14 @@ def feedback_on(results: list[Json], following: list[m.ModelMessage]) -> tuple[J
 async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]) -> Turn:
     """Takes only the new user messages, and results of open calls."""
     end = after_last_response(history)
-    new = [part for request in history[end:] for part in request.parts]
-    prompts = [part for part in new if isinstance(part, m.UserPromptPart)]
-    results = [part for part in new if isinstance(part, m.ToolReturnPart)]
+    prompts, results = prompts_of(history[end:]), results_of(history[end:])
     # The adapter has removed them, unless the application lets the browser set them.
     system = [part for part in history[0].parts if isinstance(part, m.SystemPromptPart)]
-    asked = max((at for at in range(end) if asks(history[at]) and ui_id(history[at])), default=None)
+    asked = max((at for at in range(end) if prompts_of([history[at]]) and ui_id(history[at])), default=None)
     asked_id = None if asked is None else ui_id(history[asked])
 
     turn = Turn([], message_id=ui_id(history[-1]) if prompts else None)
-    if end and prompts and not await has_events(chat):
+    if end and prompts and not await since(chat, lambda _: True):
         log.warning(
             "%r is empty, but the browser has sent earlier messages. The model does not get them, since a browser can "
             "forge them. To keep them, import the chat before its next turn.",
@@ -211,11 +204,6 @@ async def open_round(chat: Chat, id: str | None, asked_id: str | None, sent: lis
     return found if is_same_turn and is_same_round else None
 
 
-async def has_events(chat: Chat) -> bool:
-    async with aclosing(chat.events(limit=1)) as events:
-        return await anext(events, None) is not None
-
-
 def resumed(events: list[Json], id: str | None) -> Turn:
     """Continues the turn that the log ends with."""
     history = to_messages(events, id)
@@ -270,8 +258,7 @@ def has_failed(event: Json) -> bool:
 
 
 def unanswered(messages: Sequence[m.ModelMessage]) -> set[str]:
-    results = {p.tool_call_id for message in messages for p in message.parts if isinstance(p, m.ToolReturnPart)}
-    return set(call_ids(messages)) - results
+    return set(call_ids(messages)) - {result.tool_call_id for result in results_of(messages)}
 
 
 def call_ids(messages: Sequence[m.ModelMessage]) -> list[str]:
@@ -279,11 +266,7 @@ def call_ids(messages: Sequence[m.ModelMessage]) -> list[str]:
 
 
 def after_last_response(messages: Sequence[m.ModelMessage]) -> int:
-    return max((at for at, message in enumerate(messages, 1) if isinstance(message, m.ModelResponse)), default=0)
-
-
-def asks(message: m.ModelMessage) -> bool:
-    return any(isinstance(part, m.UserPromptPart) for part in message.parts)
+    return next((at for at in range(len(messages), 0, -1) if isinstance(messages[at - 1], m.ModelResponse)), 0)
 
 
 def is_user(event: Json) -> bool:

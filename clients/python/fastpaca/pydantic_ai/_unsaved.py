@@ -10,7 +10,7 @@ from itertools import takewhile
 from pydantic_ai import messages as m
 
 from .._types import Json
-from ._messages import FRAMEWORK, is_input, request_events, response_event
+from ._messages import FRAMEWORK, is_input, prompts_of, request_events, response_event, results_of
 from ._round import Round
 from ._turn import after_last_response
 from ._window import LastWindow
@@ -69,7 +69,7 @@ class Unsaved:
                 continue
             request = message if content else self._without_stored_content(message)
             events += request_events(request, self.round.open, content or self.tool_content(request))
-            self.round.open -= {part.tool_call_id for part in request.parts if isinstance(part, m.ToolReturnPart)}
+            self.round.open -= {result.tool_call_id for result in results_of([request])}
         for event in events:
             event["metadata"][FRAMEWORK] |= self.loaded
         return events
@@ -81,8 +81,8 @@ class Unsaved:
 
     def tool_content(self, request: m.ModelRequest) -> list[m.UserPromptPart]:
         """The `content` of each `ToolReturn`, which looks like a user prompt that follows the results."""
-        prompts = [part for part in request.parts if isinstance(part, m.UserPromptPart)]
-        if not any(isinstance(part, m.ToolReturnPart) for part in request.parts):
+        prompts = prompts_of([request])
+        if not results_of([request]):
             return []
         if request.run_id is None:
             # Pydantic AI has merged the results with the next run's prompt.
@@ -110,7 +110,7 @@ class Unsaved:
     def _unstored(self, request: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:
         assert isinstance(request, m.ModelRequest)
         request = self._without_stored_content(request)
-        held = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in self.round.open]
+        held = [result for result in results_of([request]) if result.tool_call_id in self.round.open]
         stored = [] if held else self.tool_content(request)
         prompts = [p for p in request.parts if is_input(p) and p.timestamp not in known and p not in stored]
         return replace(request, parts=[*held, *prompts])

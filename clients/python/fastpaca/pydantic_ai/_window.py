@@ -27,6 +27,8 @@ class LastWindow:
         self.events: list[Json] = []
         self.version = 0
         self.layout = Layout()
+        # Whether a provider has rejected the adapter's cache breakpoints.
+        self.is_uncached = False
         self.receipt: Receipt = {}
         self._over_budget: Json | None = None
         # The first event that the run's first write will replace. The run gets no message from there on.
@@ -43,6 +45,7 @@ class LastWindow:
         self._over_budget = window.get("over_budget")
         self.receipt = receipt_of(window)
         self.layout = Layout.of(window)
+        self.is_uncached = window.get("uncached", False)
 
     def check_budget(self) -> None:
         self._chat.check_budget(self._over_budget)
@@ -99,7 +102,7 @@ class LastWindow:
         """A run reuses its clones until a hook changes them."""
         old = {} if self.is_rewritten else self._clones
         self._clones = {id(message): old.get(id(message)) or (message, clone(message)) for message in self.kept()}
-        return merged(arranged((own for _, own in self._clones.values()), self._id))
+        return merged(arranged([own for _, own in self._clones.values()], self._id))
 
     def _with_times(self, events: list[Json]) -> list[Json]:
         """The run's unstored parts find their place by timestamps, which a rewritten event must therefore keep."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 from .._adapters import Run
 from .._adapters import events as shared
 from .._adapters.run import overtaken, overtakes
-from .._http import ATTEMPTS_MAX, Refused, present
+from .._http import ATTEMPTS_MAX, Refused
+from .._http.errors import ignoring
 from .._types import Json
 from ._messages import FRAMEWORK
 from ._turn import Turn, has_failed, is_finished, is_user, moved_on
@@ -31,20 +32,12 @@ class Writer:
         self._is_marked = False
 
     async def read_version(self) -> None:
-        try:
+        with ignoring("not_found"):
             self.version = (await self._chat.get())["version"]
-        except Refused as rejection:
-            if rejection.code != "not_found":
-                raise
 
     async def read_window(self) -> None:
-        try:
-            window = await self._chat.read_window(*self.window.read_for)
-        except Refused as rejection:
-            if rejection.code != "not_found" or self.has_written:
-                raise
-            return
-        self.use_window(window)
+        with nullcontext() if self.has_written else ignoring("not_found"):
+            self.use_window(await self._chat.read_window(*self.window.read_for))
 
     def use_window(self, window: Json) -> None:
         self.window.use(window)
@@ -74,12 +67,9 @@ class Writer:
         said = max((at for at, event in enumerate(events) if event["role"] == "assistant"), default=len(events))
         await self.write(events[:said])
         if events[said:] and not self.run.end_with(events[said:]):
-            try:
+            # The server has stored the text of a stopped reply.
+            with ignoring("reply_ended"):
                 await self.write(events[said:])
-            except Refused as rejection:
-                # The server has stored the text of the stopped reply.
-                if rejection.code != "reply_ended":
-                    raise
 
     async def begin_turn(self, events: list[Json]) -> None:
         """The run's first write, which may replace a turn or continue one."""
@@ -150,15 +140,13 @@ class Writer:
     async def _append(self, events: list[Json]) -> None:
         """Without a reply, nothing keeps a user message from coming between a request and its response."""
         version = self.version if self.run.reply is None and events[0]["role"] == "assistant" else None
-        for attempt in range(1, ATTEMPTS_MAX + 1):
-            try:
-                await self.run.append(events, **present(if_version=version if attempt < ATTEMPTS_MAX else None))
+        for _ in range(0 if version is None else ATTEMPTS_MAX - 1):
+            with ignoring("conflict"):
+                await self.run.append(events, if_version=version)
                 return
-            except Refused as rejection:
-                if rejection.code != "conflict" or version is None:
-                    raise
             version = (await self._chat.get())["version"]
             await self._check_not_overtaken()
+        await self.run.append(events)
 
     async def _check_not_overtaken(self) -> None:
         seen = max((event.get("to_seq") or event["seq"] for event in self.window.events), default=0)

@@ -12,9 +12,8 @@ from typing import NamedTuple
 from pydantic_ai import messages as m
 
 from ..._adapters import Chat, guards
-from ..._adapters.events import is_whole
 from ..._types import Json
-from .._messages import FRAMEWORK, call_of, time_of
+from .._messages import call_of, time_of
 from .._turn import since
 from .._window import LastWindow
 from .edits import Logged, Replacement
@@ -65,9 +64,9 @@ class Changes:
         self.note(log.messages)
         # Another writer's edit takes precedence over them, and over what the hooks have made of an older window.
         foreign = log.foreign_keys()
-        stale = {x["seq"] for x in events if not is_whole(FRAMEWORK, x)} - {x["seq"] for x in made.window}
         changes = [*in_window, *((key, piece) for key, piece in in_run if key not in foreign)]
         new = self._replacements(log, {key: piece for key, piece in changes if self._is_change(key, piece)}, made)
+        stale = log.foreign_seqs - {event["seq"] for event in made.window}
         verdicts = [verdict for verdict in log.verdicts(new, self._run_id) if verdict.seq not in stale]
         await guards.carry_out(self._chat, verdicts)
         for key, piece in found:
@@ -89,14 +88,17 @@ class Changes:
 
     async def withhold(self) -> None:
         """Replaces the `blocked` results of the last round by a notice. The calls stay answered."""
-        blocked = self.blocked
-        log = Logged(await guards.last_turn(self._chat) if blocked else [])
+        if not self.blocked:
+            return
+        log = Logged(turn := await guards.last_turn(self._chat))
+        # Without a trial, a block names its text only if the hooks have met nothing else, and all of that.
+        is_certain = self._chat.has_trials or not (guards.unseen(turn)[1:] or self._window.shortened_calls())
         notices = {}
         for call, old in log.results.items():
             result = old.parts[0]
-            if call in blocked and isinstance(result, m.ToolReturnPart) and result.outcome != "interrupted":
-                notice = m.ToolReturnPart(result.tool_name, guards.WITHHELD, call)
-                notices[id(old)] = Replacement(m.ModelRequest([notice], run_id=old.run_id), blocked[call])
+            if call in self.blocked and isinstance(result, m.ToolReturnPart) and result.outcome != "interrupted":
+                notice = m.ModelRequest([m.ToolReturnPart(result.tool_name, guards.WITHHELD, call)], run_id=old.run_id)
+                notices[id(old)] = Replacement(notice, self.blocked[call], is_certain)
         await guards.carry_out(self._chat, log.verdicts(notices, self._run_id))
 
     def _changed(self, *lists: Messages) -> list[tuple[Key, Piece]]:

@@ -12,7 +12,7 @@ from ..._adapters import events as shared
 from ..._adapters import guards
 from ..._adapters.tool_parts import parts_of, with_texts
 from ..._types import Json
-from .._messages import FRAMEWORK, call_of, edit_of, to_message
+from .._messages import FRAMEWORK, call_of, edit_of, in_call_order, to_message
 from .pieces import Key, pieces, words_of
 
 
@@ -29,6 +29,8 @@ class Logged:
 
     def __init__(self, events: list[Json]) -> None:
         self._events = events
+        # Another writer has appended or edited these.
+        self.foreign_seqs = {event["seq"] for event in events if not shared.is_whole(FRAMEWORK, event)}
         steps = [(event, message) for event, message in shared.with_sources(events, to_message) if message]
         self.messages = in_call_order([message for _, message in steps])
         self._by_seq: dict[int, list[m.ModelMessage]] = defaultdict(list)
@@ -42,16 +44,14 @@ class Logged:
                 self.results[call] = message
 
     def foreign_keys(self) -> set[Key]:
-        """Those of the parts that another writer has appended or edited."""
-        events = (event for event in self._events if not shared.is_whole(FRAMEWORK, event))
-        parts = {id(part) for event in events for message in self._by_seq[event["seq"]] for part in message.parts}
+        parts = {id(part) for seq in self.foreign_seqs for message in self._by_seq[seq] for part in message.parts}
         return {key for key, piece in pieces(self.messages) if id(piece) in parts}
 
     def verdicts(self, new: Mapping[int, Replacement], run_id: str | None) -> Iterator[guards.Verdict]:
         """`new` has the replacements by the `id` of the old messages."""
         for event in self._events:
             olds = self._by_seq[event["seq"]]
-            if not shared.is_whole(FRAMEWORK, event):
+            if event["seq"] in self.foreign_seqs:
                 yield from self._of_foreign(event, olds, new)
             elif olds and (found := new.get(id(old := olds[0]))):
                 # Results and prompts are new to the hooks, even if an earlier run has stored them.
@@ -75,15 +75,3 @@ class Logged:
         stop = next((each.stop for each in found if each and each.stop), None)
         parts = with_texts(event["parts"], texts, is_mask=not stop)
         yield guards.Verdict(event["seq"], shared.with_parts(event, parts), stop=stop, is_own=False)
-
-
-def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
-    """The log has the results of a round in the order in which they were ready."""
-    places = []
-    # For each call's ID: the position of its response, and its own position there.
-    calls: dict[str | None, tuple[int, int]] = {}
-    for at, message in enumerate(stored):
-        if isinstance(message, m.ModelResponse):
-            calls |= {call.tool_call_id: (at, number) for number, call in enumerate(message.tool_calls, 1)}
-        places.append(calls.get(call_of(message), (at, 0)))
-    return [stored[at] for at in sorted(range(len(stored)), key=places.__getitem__)]

@@ -17,10 +17,10 @@ from ..._adapters.events import text_of
 from ..._adapters.guards import Stop
 from ..._data.cache import clone
 from ..._types import Json
-from .._messages import time_of
+from .._messages import prompts_of, time_of
 from .._turn import after_last_response
 from .pieces import words_of
-from .trial import LastRound, Trial, prompts_of, words
+from .trial import LastRound, Trial, words
 
 Messages = Sequence[m.ModelMessage]
 Text = m.UserPromptPart | m.ToolReturnPart

@@ -1,4 +1,7 @@
-"""Decides which texts are tried on the hooks at each point of a run, and carries out the verdicts."""
+"""Decides which texts are tried on the hooks at each point of a run, and carries out the verdicts.
+
+Without trials, nothing is tried, and the verdicts are what the hooks visibly do in the real run.
+"""
 
 from __future__ import annotations
 
@@ -10,18 +13,21 @@ from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
 from ..._adapters import guards, trials
+from ..._adapters.events import is_shortened
 from ..._adapters.tool_parts import parts_of
-from ..._http import Refused
+from ..._data.cache import clone
+from ..._http import Refused, log
 from ..._runtime import Work
 from ..._types import Json
 from .._framework import Source, guards_of, has_processors, run_guards, source_of, wraps_run
-from .._messages import FRAMEWORK, call_of, time_of, to_messages
+from .._messages import FRAMEWORK, call_of, prompt_parts, prompts_of, results_of, time_of, to_messages
 from .._turn import after_last_response
 from .._writer import Writer
 from .changes import Changes, Made
-from .edits import Replacement
-from .repeats import drop_repeats, keeping_guarded, newest, taken_for_repeats, unwrap_repeats
-from .trial import RESPONSES, LastRound, Trial, prompts_of
+from .edits import Logged, Replacement
+from .pieces import form
+from .repeats import drop_repeats, keeping_guarded, taken_for_repeats, unwrap_repeats
+from .trial import RESPONSES, Guard, LastRound, Trial
 from .whole import WholeResults
 
 Context = RunContext[Any]
@@ -52,10 +58,15 @@ class Screen:
         self._tried: set[str] = set()
         # Whether that request follows results from before the run, which a failed run's hooks may have changed.
         self._has_earlier_results = False
+        # How many messages of other writers wait in it.
+        self._foreign_count = 0
+        # Without trials, if messages wait: the newest prompts of that request, and by `form` those that hooks changed.
+        self._given: list[m.UserPromptPart] = []
+        self._masks: dict[str, m.UserPromptPart] = {}
 
     async def before_run(self, ctx: Context) -> None:
         """Tries the waiting messages on all hooks, including those around the run."""
-        if not ((hooks := guards_of(ctx)) and self._unpassed(turn := await self._last_turn())):
+        if not ((hooks := self._hooks(ctx)) and self._unpassed(turn := await self._last_turn())):
             return
         if ctx.prompt is None and self._writer.run.is_conditional:
             # An edit changes the version, by which one of several workers gets the turn.
@@ -78,14 +89,24 @@ class Screen:
         """Tries what the hooks of this request would miss, since it is not the newest part."""
         self._tried = set()
         self._has_earlier_results = self._follows_earlier_results()
-        if self._has_lost_results() and guards_of(ctx):
+        if self._has_lost_results() and self._hooks(ctx):
             await self._try_lost_results(ctx, request)
         await self._try_waiting(ctx, request)
+        self._foreign_count = len(self._foreign())
+        is_watched = self._foreign_count and not self._chat.has_trials
+        self._given = clone(newest_prompts(self._request_for(ctx.messages))) if is_watched else []
 
     async def after_error(self, ctx: Context, request: ModelRequestContext, error: Exception, prepares: bool) -> None:
         """After an error before the model's call. `prepares` says that `prepare_model_request` has raised it."""
-        if not isinstance(error, RESPONSES) and source_of(error) is Source.HOOK:
+        if isinstance(error, RESPONSES) or source_of(error) is not Source.HOOK:
+            return
+        if self._chat.has_trials:
             await self._find_blocked(ctx, request, prepares)
+        elif isinstance(error, self._chat.guard_errors):
+            await self._follow_block(ctx, error)
+        elif self._chat.redacts_guarded and (self._changes.has_new_results or self._given):
+            message = "The newest messages of %r stay. If %s is a guard's verdict, list that class in guard_errors."
+            log.warning(message, self._chat.id, type(error).__name__)
 
     def undo_repeats(self, messages: Messages) -> None:
         """Takes out of the newest messages what the hooks have added to them for the second time."""
@@ -97,13 +118,16 @@ class Screen:
     async def after_hooks(self, ctx: Context, request: ModelRequestContext, given: Messages, own: Messages) -> Made:
         """What the hooks have made of the `given` request, also in place, and of the run's `own` messages."""
         window = self._window
-        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
+        trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
         whole = {}
         if window.shortened_calls():
             whole = await self._try_whole(trial, LastRound(given, window.kept()), request.messages)
         doubted = set()
         if self._chat.redacts_guarded and self._has_lost_results():
-            doubted = await taken_for_repeats(trial, LastRound(window.as_read(), window.kept()), request.messages)
+            round = LastRound(window.as_read(), window.kept())
+            is_tried = self._chat.has_trials
+            doubted = await taken_for_repeats(trial, round, request.messages) if is_tried else set(round.results)
+        self._masks = masks_of(self._given, given) | masks_of(self._given, own, is_end=not has_processors(ctx))
         self._tried |= set(whole)
         # A processor replaces the run's messages by what it has made of the window.
         lists, own = ([given, own], []) if has_processors(ctx) else ([given], own)
@@ -111,7 +135,7 @@ class Screen:
 
     async def before_model(self, ctx: Context, request: ModelRequestContext) -> bool:
         """Tries the messages that have joined since the hooks began. Returns whether the window has changed."""
-        has_changed = await self._try_waiting(ctx, request)
+        has_changed = await self._follow_masks(ctx) or await self._try_waiting(ctx, request)
         # The window may have shortened a message that has passed.
         if self._unadmitted(ctx, self._window.events) and self._unadmitted(ctx, await self._last_turn()):
             message = f"a message has joined {self._chat.id!r} that `wrap_run` has not seen"
@@ -127,9 +151,13 @@ class Screen:
         self.undo_repeats(request.messages)
         return request
 
+    def joined(self) -> Messages:
+        """The other writers' user messages that the window has gained since the hooks began."""
+        return to_messages(self._foreign()[self._foreign_count :], None)
+
     async def _try_waiting(self, ctx: Context, request: ModelRequestContext) -> bool:
         """Mostly for messages that have joined while tools held no reply. Returns whether the window has changed."""
-        if not (self._unpassed(self._window.events) and (hooks := guards_of(ctx))):
+        if not (self._unpassed(self._window.events) and (hooks := self._hooks(ctx))):
             return False
         turn = await self._last_turn()
         is_admitted = not self._unadmitted(ctx, turn)
@@ -143,6 +171,29 @@ class Screen:
             raise stop.error or guards.nothing_left(self._chat)
         return bool(found.verdicts)
 
+    async def _follow_masks(self, ctx: Context) -> bool:
+        """Edits the waiting messages that the real hooks have changed. Returns whether there were any."""
+        masks, self._masks = self._masks, {}
+        turn = await self._last_turn() if masks else []
+        verdicts = []
+        for event in self._unpassed(turn):
+            for old in prompts_of(to_messages([event], None)):
+                left = masks.get(form(old), old)
+                if edit := trials.edit_of(event, prompt_parts(old), prompt_parts(left), "ai-sdk"):
+                    verdicts.append(guards.Verdict(event["seq"], trials.with_results(edit)))
+        if any(map(is_shortened, masks.values())):
+            log.warning("A hook has changed a shortened message of %r. The transcript keeps all of it.", self._chat.id)
+        await self._carry_out(ctx, turn, verdicts)
+        return bool(verdicts)
+
+    async def _follow_block(self, ctx: Context, error: Exception) -> None:
+        """After a listed error of the real hooks, which cannot be asked what they object to."""
+        if self._changes.has_new_results:
+            self._changes.blocked = dict.fromkeys(Logged(await self._last_turn()).results, guards.Stop(error))
+        has_input = not self._writer.turn.is_repeated
+        is_whole = not is_shortened(self._given)
+        await self._do(guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=has_input, is_whole=is_whole))
+
     async def _carry_out(self, ctx: Context, turn: list[Json], verdicts: list[guards.Verdict]) -> guards.Stop | None:
         """Edits or removes waiting messages. Returns a stop if that removes the run's own request."""
         if not verdicts:
@@ -153,14 +204,14 @@ class Screen:
 
     async def _find_blocked(self, ctx: Context, request: ModelRequestContext, prepares: bool) -> None:
         """After a hook has failed. The results that are the cause are withheld when the run ends."""
-        trial = Trial(ctx, around_request=guards_of(ctx), request=request, prepares=prepares)
+        trial = Trial(ctx, around_request=self._hooks(ctx), request=request, prepares=prepares)
         round = LastRound(self._request_for(ctx.messages), self._window.kept())
         self._changes.blocked = await trial.of_results(round, are_new=self._changes.has_new_results)
 
     async def _try_lost_results(self, ctx: Context, request: ModelRequestContext) -> None:
         """A guard that checks only the newest part would miss a failed run's results, once a prompt follows them."""
         window = self._window
-        trial = Trial(ctx, around_request=guards_of(ctx), request=request)
+        trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
         lost = {part.get("toolCallId") for event in window.waiting_results() for part in parts_of(event)}
         for back in reversed(range(window.count_pieces())):
             round = LastRound(self._request_for(ctx.messages), window.kept(), back)
@@ -192,8 +243,7 @@ class Screen:
     async def _try_whole(self, trial: Trial, round: LastRound, left: Messages) -> dict[str, Replacement]:
         """After the hooks have passed a round, and `left` this of it."""
         calls = self._window.shortened_calls() - self._tried
-        results = (part for part in newest(left) if isinstance(part, m.ToolReturnPart))
-        passed = {result.tool_call_id: result for result in results if result.tool_call_id in calls}
+        passed = {x.tool_call_id: x for x in results_of(left[after_last_response(left) :]) if x.tool_call_id in calls}
         if not (passed and trial.around_request):
             return {}
         turn = await self._last_turn()
@@ -211,16 +261,42 @@ class Screen:
         """Whether an earlier run has stored some of those."""
         return self._has_earlier_results and any(FRAMEWORK in x["metadata"] for x in self._window.waiting_results())
 
+    def _hooks(self, ctx: Context) -> list[Guard]:
+        """Those that trials may call."""
+        return guards_of(ctx) if self._chat.has_trials else []
+
     async def _last_turn(self) -> list[Json]:
         turn: list[Json] = await self._do(guards.last_turn(self._chat))
         return turn
+
+    def _foreign(self) -> list[Json]:
+        return [x for x in guards.unguarded(FRAMEWORK, self._window.events) if FRAMEWORK not in x["metadata"]]
 
     def _unpassed(self, events: list[Json]) -> list[Json]:
         return trials.unpassed(guards.unguarded(FRAMEWORK, events), self._passed)
 
     def _unadmitted(self, ctx: Context, events: list[Json]) -> list[Json]:
         waiting = trials.unpassed(guards.unguarded(FRAMEWORK, events), self._admitted)
-        return waiting if waiting and any(map(wraps_run, guards_of(ctx))) else []
+        return waiting if waiting and any(map(wraps_run, self._hooks(ctx))) else []
+
+
+def newest_prompts(messages: Messages) -> list[m.UserPromptPart]:
+    return prompts_of(messages[after_last_response(messages) :])
+
+
+def masks_of(given: list[m.UserPromptPart], messages: Messages, *, is_end: bool = False) -> dict[str, m.UserPromptPart]:
+    """The changed prompts, by the `form` of the given ones. With `is_end`, the messages may have only the last one."""
+    left = newest_prompts(messages) if given else []
+    times = [prompt.timestamp for prompt in given]
+    if is_end and [prompt.timestamp for prompt in left] == times[-1:]:
+        given = given[-1:]
+    masks = {}
+    # Only its position identifies a prompt: those of one append have one timestamp, and a hook may make a new one.
+    for old, new in zip(given, left, strict=True) if len(given) == len(left) else ():
+        if new.timestamp == old.timestamp or new.timestamp not in times:
+            new.timestamp = old.timestamp
+            masks[form(old)] = new
+    return {name: new for name, new in masks.items() if name != form(new)}
 
 
 def with_results_of(calls: set[str], messages: Messages) -> Messages:

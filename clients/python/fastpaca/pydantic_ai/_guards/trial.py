@@ -24,8 +24,8 @@ from ..._adapters.events import text_of
 from ..._adapters.guards import Stop
 from ..._data.cache import clone
 from ..._types import Format, Json
-from .._framework import processes_history
-from .._messages import merged, prompt_parts, to_messages
+from .._framework import detached, processes_history
+from .._messages import call_of, merged, prompt_parts, prompts_of, results_of, to_messages
 from .._turn import after_last_response
 
 Guard = AbstractCapability[Any]
@@ -50,14 +50,11 @@ class LastRound:
         start = after_last_response(request[:end])
         self.history = request[:start]
         self._last = cast(m.ModelRequest, request[-1])
-        parts = [part for message in request[start:end] for part in message.parts]
-        self.results: dict[str, Any] = {p.tool_call_id: p for p in parts if isinstance(p, m.ToolReturnPart)}
+        self.results: dict[str, Any] = {result.tool_call_id: result for result in results_of(request[start:end])}
         # A stored result is followed by the `content` of its tool.
-        self.content: dict[str, Sequence[Any]] = {
-            part.tool_call_id: x.parts[1:] for x in window for part in x.parts if isinstance(part, m.ToolReturnPart)
-        }
+        self.content: dict[str, Sequence[Any]] = {call: x.parts[1:] for x in window if (call := call_of(x))}
         later = request[start:]
-        calls = [part.tool_call_id for x in later for part in x.parts if isinstance(part, m.ToolReturnPart)]
+        calls = [result.tool_call_id for result in results_of(later)]
         content = {part.timestamp for id in calls for part in self.content.get(id, ())}
         self.prompts = [part for part in prompts_of(later) if part.timestamp not in content]
 
@@ -138,7 +135,7 @@ class Trial:
         # The timestamp identifies a prompt, but the messages of one append have the same.
         own = replace(given, timestamp=given.timestamp + timedelta(microseconds=1))
         messages = clone([*merged(history), m.ModelRequest([own])])
-        ctx = replace(self.ctx, prompt=given.content, messages=messages, run_step=1)
+        ctx = detached(self.ctx, prompt=given.content, messages=messages, run_step=1)
         if stop := await self._stop(ctx):
             return stop
         same = [part for part in prompts_of(ctx.messages) if part.timestamp == own.timestamp]
@@ -149,7 +146,7 @@ class Trial:
         return prompt_parts(prompts_of([message])[0])
 
     async def of_request(self, messages: list[m.ModelMessage], step: int) -> list[m.ModelMessage] | Stop:
-        ctx = replace(self.ctx, messages=clone(messages), run_step=step)
+        ctx = detached(self.ctx, messages=clone(messages), run_step=step)
         return await self._stop(ctx) or ctx.messages
 
     async def _stop(self, ctx: RunContext[Any]) -> Stop | None:
@@ -220,7 +217,3 @@ def asking(content: str | Sequence[m.UserContent]) -> m.ModelMessage:
 
 def words(prompt: m.UserPromptPart) -> str:
     return text_of(prompt_parts(prompt))
-
-
-def prompts_of(messages: Sequence[m.ModelMessage]) -> list[m.UserPromptPart]:
-    return [part for message in messages for part in message.parts if isinstance(part, m.UserPromptPart)]
