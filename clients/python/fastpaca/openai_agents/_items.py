@@ -29,8 +29,6 @@ STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_
 UNSTABLE_FIELDS = ("id", "status", "metadata", "created_by", "_agents_tool_description", "_agents_tool_title")
 ROLES = ("user", "assistant", "system", "developer")
 CONTENT_TYPES = ("input_text", "input_image", "input_file", "input_audio", "output_text", "refusal")
-# How the IDs of OpenAI's messages and calls begin. They are optional in a request.
-BOUND_IDS = ("msg_", "fc_", "ctc_")
 # The note that holds an item which the server cannot read, such as an encrypted one.
 OPAQUE = "data-agents-item"
 
@@ -213,12 +211,17 @@ def without_stale_ids(found: Found, next_seq: int | None = 1) -> Found:
         follows = event and event["seq"] == next_seq
         next_seq = event["seq"] + 1 if event and "to_seq" not in event else None
         is_stale = (is_stale or not follows) and is_models(item) and item.get("type") != "reasoning"
-        while is_stale and kept and kept[-1][0] and str(kept[-1][1].get("id")).startswith("rs_"):
+        while is_stale and kept and has_own_id(*kept[-1], "rs_"):
             kept.pop()
-        if is_stale and event and str(item.get("id")).startswith(BOUND_IDS):
+        if is_stale and has_own_id(event, item, "msg_", "fc_", "ctc_"):
             item = {name: value for name, value in item.items() if name != "id"}
         kept.append((event, item))
     return kept
+
+
+def has_own_id(event: Json | None, item: Json, *prefixes: str) -> bool:
+    """Whether it has such an ID of OpenAI's. The server has decided about the IDs of the items that it translates."""
+    return bool(event) and str(item.get("id")).startswith(prefixes)
 
 
 def groups(events: list[Json]) -> Iterator[list[Json]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Any
 
 from pydantic_ai import ModelSettings
@@ -19,8 +20,8 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
     """`messages` have the run's system prompts."""
     parameters = request.model_request_parameters
     settings = settings_of(request)
-    prompts = [part for message in messages for part in message.parts if isinstance(part, m.SystemPromptPart)]
-    texts = [part.content for part in prompts if part.timestamp != FROM_LOG]
+    parts = chain.from_iterable(message.parts for message in messages)
+    texts = [part.content for part in parts if isinstance(part, m.SystemPromptPart) and part.timestamp != FROM_LOG]
     texts += [part.content for part in parameters.instruction_parts or []]
     tools = [
         {"name": tool.name, "description": tool.description or "", "parameters": tool.parameters_json_schema}

@@ -74,15 +74,13 @@ class Setup:
 
 
 class Outgoing(NamedTuple):
-    """The last message of a request."""
+    """A request as the hooks get it. Its last message also has what precedes the run's `own` one in the window."""
 
-    # As the run has it.
+    messages: list[m.ModelMessage]
     own: m.ModelMessage
-    # As the hooks get it, with what precedes it in the window, and its parts before they have run.
-    sent: m.ModelMessage
+    # The parts of that message, and copies of all parts, before the hooks have run.
+    last_parts: list[object]
     parts: list[object]
-    # All that the hooks get.
-    request: list[m.ModelMessage]
 
 
 class RunHistory(AbstractCapability[Any]):
@@ -100,9 +98,8 @@ class RunHistory(AbstractCapability[Any]):
         self._busy = asyncio.Lock()
         self.is_running = self._is_nested = False
         self._messages: list[m.ModelMessage] = []
-        # Of the request in progress: its last message and all its parts before the hooks, and its messages after.
+        # The request in progress before the hooks, and its messages after them.
         self._outgoing: Outgoing | None = None
-        self._expected: list[object] = []
         self._prepared: list[m.ModelMessage] | None = None
         # After a rejection of that request: how the window for the next attempt differs.
         self._retry: Drift | None = None
@@ -208,8 +205,7 @@ class RunHistory(AbstractCapability[Any]):
         await self._do(self._recorder.before_hooks(ctx.messages, framework.has_processors(ctx), call))
         await self._screen.before_hooks(ctx, request_context)
         request_context.messages = request = self._recorder.request(ctx.messages)
-        self._outgoing = Outgoing(ctx.messages[-1], request[-1], storable(request[-1:]), list(request))
-        self._expected = copies(storable(request))
+        self._outgoing = Outgoing(list(request), ctx.messages[-1], storable(request[-1:]), copies(storable(request)))
         try:
             response = await handler(request_context)
             if self._retry:
@@ -236,7 +232,8 @@ class RunHistory(AbstractCapability[Any]):
             drift = self._retry or await self._after_hooks(ctx, request_context, self._outgoing)
             is_replaced = bool(self._retry) or await self._do(expansion.needs_new_window(request_context.messages))
             if is_replaced and not self._retry:
-                drift = await self._do(self._recorder.read_again(drift))
+                drift = max(drift, await self._do(self._recorder.read_again()))
+            self._recorder.window.is_rewritten = storable(request_context.messages) != self._outgoing.parts
             may_repeat = is_replaced or self._chat.has_trials
             request_context = await self._with_last_window(ctx, request_context, drift, may_repeat)
             self._prepared = request_context.messages
@@ -249,11 +246,11 @@ class RunHistory(AbstractCapability[Any]):
     async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> Drift:
         messages = ctx.messages
         self._screen.undo_repeats([*request.messages, *messages[after_last_response(messages) :]])
-        if storable([outgoing.sent]) != outgoing.parts:
+        if storable(outgoing.messages[-1:]) != outgoing.last_parts:
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
-            messages = [outgoing.sent if message is outgoing.own else message for message in messages]
+            messages = [outgoing.messages[-1] if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
-        made = await self._screen.after_hooks(ctx, request, outgoing.request, messages)
+        made = await self._screen.after_hooks(ctx, request, outgoing.messages, messages)
         drift = await self._do(self._recorder.after_hooks(messages, call, made))
         # `run_stream` runs tools before this request ends.
         self._recorder.unsaved.skip_sent(ctx.messages)
@@ -264,7 +261,6 @@ class RunHistory(AbstractCapability[Any]):
     ) -> ModelRequestContext:
         """The window may have moved since the guards have seen it, because the input was stored or a call failed."""
         recorder = self._recorder
-        recorder.window.is_rewritten = storable(request.messages) != self._expected
         if not (recorder.window.is_rewritten or (drift is Drift.ADDED and may_repeat)):
             if drift is not Drift.NONE:
                 request.messages = recorder.request(request.messages)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from enum import Enum, auto
+from enum import IntEnum, auto
 from itertools import filterfalse, takewhile
 from typing import Any
 
@@ -32,8 +32,8 @@ from ._window import LastWindow
 from ._writer import Writer
 
 
-class Drift(Enum):
-    """How the last window differs from the request that the hooks have seen."""
+class Drift(IntEnum):
+    """How the last window differs from the request that the hooks have seen, from least to most."""
 
     NONE = auto()
     # It has the same messages, but the input was stored in another form than the request has.
@@ -51,7 +51,6 @@ class Recorder:
         self._run = run
         self._chat = run.chat
         self._run_id = run_id
-        self._id = conversation_id
         self.window = LastWindow(run.chat, conversation_id)
         self.unsaved = Unsaved(run_id, self.window)
         self.writer = Writer(run, self.window)
@@ -71,10 +70,11 @@ class Recorder:
         elif not has_prompt and self._run.is_conditional:
             # With no input to store, the reply's own condition decides who has the turn.
             await self._run.lock()
-        turn = self.writer.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
+        turn = await find_turn(self._chat, self.window.conversation_id, history, has_prompt, has_answers)
         if turn.feedback:
             await guards.edit(self._chat, turn.feedback[0]["seq"], convert.edit_of(*turn.feedback))
             return await self.open(history, has_prompt, has_answers)
+        self.writer.turn = turn
         self.changes.note(turn.history)
         self.window.replaced = turn.replaces
         self.unsaved.messages = list(turn.adopted)
@@ -199,26 +199,20 @@ class Recorder:
     async def after_error(self, recovery: Recovery, error: Exception, is_cached: bool) -> Drift | None:
         """Reads a shorter or plainer window. Returns `None` if that could not help."""
         window = self.window
-        seen = window.events
         # A guard that hides something in tool results would not find them once they are text.
         skips = ["text"] if window.is_rewritten else []
         skips += [] if is_cached else ["uncached"]
         plainer = await self._chat.retry(recovery, error, window.receipt.get("receipt"), *window.read_for, skips=skips)
         if not plainer:
             return None
-        self.writer.use_window(plainer)
-        window.check_budget()
-        return Drift.ADDED if window.added_since(seen) else Drift.CHANGED
+        drift = self._replace_window(plainer)
+        self._chat.check_budget(window.over_budget)
+        return max(drift, Drift.CHANGED)
 
-    async def read_again(self, drift: Drift) -> Drift:
+    async def read_again(self) -> Drift:
         """After a source of excerpts has gone. The new window may lack reasoning, and so have room for more."""
-        seen = self.window.events
-        if not (window := await self._chat.read_again(self.window.version)):
-            return drift
-        self.writer.use_window(window)
-        if drift is Drift.ADDED or self.window.added_since(seen):
-            return Drift.ADDED
-        return drift if self.window.events == seen else Drift.CHANGED
+        window = await self._chat.read_again(self.window.version)
+        return self._replace_window(window) if window else Drift.NONE
 
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """The window, followed by the input that is not stored yet."""
@@ -259,6 +253,13 @@ class Recorder:
             self._failure = RuntimeError("the run has ended")
             await writer.release()
 
+    def _replace_window(self, window: Json) -> Drift:
+        seen = self.window.events
+        self.writer.use_window(window)
+        if self.window.added_since(seen):
+            return Drift.ADDED
+        return Drift.NONE if self.window.events == seen else Drift.CHANGED
+
     def _describe(self, call: ModelCall, messages: list[m.ModelMessage]) -> bool:
         """Has the next window read for this call. Returns whether the last one was read for another."""
         last = self.window.read_for
@@ -272,7 +273,7 @@ class Recorder:
         adopts = bool(self.writer.turn.adopted) and not self.writer.has_written
 
         def is_new(message: m.ModelMessage) -> bool:
-            if adopts and message.conversation_id != self._id:
+            if adopts and message.conversation_id != self.window.conversation_id:
                 return True
             if isinstance(message, m.ModelResponse):
                 is_stored = message.timestamp in known or message.timestamp.isoformat() == unsaved.round.called_at
@@ -302,7 +303,7 @@ class Recorder:
 
     async def _check_window(self, request: m.ModelMessage) -> None:
         """Raises if the window has lost the request's prompt or results. Earlier requests have checked the others."""
-        self.window.check_budget()
+        self._chat.check_budget(self.window.over_budget)
         if isinstance(request, m.ModelRequest):
             content = self.unsaved.tool_content(request)
             prompts = [prompt for prompt in prompts_of([request]) if prompt not in content]

@@ -21,7 +21,7 @@ from ._turn import after_last_response, is_finished
 class LastWindow:
     def __init__(self, chat: Chat, conversation_id: str | None) -> None:
         self._chat = chat
-        self._id = conversation_id
+        self.conversation_id = conversation_id
         # The model call that it is read for, and its `preamble_id`.
         self.read_for: tuple[ModelCall, str | None] = {}, None
         self.events: list[Json] = []
@@ -30,7 +30,7 @@ class LastWindow:
         # Whether a provider has rejected the adapter's cache breakpoints.
         self.is_uncached = False
         self.receipt: Receipt = {}
-        self._over_budget: Json | None = None
+        self.over_budget: Json | None = None
         # The first event that the run's first write will replace. The run gets no message from there on.
         self.replaced: Json | None = None
         # Whether the hooks have made something else of it.
@@ -42,13 +42,10 @@ class LastWindow:
     def use(self, window: Json) -> None:
         self.events = self._with_times(window["messages"]) if "fallback" in window else window["messages"]
         self.version = window["version"]
-        self._over_budget = window.get("over_budget")
+        self.over_budget = window.get("over_budget")
         self.receipt = receipt_of(window)
         self.layout = Layout.of(window)
         self.is_uncached = window.get("uncached", False)
-
-    def check_budget(self) -> None:
-        self._chat.check_budget(self._over_budget)
 
     def conceal_errors(self, response: m.ModelResponse) -> None:
         """A response records the errors of failed attempts, which may quote excerpts of other chats."""
@@ -75,7 +72,7 @@ class LastWindow:
 
     def as_read(self) -> list[m.ModelMessage]:
         """As the hooks have got it, without their changes."""
-        return merged(to_messages(self.kept_events(), self._id))
+        return merged(to_messages(self.kept_events(), self.conversation_id))
 
     def count_pieces(self) -> int:
         """How many events the model's last response has. Each has its own results."""
@@ -102,7 +99,7 @@ class LastWindow:
         """A run reuses its clones until a hook changes them."""
         old = {} if self.is_rewritten else self._clones
         self._clones = {id(message): old.get(id(message)) or (message, clone(message)) for message in self.kept()}
-        return merged(arranged([own for _, own in self._clones.values()], self._id))
+        return merged(arranged([own for _, own in self._clones.values()], self.conversation_id))
 
     def _with_times(self, events: list[Json]) -> list[Json]:
         """The run's unstored parts find their place by timestamps, which a rewritten event must therefore keep."""

@@ -15,7 +15,8 @@ from ..._adapters import events as shared
 from ..._types import Json
 from .._messages import prompt_parts, response_parts, result_parts
 
-Piece = m.ModelResponse | m.ToolReturnPart | m.UserPromptPart
+Text = m.ToolReturnPart | m.UserPromptPart
+Piece = m.ModelResponse | Text
 # The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
 # tool, that of its response and its position in the round.
 Key = tuple[datetime | None, str | int | None]
@@ -54,9 +55,7 @@ def with_pieces(message: m.ModelMessage, new: dict[int, Piece]) -> m.ModelMessag
     parts = list(message.parts)
     for at, part in enumerate(parts):
         piece = new.get(id(part))
-        if isinstance(piece, m.ToolReturnPart | m.UserPromptPart) and isinstance(
-            part, m.ToolReturnPart | m.UserPromptPart
-        ):
+        if isinstance(piece, Text) and isinstance(part, Text):
             parts[at] = replace(piece, timestamp=part.timestamp) if form(piece) != form(part) else part
     return message if parts == list(message.parts) else replace(message, parts=parts)
 

@@ -19,11 +19,10 @@ from ..._data.cache import clone
 from ..._types import Json
 from .._messages import prompts_of, time_of
 from .._turn import after_last_response
-from .pieces import words_of
+from .pieces import Text, words_of
 from .trial import LastRound, Trial, words
 
 Messages = Sequence[m.ModelMessage]
-Text = m.UserPromptPart | m.ToolReturnPart
 
 
 def drop_repeats(messages: Messages, waiting: list[Json], has_prompt: bool) -> None:
@@ -90,4 +89,4 @@ def key(part: Text) -> object:
 
 def newest(messages: Messages) -> list[Text]:
     parts = [part for message in messages[after_last_response(messages) :] for part in message.parts]
-    return [part for part in parts if isinstance(part, m.UserPromptPart | m.ToolReturnPart)]
+    return [part for part in parts if isinstance(part, Text)]

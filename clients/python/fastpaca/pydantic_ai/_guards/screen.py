@@ -32,18 +32,14 @@ from .whole import WholeResults
 
 Context = RunContext[Any]
 Messages = list[m.ModelMessage]
+# Runs work that waits for the server.
+Do = Callable[[Work[Any]], Awaitable[Any]]
 
 
 class Screen:
-    """For one run, which calls the public methods in their order. `do` runs work that waits for the server."""
+    """For one run, which calls the public methods in their order."""
 
-    def __init__(
-        self,
-        writer: Writer,
-        changes: Changes,
-        request_for: Callable[[Messages], Messages],
-        do: Callable[[Work[Any]], Awaitable[Any]],
-    ) -> None:
+    def __init__(self, writer: Writer, changes: Changes, request_for: Callable[[Messages], Messages], do: Do) -> None:
         self._writer = writer
         self._chat = writer.run.chat
         self._window = writer.window
@@ -266,8 +262,7 @@ class Screen:
         return guards_of(ctx) if self._chat.has_trials else []
 
     async def _last_turn(self) -> list[Json]:
-        turn: list[Json] = await self._do(guards.last_turn(self._chat))
-        return turn
+        return list(await self._do(guards.last_turn(self._chat)))
 
     def _foreign(self) -> list[Json]:
         return [x for x in guards.unguarded(FRAMEWORK, self._window.events) if FRAMEWORK not in x["metadata"]]
