@@ -67,10 +67,10 @@ class Setup:
     runs: dict[object, RunHistory] = field(default_factory=dict)
 
     def owned_conversation(self, ctx: RunContext[Any], run: RunHistory | None = None) -> Chat:
-        """The tools of a run share its check of the owner."""
+        """The tools of a run share its check of the owner. Its lock stands for the run, which is not hashable."""
         of_run = {name: option and option(ctx) for name, option in self.of_run.items()}
-        invocation = run or next(reversed(callers.get()), None)
-        return self.store.conversation(self.store.id_of(ctx.conversation_id), of_run, invocation)
+        run = run or next(reversed(callers.get()), None)
+        return self.store.conversation(self.store.id_of(ctx.conversation_id), of_run, run and run.busy)
 
 
 class Outgoing(NamedTuple):
@@ -95,7 +95,7 @@ class RunHistory(AbstractCapability[Any]):
         self._setup = setup
         self._ordering = ordering
         self.chat_id = id
-        self._busy = asyncio.Lock()
+        self.busy = asyncio.Lock()
         self.is_running = self._is_nested = False
         self._messages: list[m.ModelMessage] = []
         # The request in progress before the hooks, and its messages after them.
@@ -341,7 +341,7 @@ class RunHistory(AbstractCapability[Any]):
     async def _do(self, work: Work[T]) -> T:
         """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""
         with self._outage.shared():
-            return await to_the_end(self._setup.store.run(work), self._busy)
+            return await to_the_end(self._setup.store.run(work), self.busy)
 
 
 def run_key(ctx: RunContext[Any]) -> object:
