@@ -1,0 +1,216 @@
+"""The model: what must, may and must not be in a chat, given what clients have sent and seen, and when.
+
+Every message begins with a word that no other has. A response establishes facts from the moment it arrives, and binds
+every request that begins later, which makes reads linearizable. A request without a response only makes things
+possible, and does so for ever. Times are true ones, and `NEVER` means that something is not known to have happened.
+
+This follows the manual, and shares no code with the product.
+"""
+
+import math
+import re
+from bisect import bisect_left
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from timeline import Violation
+from world import now
+
+NEVER = math.inf
+WORD = re.compile(rb"word\d{5}")
+# Dates have milliseconds, and nodes estimate each other's clocks from heartbeats.
+EXPIRY_TOLERANCE = 1.0
+
+Event = dict[str, Any]
+
+
+@dataclass(eq=False)
+class Message:
+    word: str
+    role: str
+    text: str
+    # The start of `text` that the log must have if it has the message. Only a reply may be cut short.
+    acknowledged_text: str
+    # The message that this one is an edit of.
+    replaces: "Message | None" = None
+    can_be_edited: bool = False
+    is_rejected: bool = False
+    is_forked: bool = False
+    # The requests with its text that have had no definite response, and when the last other one ended.
+    open_requests: int = 0
+    last_sent: float = 0
+
+    def with_earlier_texts(self) -> list["Message"]:
+        return [self, *(self.replaces.with_earlier_texts() if self.replaces else [])]
+
+
+class Stored(NamedTuple):
+    # None if it was redacted before anybody saw it.
+    message: Message | None
+    since: float
+
+
+@dataclass(eq=False)
+class Chat:
+    """One generation of an ID, from its creation to its erasure."""
+
+    id: str
+    generation: int
+    creation_began: float
+    expires_in: float = NEVER
+    source: "Chat | None" = None
+
+    # What clients have asked for, whether or not it has happened.
+    sent: dict[str, Message] = field(default_factory=dict)
+    redactions_begun: set[str] = field(default_factory=set)
+    rewinds_from: float = NEVER
+    erasure_began: float = NEVER
+    open_requests: int = 0
+
+    # What is known to have happened, and since when.
+    created: float = NEVER
+    log: dict[int, Stored] = field(default_factory=dict)
+    redacted: dict[str, float] = field(default_factory=dict)
+    rewound: dict[int, float] = field(default_factory=dict)
+    erased: float = NEVER
+    deleted: float = NEVER
+    # Queued messages and replies, which have no seq yet.
+    promised: list[Message] = field(default_factory=list)
+    versions: list[tuple[float, int]] = field(default_factory=list)
+    # When the last acknowledged append began.
+    renewed: float = 0
+
+    def require(self, condition: object, otherwise: str) -> None:
+        if not condition:
+            raise Violation(otherwise, self.id)
+
+    def version_before(self, time: float) -> int:
+        known = bisect_left(self.versions, (time, 0))
+        return self.versions[known - 1][1] if known else 0
+
+    def earliest_expiry(self) -> float:
+        return max(self.creation_began, self.renewed) + self.expires_in - EXPIRY_TOLERANCE
+
+    def may_be_redacted(self, word: str) -> bool:
+        # A redaction reaches a fork that is still being copied.
+        return word in self.redactions_begun or (self.source is not None and self.source.may_be_redacted(word))
+
+    def inherit(self, source: "Chat", at_seq: int) -> None:
+        """Takes over the facts about the first events of the source, as they were when the fork began."""
+        self.sent = dict(source.sent)
+        self.log = {seq: Stored(stored.message, now()) for seq, stored in source.log.items() if seq <= at_seq}
+        self.redacted = {word: since for word, since in source.redacted.items() if since < self.creation_began}
+        self.rewinds_from = source.rewinds_from
+
+    def saw_success(self, began: float, version: int | None) -> None:
+        self.require(began <= self.erased, f"it still responds, but was gone at {self.erased:.3f}")
+        if version is not None and version > self.version_before(NEVER):
+            self.versions.append((now(), version))
+
+    def saw_missing(self) -> None:
+        if self.erasure_began == NEVER:
+            self.require(self.expires_in != NEVER, "it is gone, but nobody has erased it")
+            self.require(now() >= self.earliest_expiry(), f"it has expired before {self.earliest_expiry():.3f}")
+        self.erased = min(self.erased, now())
+
+    def saw_stored(self, seq: int, message: Message | None) -> None:
+        known = self.log.setdefault(seq, Stored(message, now()))
+        if message and known.message:
+            self.require(known.message is message, f"event {seq} was {known.message.word}, and is {message.word}")
+        elif message:
+            self.log[seq] = Stored(message, known.since)
+
+    def saw_append(self, began: float, first_seq: int, messages: list[Message]) -> None:
+        before = max((seq for seq, stored in self.log.items() if stored.since < began), default=0)
+        self.require(first_seq > before, f"an append got seq {first_seq}, after event {before} was stored")
+        self.require(began <= self.deleted, f"it took an append, but was deleted at {self.deleted:.3f}")
+        for seq, message in enumerate(messages, first_seq):
+            self.saw_stored(seq, message)
+
+    def saw_log(self, began: float, events: list[Event], version: int | None) -> None:
+        """Checks a linearizable read of the whole log, and learns from it."""
+        self.check_log(events, written_before=began, redacted_before=began)
+        known = self.version_before(began)
+        self.require(version is None or version >= known, f"a read has version {version}, after {known} was seen")
+        self.saw_success(began, version)
+        for event in events:
+            seq = event["seq"]
+            self.saw_stored(seq, self.message_of(event))
+            if event.get("erased") and (message := self.log[seq].message):
+                self.redacted.setdefault(message.word, now())
+            if event.get("taken_back"):
+                self.rewound.setdefault(seq, now())
+
+    def message_of(self, event: Event) -> Message | None:
+        """The message that an event has, unless it is redacted."""
+        if event.get("erased"):
+            return None
+        text = event["parts"][0]["text"]
+        message = self.sent.get(text.split()[0])
+        if message is None:
+            raise Violation(f"it has a text that was never sent to it: {text[:40]}", self.id)
+        self.require(not message.is_rejected, f"it has {message.word}, which was rejected")
+        is_whole = message.text.startswith(text) and text.startswith(message.acknowledged_text)
+        self.require(is_whole and event["role"] == message.role, f"{message.word} has changed: {text[:80]}")
+        return message
+
+    def check_log(self, events: list[Event], written_before: float, redacted_before: float) -> None:
+        """Checks a prefix of the log, which must have all writes and all redactions known before these times."""
+        self.require([event["seq"] for event in events] == list(range(1, len(events) + 1)), "its seqs have a gap")
+        for seq, stored in self.log.items():
+            self.require(seq <= len(events) or stored.since >= written_before, f"event {seq} is lost")
+        originals: dict[str, int] = {}
+        for event in events:
+            seq, message = event["seq"], self.message_of(event)
+            known = self.log[seq].message if seq in self.log else None
+            if message:
+                word = message.word
+                self.require(known in (None, message), f"event {seq} is {word}, but was another message")
+                self.require(self.redacted.get(word, NEVER) >= redacted_before, f"event {seq} shows redacted {word}")
+                if "copy_of" not in event:
+                    self.require(originals.setdefault(word, seq) == seq, f"{word} is stored again as event {seq}")
+            elif known:
+                self.require(self.may_be_redacted(known.word), f"event {seq} is redacted, but nobody asked for that")
+            if event.get("taken_back"):
+                self.require(seq >= self.rewinds_from, f"event {seq} is rewound, but nobody asked for that")
+            else:
+                self.require(self.rewound.get(seq, NEVER) >= written_before, f"rewound event {seq} is back")
+
+    def check_window(self, began: float, window: bytes) -> None:
+        for word in map(bytes.decode, WORD.findall(window)):
+            self.require(word in self.sent, f"its window has {word}, which was never sent to it")
+            self.require(self.redacted.get(word, NEVER) >= began, f"its window shows redacted {word}")
+
+    def unkept_promises(self, queue: list[Event]) -> list[str]:
+        kept = [stored.message for stored in self.log.values()] + [self.message_of(event) for event in queue]
+        return [message.word for message in self.promised if message not in kept]
+
+
+class Erasure(NamedTuple):
+    number: int
+    chat: Chat
+    began: float
+    messages: list[Message]
+
+    def destroyed_words(self) -> set[str]:
+        """The words that no file may have once it has finished. A fork or a later request keeps a word alive."""
+        return {
+            message.word
+            for message in self.messages
+            if not message.is_forked and not message.open_requests and message.last_sent < self.began
+        }
+
+
+class Model:
+    def __init__(self) -> None:
+        # The generations of each ID, oldest first.
+        self.chats: dict[str, list[Chat]] = {}
+        self.erasures: list[Erasure] = []
+        self._words = 0
+
+    def new_message(self, chat: Chat, role: str, rest: str = "") -> Message:
+        self._words += 1
+        word = f"word{self._words:05}"
+        text = f"{word} {rest}."
+        chat.sent[word] = Message(word, role, text, acknowledged_text=text)
+        return chat.sent[word]

@@ -1,0 +1,125 @@
+"""The checks that go beyond one response: of replicas, of files, of the recovered cluster, and of a restore."""
+
+import asyncio
+from functools import partial
+
+from clients import WHOLE_LOG, path_of, read_log
+from cluster import SETTINGS, Cluster, Node, until
+from model import EXPIRY_TOLERANCE, NEVER, WORD, Chat, Erasure, Model
+from operators import ErasureList
+from timeline import Violation
+from world import now
+
+# The seconds between two looks at replicas and erasures.
+WATCH_PAUSE = 5
+
+
+class Oracle:
+    def __init__(self, cluster: Cluster, model: Model) -> None:
+        self._cluster = cluster
+        self._model = model
+        # For a group and an applied index, the first digest that was seen, and its node.
+        self._digests: dict[tuple[str, int], tuple[str, str]] = {}
+        self._finished: list[Erasure] = []
+
+    async def watch(self, end: float) -> None:
+        while now() < end:
+            await asyncio.sleep(WATCH_PAUSE)
+            # The next snapshot would hide what this one has done wrong.
+            if self._cluster.filled:
+                self._cluster.filled.clear()
+                await self._compare_replicas()
+            await self._check_erasures()
+
+    async def check_recovery(self) -> None:
+        """Once the faults have ended, every node must serve all that was acknowledged, and erasures must finish."""
+        for node in self._cluster.nodes:
+            await until(f"{node.name} is ready", node.is_ready)
+        self._cluster.timeline.note("oracle", "all nodes are ready")
+        for generations in self._model.chats.values():
+            if generations and generations[-1].created != NEVER:
+                await self._check_chat(generations[-1])
+        await until("all replicas have applied the same entries", self._compare_replicas, pause=2)
+        await until("all erasures have finished", self._check_erasures, pause=2)
+        # A power cut or a snapshot may have brought back a file since.
+        self._search_files(self._finished)
+
+    async def _check_chat(self, chat: Chat) -> None:
+        async def has_kept_promises() -> bool:
+            node = self._cluster.any_node()
+            queue = await node.request("GET", path_of(chat.id, "/queue"))
+            await read_log(self._cluster, node, chat)
+            return chat.erased != NEVER or (queue.is_ok and not chat.unkept_promises(queue.body["messages"]))
+
+        if chat.promised:
+            await until("it has all queued messages and replies", has_kept_promises, chat=chat.id)
+        for node in self._cluster.nodes:
+            await until(f"{node.name} serves it", partial(read_log, self._cluster, node, chat), chat=chat.id)
+
+    async def _compare_replicas(self) -> bool:
+        """Replicas at the same index must have the same digest. Returns whether all were at the same index."""
+        nodes = self._cluster.nodes
+        responses = await asyncio.gather(*(node.request("GET", "/internal/digests", timeout=5) for node in nodes))
+        applied: dict[str, set[int]] = {}
+        for node, response in zip(nodes, responses, strict=True):
+            for group, replica in response.body["groups"].items() if response.is_ok else ():
+                index = replica["applied"]
+                applied.setdefault(group, set()).add(index)
+                digest, other = self._digests.setdefault((group, index), (replica["digest"], node.name))
+                if digest != replica["digest"]:
+                    raise Violation(f"group {group} differs between {other} and {node.name} at index {index}")
+        return all(response.is_ok for response in responses) and all(len(seen) == 1 for seen in applied.values())
+
+    async def _check_erasures(self) -> bool:
+        """No file may have the text of a finished erasure. Returns whether all have finished."""
+        node, finished = self._cluster.any_node(), []
+        waiting = [erasure for erasure in self._model.erasures if erasure not in self._finished]
+        for erasure in waiting:
+            response = await node.request("GET", f"/v1/erasures/{erasure.number}", timeout=2)
+            erasure.chat.require(response.status != 404, f"{node.name} does not know erasure {erasure.number}")
+            # They finish roughly in order.
+            if not response.is_ok or not response.body["done_at"]:
+                self._cluster.timeline.note_request(erasure.chat.id, f"erasure {erasure.number}: {response.body}")
+                break
+            self._cluster.timeline.note_request(erasure.chat.id, f"erasure {erasure.number} has finished")
+            finished.append(erasure)
+        self._search_files(finished)
+        self._finished += finished
+        return len(finished) == len(waiting)
+
+    def _search_files(self, erasures: list[Erasure]) -> None:
+        destroyed = {word.encode(): erasure for erasure in erasures for word in erasure.destroyed_words()}
+        for node in self._cluster.nodes if destroyed else ():
+            for path, content in node.disk.contents():
+                for word in WORD.findall(content):
+                    if erasure := destroyed.get(word):
+                        message = f"{path} has {word.decode()}, although erasure {erasure.number} has finished"
+                        raise Violation(message, erasure.chat.id)
+
+    async def check_restore(self, erasures: ErasureList) -> None:
+        """Restores a backup into a new node, with a list of erasures, as the manual says."""
+        cluster = self._cluster
+        node = Node(cluster, len(cluster.nodes) + 1, SETTINGS | cluster.plan.settings)
+        node.start()
+        await until(f"{node.name} is ready", node.is_ready)
+        arguments = ["--from-backup", *erasures.backup.files, "--erasures", str(erasures.file)]
+        if (await cluster.command(node, "restore", *arguments))[0] != 0:
+            raise Violation("the restore has failed")
+        for chat_id, generations in self._model.chats.items():
+            await self._check_restored(node, chat_id, generations, erasures)
+
+    async def _check_restored(self, node: Node, chat_id: str, generations: list[Chat], erasures: ErasureList) -> None:
+        described = await node.request("GET", path_of(chat_id))
+        log = await node.request("GET", path_of(chat_id, WHOLE_LOG))
+        shown = f"{len(log.body['events'])} events" if log.is_ok else log.error
+        self._cluster.timeline.note_request(chat_id, f"read at the restored {node.name}: {shown}")
+        for chat in generations:
+            # A fork has the metadata of its source, and an ID that is never reused.
+            if log.is_ok and (chat.source or described.body["metadata"]["generation"] == chat.generation):
+                chat.require(chat.erased >= erasures.began, f"the restore brought it back, erased at {chat.erased:.3f}")
+                if chat.created != NEVER:
+                    chat.check_log(log.body["events"], erasures.backup.began, erasures.began)
+            else:
+                is_new = chat.created >= erasures.backup.began
+                may_have_expired = chat.creation_began + chat.expires_in - EXPIRY_TOLERANCE <= now()
+                chat.require(is_new or chat.erasure_began < erasures.ended or may_have_expired, "the restore lacks it")

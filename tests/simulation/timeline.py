@@ -1,0 +1,76 @@
+"""What happened when, and which things overlapped."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+from world import now
+
+# Clients and faults aim at these conditions, which are too short to be hit by chance.
+TARGETS = ("a transfer", "a wipe", "a backup", "a rebuild")
+
+
+class Violation(Exception):
+    """The product has broken a guarantee. The timeline then includes the history of `chat`."""
+
+    def __init__(self, message: str, chat: str | None = None) -> None:
+        super().__init__(f"{chat}: {message}" if chat else message)
+        self.chat = chat
+
+
+class Entry(NamedTuple):
+    time: float
+    subject: str
+    text: str
+    is_of_chat: bool
+
+
+class Timeline:
+    def __init__(self) -> None:
+        self.overlaps: Counter[str] = Counter()
+        self._entries: list[Entry] = []
+        self._conditions: list[tuple[str, object]] = []
+        self._target_began = asyncio.Event()
+
+    def note(self, subject: str, text: str) -> None:
+        self._entries.append(Entry(now(), subject, text, is_of_chat=False))
+
+    def note_request(self, chat: str, text: str) -> None:
+        self._entries.append(Entry(now(), chat, text, is_of_chat=True))
+
+    def lines(self, chat: str | None) -> list[str]:
+        """Faults, commands and the nodes' own events, with the requests about one chat."""
+        shown = (entry for entry in self._entries if not entry.is_of_chat or entry.subject == chat)
+        return [f"{entry.time:8.3f}  {entry.subject:9} {entry.text}" for entry in shown]
+
+    def count(self, action: str) -> None:
+        """Counts an action once for each condition that holds, such as "a redaction during a transfer"."""
+        self.overlaps.update({f"{action} during {condition}" for condition, _ in self._conditions})
+
+    def begin(self, condition: str, owner: object) -> None:
+        self.end(condition, owner)
+        self.count(condition)
+        self._conditions.append((condition, owner))
+        if condition in TARGETS:
+            self._target_began.set()
+            self._target_began.clear()
+
+    def end(self, condition: str, owner: object) -> None:
+        with suppress(ValueError):
+            self._conditions.remove((condition, owner))
+
+    @contextmanager
+    def during(self, condition: str) -> Iterator[None]:
+        owner = object()
+        self.begin(condition, owner)
+        yield
+        self.end(condition, owner)
+
+    async def await_target(self, seconds: float) -> bool:
+        """Waits up to this long for one of the `TARGETS` to begin. Returns whether one did."""
+        try:
+            return await asyncio.wait_for(self._target_began.wait(), seconds)
+        except TimeoutError:
+            return False
