@@ -198,11 +198,13 @@ class Clients:
         """Appends messages with these further fields, and returns whether they were stored."""
         body: dict[str, Any] = {"idempotency_key": messages[0].word}
         body["events"] = [event_of(message) | fields for message in messages]
-        version = chat.version_before(NEVER)
+        version = chat.version_at(now())
         if self._random.random() < 0.2:
             body["if_version"] = max(version - self._random.choice([0, 0, 1]), 0)
         elif not fields and all(message.role == "user" for message in messages):
             body["if_replying"] = self._random.choice(["reject", "stop", "queue", "queue"])
+            for message in messages:
+                message.may_be_queued = body["if_replying"] == "queue"
         response, began, has_unknown_attempt = await self._change("an append", chat, "POST", "/events", body, messages)
         if not response.is_ok:
             for message in messages:

@@ -116,7 +116,8 @@ class Node:
                 print(f"{now():.3f} {line}", file=copy)
                 self._read_log(line)
         code = process.exit_code()
-        if process is not self._process or (self._outages and code in (0, -signal.SIGTERM)):
+        # A stop ends with 1 if it times out.
+        if process is not self._process or (self._outages and code in (0, 1, -signal.SIGTERM)):
             return
         if code not in (1, 2) or not self.has_failing_disk:
             raise Violation(f"{self.name} has exited with {code}")

@@ -53,7 +53,8 @@ async def simulate(cluster: Cluster) -> None:
     async with AsyncExitStack() as outages:
         for node in cluster.nodes:
             await outages.enter_async_context(node.down())
-        await oracle.check_restore(random.choice([operators.lists[-1], random.choice(operators.lists)]))
+        # The last list has the most erasures to get right, and the one before it was taken during the faults.
+        await oracle.check_restore(operators.lists[-2 if lists and random.random() < 0.25 else -1])
         report(cluster, None)
 
 

@@ -1,7 +1,7 @@
 """The model: what must, may and must not be in a chat, given what clients have sent and seen, and when.
 
 Every message begins with a word that no other has. A response establishes facts from the moment it arrives, and binds
-every request that begins later, which makes reads linearizable. A request without a response only makes things
+every request that begins from then on, which makes reads linearizable. A request without a response only makes things
 possible, and does so for ever. Times are true ones, and `NEVER` means that something is not known to have happened.
 
 This follows the manual, and shares no code with the product.
@@ -9,7 +9,7 @@ This follows the manual, and shares no code with the product.
 
 import math
 import re
-from bisect import bisect_left
+from bisect import bisect_right
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -34,6 +34,7 @@ class Message:
     # The message that this one is an edit of.
     replaces: "Message | None" = None
     can_be_edited: bool = False
+    may_be_queued: bool = False
     is_rejected: bool = False
     is_forked: bool = False
     # The requests with its text that have had no definite response, and when the last other one ended.
@@ -84,9 +85,12 @@ class Chat:
         if not condition:
             raise Violation(otherwise, self.id)
 
-    def version_before(self, time: float) -> int:
-        known = bisect_left(self.versions, (time, 0))
+    def version_at(self, time: float) -> int:
+        known = bisect_right(self.versions, (time, NEVER))
         return self.versions[known - 1][1] if known else 0
+
+    def length_at(self, time: float) -> int:
+        return max((seq for seq, stored in self.log.items() if stored.since <= time), default=0)
 
     def earliest_expiry(self) -> float:
         return max(self.creation_began, self.renewed) + self.expires_in - EXPIRY_TOLERANCE
@@ -99,12 +103,12 @@ class Chat:
         """Takes over the facts about the first events of the source, as they were when the fork began."""
         self.sent = dict(source.sent)
         self.log = {seq: Stored(stored.message, now()) for seq, stored in source.log.items() if seq <= at_seq}
-        self.redacted = {word: since for word, since in source.redacted.items() if since < self.creation_began}
+        self.redacted = {word: since for word, since in source.redacted.items() if since <= self.creation_began}
         self.rewinds_from = source.rewinds_from
 
     def saw_success(self, began: float, version: int | None) -> None:
-        self.require(began <= self.erased, f"it still responds, but was gone at {self.erased:.3f}")
-        if version is not None and version > self.version_before(NEVER):
+        self.require(began < self.erased, f"it still responds, but was gone at {self.erased:.3f}")
+        if version is not None and version > self.version_at(now()):
             self.versions.append((now(), version))
 
     def saw_missing(self) -> None:
@@ -121,16 +125,16 @@ class Chat:
             self.log[seq] = Stored(message, known.since)
 
     def saw_append(self, began: float, first_seq: int, messages: list[Message]) -> None:
-        before = max((seq for seq, stored in self.log.items() if stored.since < began), default=0)
+        before = self.length_at(began)
         self.require(first_seq > before, f"an append got seq {first_seq}, after event {before} was stored")
-        self.require(began <= self.deleted, f"it took an append, but was deleted at {self.deleted:.3f}")
+        self.require(began < self.deleted, f"it took an append, but was deleted at {self.deleted:.3f}")
         for seq, message in enumerate(messages, first_seq):
             self.saw_stored(seq, message)
 
     def saw_log(self, began: float, events: list[Event], version: int | None) -> None:
         """Checks a linearizable read of the whole log, and learns from it."""
-        self.check_log(events, written_before=began, redacted_before=began)
-        known = self.version_before(began)
+        self.check_log(events, written_by=began, redacted_by=began)
+        known = self.version_at(began)
         self.require(version is None or version >= known, f"a read has version {version}, after {known} was seen")
         self.saw_success(began, version)
         for event in events:
@@ -154,11 +158,10 @@ class Chat:
         self.require(is_whole and event["role"] == message.role, f"{message.word} has changed: {text[:80]}")
         return message
 
-    def check_log(self, events: list[Event], written_before: float, redacted_before: float) -> None:
-        """Checks a prefix of the log, which must have all writes and all redactions known before these times."""
+    def check_log(self, events: list[Event], written_by: float, redacted_by: float) -> None:
+        """Checks a prefix of the log, which must have all writes and all redactions known by these times."""
         self.require([event["seq"] for event in events] == list(range(1, len(events) + 1)), "its seqs have a gap")
-        for seq, stored in self.log.items():
-            self.require(seq <= len(events) or stored.since >= written_before, f"event {seq} is lost")
+        self.require(len(events) >= self.length_at(written_by), f"event {len(events) + 1} is lost")
         originals: dict[str, int] = {}
         for event in events:
             seq, message = event["seq"], self.message_of(event)
@@ -166,7 +169,7 @@ class Chat:
             if message:
                 word = message.word
                 self.require(known in (None, message), f"event {seq} is {word}, but was another message")
-                self.require(self.redacted.get(word, NEVER) >= redacted_before, f"event {seq} shows redacted {word}")
+                self.require(self.redacted.get(word, NEVER) > redacted_by, f"event {seq} shows redacted {word}")
                 if "copy_of" not in event:
                     self.require(originals.setdefault(word, seq) == seq, f"{word} is stored again as event {seq}")
             elif known:
@@ -174,12 +177,28 @@ class Chat:
             if event.get("taken_back"):
                 self.require(seq >= self.rewinds_from, f"event {seq} is rewound, but nobody asked for that")
             else:
-                self.require(self.rewound.get(seq, NEVER) >= written_before, f"rewound event {seq} is back")
+                self.require(self.rewound.get(seq, NEVER) > written_by, f"rewound event {seq} is back")
+
+    def check_restored(self, events: list[Event], backup_began: float, list_began: float) -> None:
+        self.require(self.erased > list_began, f"the restore has brought it back, erased at {self.erased:.3f}")
+        if self.created == NEVER:
+            return
+        # A backup lacks the open reply, so the messages that waited for it may join at other seqs.
+        while len(events) > self.length_at(backup_began) and (last := self.message_of(events[-1])):
+            if not last.may_be_queued:
+                break
+            events = events[:-1]
+        self.check_log(events, written_by=backup_began, redacted_by=list_began)
+
+    def check_missing_from_restore(self, backup_began: float, list_ended: float) -> None:
+        may_have_expired = self.creation_began + self.expires_in - EXPIRY_TOLERANCE <= now()
+        is_excused = self.created > backup_began or self.erasure_began < list_ended or may_have_expired
+        self.require(is_excused, "the restore lacks it")
 
     def check_window(self, began: float, window: bytes) -> None:
         for word in map(bytes.decode, WORD.findall(window)):
             self.require(word in self.sent, f"its window has {word}, which was never sent to it")
-            self.require(self.redacted.get(word, NEVER) >= began, f"its window shows redacted {word}")
+            self.require(self.redacted.get(word, NEVER) > began, f"its window shows redacted {word}")
 
     def unkept_promises(self, queue: list[Event]) -> list[str]:
         kept = [stored.message for stored in self.log.values()] + [self.message_of(event) for event in queue]
@@ -197,7 +216,7 @@ class Erasure(NamedTuple):
         return {
             message.word
             for message in self.messages
-            if not message.is_forked and not message.open_requests and message.last_sent < self.began
+            if not message.is_forked and not message.open_requests and message.last_sent <= self.began
         }
 
 

@@ -5,7 +5,7 @@ from functools import partial
 
 from clients import WHOLE_LOG, path_of, read_log
 from cluster import SETTINGS, Cluster, Node, until
-from model import EXPIRY_TOLERANCE, NEVER, WORD, Chat, Erasure, Model
+from model import NEVER, WORD, Chat, Erasure, Model
 from operators import ErasureList
 from timeline import Violation
 from world import now
@@ -116,10 +116,6 @@ class Oracle:
         for chat in generations:
             # A fork has the metadata of its source, and an ID that is never reused.
             if log.is_ok and (chat.source or described.body["metadata"]["generation"] == chat.generation):
-                chat.require(chat.erased >= erasures.began, f"the restore brought it back, erased at {chat.erased:.3f}")
-                if chat.created != NEVER:
-                    chat.check_log(log.body["events"], erasures.backup.began, erasures.began)
+                chat.check_restored(log.body["events"], erasures.backup.began, erasures.began)
             else:
-                is_new = chat.created >= erasures.backup.began
-                may_have_expired = chat.creation_began + chat.expires_in - EXPIRY_TOLERANCE <= now()
-                chat.require(is_new or chat.erasure_began < erasures.ended or may_have_expired, "the restore lacks it")
+                chat.check_missing_from_restore(erasures.backup.began, erasures.ended)

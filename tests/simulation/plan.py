@@ -44,7 +44,7 @@ def draw_plan(random: Random) -> Plan:
             "message_cache_bytes": random.choice(["1MiB", "48MiB"]),
         },
         seconds=random.choice([20, 40, 60]),
-        client_pause=random.choice([0.7, 1.5]),
+        client_pause=random.choice([0.3, 1]),
         fault_pause=random.choice([4, 10]),
         wrong_clock=random.randint(1, nodes),
         clock_error=random.choice([-1, 1]) * random.choice([90, 2 * HOUR, 2 * DAY]),
