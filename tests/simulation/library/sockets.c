@@ -99,7 +99,8 @@ EXPORT int connect(int descriptor, __CONST_SOCKADDR_ARG address, socklen_t lengt
 }
 
 static int write_address(in_port_t port, __SOCKADDR_ARG address, socklen_t *length) {
-    struct sockaddr_in loopback = {.sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
+    struct sockaddr_in loopback = {.sin_family = AF_INET, .sin_port = htons(port)};
+    loopback.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     *address.__sockaddr_in__ = loopback;
     *length = sizeof loopback;
     return 0;
