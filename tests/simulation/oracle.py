@@ -40,7 +40,9 @@ class Oracle:
             if generations and generations[-1].created != NEVER:
                 await self._check_chat(generations[-1])
         await until("all replicas have applied the same entries", self._compare_replicas, pause=2)
-        await until("all erasures have finished", self._check_erasures, pause=2)
+        for erasure in self._model.erasures:
+            has_finished = partial(self._has_finished, erasure)
+            await until(f"erasure {erasure.number} has finished", has_finished, pause=5, chat=erasure.chat.id)
         # A power cut or a snapshot may have brought back a file since.
         self._search_files(self._finished)
 
@@ -70,11 +72,15 @@ class Oracle:
                     raise Violation(f"group {group} differs between {other} and {node.name} at index {index}")
         return all(response.is_ok for response in responses) and all(len(seen) == 1 for seen in applied.values())
 
-    async def _check_erasures(self) -> bool:
-        """No file may have the text of a finished erasure. Returns whether all have finished."""
+    async def _has_finished(self, erasure: Erasure) -> bool:
+        if erasure not in self._finished:
+            await self._check_erasures()
+        return erasure in self._finished
+
+    async def _check_erasures(self) -> None:
+        """No file may have the text of an erasure that has finished."""
         node, finished = self._cluster.any_node(), []
-        waiting = [erasure for erasure in self._model.erasures if erasure not in self._finished]
-        for erasure in waiting:
+        for erasure in [erasure for erasure in self._model.erasures if erasure not in self._finished]:
             response = await node.request("GET", f"/v1/erasures/{erasure.number}", timeout=2)
             erasure.chat.require(response.status != 404, f"{node.name} does not know erasure {erasure.number}")
             # They finish roughly in order.
@@ -85,7 +91,6 @@ class Oracle:
             finished.append(erasure)
         self._search_files(finished)
         self._finished += finished
-        return len(finished) == len(waiting)
 
     def _search_files(self, erasures: list[Erasure]) -> None:
         destroyed = {word.encode(): erasure for erasure in erasures for word in erasure.destroyed_words()}
