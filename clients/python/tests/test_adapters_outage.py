@@ -25,7 +25,7 @@ PATIENCE = 1.5
 @pytest.fixture(autouse=True)
 def short_patience(monkeypatch):
     # `IDLE_SECONDS` is also the server's timeout, so it stays.
-    for module in ("_reply", "_client"):
+    for module in ("_reply", "_endpoints"):
         monkeypatch.setattr(f"fastpaca.{module}.RESTART_SECONDS", PATIENCE - 30)
     monkeypatch.setattr("fastpaca._http.transport.pause", lambda attempt: 0.05)
 
