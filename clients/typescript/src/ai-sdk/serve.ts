@@ -15,12 +15,12 @@ import { history, HistoryOptions, resumeFor, State, stateOf } from "./page.js";
 const LOOKUPS_MAX = 100;
 const ABSENT: State = { version: 0, queued: [] };
 
-/** The messages that a page needs, as options of `history`. */
-type Range = Pick<HistoryOptions, "limit" | "cursor" | "from_seq">;
+/** Reads the messages that `limit`, `cursor` and `from_seq` name. */
+type Read = (range: HistoryOptions) => Promise<Loaded<any>>;
 
 export interface ServeOptions extends OwnerOptions {
   /** Reads the chat in the same way as for the page's `stored`. By default, `history`. Pass `range` on to `history`. */
-  load?: ((client: Fastpaca, id: string, range: Range) => Promise<Loaded<unknown>>) | undefined;
+  load?: ((client: Fastpaca, id: string, range: HistoryOptions) => Promise<Loaded<unknown>>) | undefined;
   /** How many messages a page loads at first, and with each `loadOlder`. By default, all. */
   limit?: number | undefined;
   /** Lets the poll of an idle page wait this long for a change. Leave it out if your host bills by duration. */
@@ -37,7 +37,7 @@ export async function serveChat(
   client = owned(client, id, rest);
   const query = new URL(request.url).searchParams;
   const json = (body: object) => Response.json(body, { headers: { "cache-control": "no-store" } });
-  const read = (range: Range) => load(client, id, { ...(limit !== undefined && { limit }), ...range });
+  const read: Read = (range) => load(client, id, { ...(limit !== undefined && { limit }), ...range });
   try {
     if (request.method === "DELETE") {
       const outcomes = await client.conversation(id).stop().catch(ifAbsent([]));
@@ -63,7 +63,7 @@ async function updateFor(
   client: Fastpaca,
   id: string,
   query: URLSearchParams,
-  read: (range: Range) => Promise<Loaded<any>>,
+  read: Read,
   wait_seconds?: number,
 ): Promise<Update<unknown, Loaded<unknown>>> {
   const { version, queued, due, history } = await stateOf(client, id).catch(ifAbsent(ABSENT));
@@ -86,7 +86,7 @@ async function updateFor(
 }
 
 /** All messages that the page has loaded, so that it learns of a change to any of them. */
-async function readFrom(from_seq: number, read: (range: Range) => Promise<Loaded<any>>): Promise<Loaded<any>> {
+async function readFrom(from_seq: number, read: Read): Promise<Loaded<any>> {
   const stored = from_seq > 0 ? await read({ from_seq, limit: undefined }) : undefined;
   // A rewind or a restore may have left nothing from there on.
   return stored?.messages.length ? stored : read({});

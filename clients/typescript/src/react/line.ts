@@ -54,17 +54,22 @@ export class Line {
     this.uploadMs = uploadMs(String(init.body ?? ""));
     init.signal?.addEventListener("abort", () => this.close());
     try {
-      const response = await Promise.race([this.wasCut, send({ ...init, signal: this.connection.signal })]);
-      if (!response.ok) return new Response(await Promise.race([this.wasCut, response.text()]), response);
+      const response = await this.unlessCut(send({ ...init, signal: this.connection.signal }));
+      if (!response.ok) return new Response(await this.unlessCut(response.text()), response);
       if (response.status === 204 || !response.body) return response;
       const reader = response.body.getReader();
       const start = (stream: ReadableStreamDefaultController) => void this.pump(reader, stream);
-      return new Response(new ReadableStream({ start, cancel: () => this.close() }), response);
-    } catch (error) {
-      throw this.reason ?? error;
+      // This is all that the SDK reads. React Native's `Response` cannot take a stream.
+      const { ok, status, headers } = response;
+      return { ok, status, headers, body: new ReadableStream({ start, cancel: () => this.close() }) } as Response;
     } finally {
       if (this.state === "connecting") this.end();
     }
+  }
+
+  /** Also rejects if the application's `fetch`, `headers` or `body` ignores the signal. */
+  unlessCut<T>(work: Promise<T>): Promise<T> {
+    return Promise.race([this.wasCut, work]).catch((error) => Promise.reject(this.reason ?? error));
   }
 
   end(): void {

@@ -49,7 +49,9 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     // A stop that is under way must not hit this reply.
     const stopped = this.stop.request?.catch(() => {});
     const transport = new DefaultChatTransport<Message>({
-      prepareSendMessagesRequest: async ({ body }) => ({ body: await routes.body({ ...body, ...fields }) }),
+      prepareSendMessagesRequest: async ({ body }) => ({
+        body: await line.unlessCut(routes.body({ ...body, ...fields })),
+      }),
       fetch: (_, init = {}) => this.send(post, line, init, stopped),
     });
     try {

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 
 import { Fastpaca } from "fastpaca";
+import { type ServeOptions } from "fastpaca/ai-sdk";
 
 import { anthropic, REPLY } from "./providers.js";
 
@@ -20,6 +21,9 @@ await seeded.append([said("second", "assistant")], { rewind_to: 1 });
 await fp.put("chat-2");
 
 // The page's examples.
+
+// The page names `branches` as a `load`.
+void ({ load: branches } satisfies ServeOptions);
 
 const [first, reply] = (await history(fp, "chat-2")).messages;
 assert.deepEqual([queued, first, reply.parts.at(-1).text], [undefined, message, REPLY]);
