@@ -347,7 +347,7 @@ def start_side(package: str | None) -> ProcessPoolExecutor:
     path = sys.path.copy()
     sys.path[:0] = [package] if package else []
     side = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
-    side.submit(note_responses).result()
+    side.submit(note_responses)
     sys.path[:] = path
     return side
 
