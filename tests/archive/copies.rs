@@ -98,7 +98,10 @@ async fn an_erasure_after_a_restore_waits_until_the_old_cluster_is_retired() {
 async fn retiring_deletes_no_lost_summary_or_queued_message() {
     let Some(mut world) = World::start() else { return };
     let queue = async |client: &Client, id: &str, text: &str| {
-        client.put(&format!("/v1/conversations/{id}/replies/r1"), &json!({"format": "text"})).await.expect(201);
+        client
+            .put(&format!("/v1/conversations/{id}/replies/r1"), &json!({"format": "text"}))
+            .await
+            .expect(201);
         let queued = json!({"event": message(text), "if_replying": "queue"});
         client.post(&format!("/v1/conversations/{id}/events"), &queued).await.expect(202);
     };

@@ -178,7 +178,7 @@ impl GroupStore {
             self.load(&mut state, &watermark.id)?;
             let GroupState { records, erasures, unarchived, .. } = &mut *state;
             let Some(live) = records.get_mut(&watermark.id) else {
-                self.note_late_name(erasures, &watermark.id, at.index)?;
+                self.note_late_name(erasures, &watermark.id, at.index, true)?;
                 continue;
             };
             if live.conversation().changed_index() < at.index {
@@ -203,7 +203,7 @@ impl GroupStore {
             self.load(&mut state, id)?;
             let GroupState { records, unsaved, erasures, .. } = &mut *state;
             let Some(live) = records.get_mut(id) else {
-                self.note_late_name(erasures, id, at.index)?;
+                self.note_late_name(erasures, id, at.index, true)?;
                 continue;
             };
             if live.conversation().changed_index() < at.index {

@@ -103,19 +103,23 @@ impl GroupStore {
     }
 
     /// Call this if an entry without a time names a conversation that does not exist. If it was erased
-    /// before, its name must leave the disk once more.
+    /// before, its name must leave the disk once more. If the entry `is_about_archive`, the archive may have
+    /// received something meanwhile.
     pub(super) fn note_late_name(
         &self,
         erasures: &mut ErasureLog,
         id: &ConversationId,
         at: u64,
+        is_about_archive: bool,
     ) -> Result<(), StoreError> {
         if let Some((known, record)) = erasures.newest_of(id, &self.index)?
             && known < at
         {
-            // Such entries are about the archive, which may have got something meanwhile.
+            // Releases up to 0.6.0 took every such entry for one about the archive. Their erasures have no
+            // identity.
+            let is_archived = is_about_archive || record.erasure.identity.is_none();
             let again = record.named_again(record.erasure.at_ms);
-            self.note_erasure(erasures, at, ErasureRecord { is_archived: true, ..again });
+            self.note_erasure(erasures, at, ErasureRecord { is_archived, ..again });
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ impl GroupStore {
         for ((write, location), lacks_entry) in writes.iter().zip(lacks_entry) {
             let Some(live) = records.get_mut(&write.id).filter(|_| lacks_entry) else {
                 if !records.contains(&write.id) {
-                    self.note_late_name(erasures, &write.id, at.index)?;
+                    self.note_late_name(erasures, &write.id, at.index, false)?;
                 }
                 results.push(Err(Rejection::NotFound));
                 continue;
@@ -137,10 +137,16 @@ mod tests {
             (1, 1)
         );
 
-        fixture.command("c0", Action::Erase);
+        let mut erase = crate::conversation::Command::new(id("c0"), 0, Action::Erase);
+        erase.identify_erased();
+        fixture.apply(erase.encode());
         assert_eq!(fixture.store.due_replies(1).unwrap(), []);
         assert!(!fixture.store.may_have_due_replies(u64::MAX - 1));
         let late = fixture.store.outcome_if_erased(&write("c0", 2)).unwrap();
         assert_eq!(late, Some(Outcome::Rejected(Rejection::NotFound)), "it does not get into the log");
+        // One that was proposed before the erasure does. It must not make the erasure wait for an archive.
+        fixture.apply(write("c0", 2));
+        let records = fixture.store.erasures_from(0, 9).unwrap();
+        assert_eq!(Vec::from_iter(records.iter().map(|(_, record)| record.is_archived)), [false; 2]);
     }
 }
