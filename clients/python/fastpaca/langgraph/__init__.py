@@ -278,6 +278,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str
     ) -> None:
+        if _framework.only_passes_on(path, writes):
+            return
         await self._check_owner(config, writes=True)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 from langchain_core.runnables import RunnableConfig
@@ -44,6 +44,12 @@ def check() -> None:
 def encrypts(serde: SerializerProtocol) -> bool:
     """A sound cipher never gives the same bytes twice."""
     return isinstance(serde, EncryptedSerializer) or serde.dumps_typed("text") != serde.dumps_typed("text")
+
+
+def only_passes_on(task_path: str, writes: Sequence[tuple[str, Any]]) -> bool:
+    """Whether a node of the middleware has only named the next node. It may run again, so that needs no request."""
+    is_own = task_path.endswith((" FastpacaMiddleware.before_agent", " FastpacaMiddleware.after_agent"))
+    return is_own and all(channel.startswith(("branch:to:", "__no_writes__")) for channel, _ in writes)
 
 
 def parents_of(namespace: str, metadata: Mapping[str, Any]) -> dict[str, str]:
