@@ -1,12 +1,13 @@
 //! What a browser with a token sees of messages and chunks.
 //!
 //! The tables here name what passes, fields as well as kinds. So whatever a provider adds stays hidden.
+//! What the TypeScript package has stored only for the model passes in no view but `all`.
 
 use std::borrow::Cow;
 
 use super::Format;
 use super::date::is_date;
-use super::fields::{is_empty, is_spelling};
+use super::fields::{is_empty, is_spelling, with_field};
 use super::json::{fields_of, get_field, items, string_len};
 use super::reply::report::is_report;
 use super::reply::{ReplyFormat, Signal};
@@ -132,7 +133,8 @@ impl View {
         for field in fields_of(body) {
             let name = &*field.name;
             let value = match (self, name) {
-                (_, "role") | (View::Messages, "parts") => Some(field.value.into()),
+                (_, "role") => Some(field.value.into()),
+                (View::Messages, "parts") => Some(parts_for_people(&stored.parts, field.value)),
                 (View::Messages, _) if EXTRA_MESSAGES.split_ascii_whitespace().any(|shown| shown == name) => {
                     Some(field.value.into())
                 }
@@ -185,7 +187,8 @@ impl View {
     pub fn chunk(self, format: ReplyFormat, chunk: &str) -> Option<Cow<'_, str>> {
         match (self, format) {
             _ if chunk.is_empty() || Signal::parse(chunk).is_some() => None,
-            (View::All, _) | (View::Messages, ReplyFormat::Of(Format::AiSdk)) => Some(Cow::Borrowed(chunk)),
+            (View::All, _) => Some(Cow::Borrowed(chunk)),
+            (View::Messages, ReplyFormat::Of(Format::AiSdk)) => Some(without_model_output(chunk)),
             (View::Text, ReplyFormat::Of(Format::AiSdk)) => match &*kind(chunk) {
                 // The page must learn that the reply has failed, but not why.
                 "error" => Some(Cow::Borrowed(r#"{"type":"error","errorText":"An error occurred."}"#)),
@@ -213,6 +216,30 @@ pub(super) fn plain_text(body: &str) -> Option<&str> {
     text.filter(|text| text.starts_with('"') && string_len(text.as_bytes()) == Some(text.len()))
 }
 
+/// Whether `convertDataPart` has made this part, for the model, from the data part before it.
+fn is_converted(part: &str) -> bool {
+    get_field(part, "converted") == Some("true") && matches!(&*kind(part), "text" | "file")
+}
+
+/// A part or a chunk of a tool, without the text that `toModelOutput` has made of its output.
+fn without_model_output(object: &str) -> Cow<'_, str> {
+    let metadata = get_field(object.trim_ascii(), "toolMetadata");
+    let Some(metadata) = metadata.filter(|metadata| get_field(metadata, "modelOutput").is_some()) else {
+        return object.into();
+    };
+    let own = with_field(metadata, &["modelOutput"], None);
+    with_field(object.trim_ascii(), &["toolMetadata"], Some(&*own).filter(|own| *own != "{}")).into()
+}
+
+/// The list of parts in the view `messages`. `list` is their JSON.
+fn parts_for_people<'a>(parts: &[&str], list: &'a str) -> Cow<'a, str> {
+    if !list.contains(r#""converted""#) && !list.contains(r#""modelOutput""#) {
+        return list.into();
+    }
+    let shown = parts.iter().filter(|part| !is_converted(part)).map(|part| without_model_output(part));
+    format!("[{}]", shown.collect::<Vec<_>>().join(",")).into()
+}
+
 /// The list of parts in the view `text`. `None` if none of them shows anything.
 fn visible_parts(parts: &[&str]) -> Option<String> {
     let mut shown = Vec::new();
@@ -223,6 +250,7 @@ fn visible_parts(parts: &[&str]) -> Option<String> {
         let is_thought = fields_of(part).any(|field| field.name == "thought" && !is_empty(field.value));
         if let Some(fields) = fields_of_part(&kind)
             && !is_thought
+            && !is_converted(part)
         {
             shows_something |= kind != "step-start" && get_field(part, "text") != Some(r#""""#);
             shown.extend(with_only(part, fields));

@@ -91,6 +91,7 @@ fn replies() -> [(&'static str, [&'static str; 2], Value); 7] {
                 {"type": "text-start", "id": "1", "providerMetadata": {"openai": {"item": more}}},
                 {"type": "text-delta", "id": "1", "delta": text},
                 {"type": "tool-input-available", "toolCallId": more, "toolName": more, "input": {"q": more}},
+                {"type": "tool-output-available", "toolCallId": more, "output": more, "toolMetadata": {"modelOutput": all}},
                 {"type": "data-progress", "data": more},
                 {"type": "error", "errorText": more},
             ]),
@@ -127,7 +128,7 @@ async fn no_reader_of_a_reply_gets_what_its_view_hides() {
         let outcome = page.get(&reply).await.expect(200);
         check(&[open, stopped, outcome].each_ref().map(whole).concat(), "", &what);
 
-        let widest = [of_text, of_messages, if format == "ai-sdk" { "messages" } else { "all" }];
+        let widest = [of_text, of_messages, "all"];
         for ((view, widest), mut frames) in VIEWS.into_iter().zip(widest).zip(sockets) {
             let mut framed = String::new();
             while !framed.contains("reply_ended") {

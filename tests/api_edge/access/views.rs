@@ -87,9 +87,15 @@ fn messages() -> [(&'static str, Value); 6] {
                 {"id": all, "role": "system", "parts": [{"type": "text", "text": all}]},
                 {"id": "m2", "role": "assistant", "metadata": {"cost": more}, "parts": [
                     {"type": "reasoning", "text": more},
-                    {"type": "tool-search", "toolCallId": more, "state": "output-available", "input": input, "output": more},
+                    {"type": "tool-search", "toolCallId": more, "state": "output-available", "input": input, "output": more,
+                     "toolMetadata": {"modelOutput": all}},
                     {"type": "data-progress", "data": more},
                     {"type": "text", "text": text, "providerMetadata": {"openai": input}}]},
+                {"id": "m3", "role": "user", "parts": [
+                    {"type": "data-order", "data": more},
+                    {"type": "text", "text": all, "converted": true},
+                    {"type": "file", "mediaType": "text/plain", "url": all, "converted": true},
+                    {"type": "text", "text": text}]},
             ]),
         ),
     ]
