@@ -1,8 +1,11 @@
 //! Redacting a message. Its event keeps its position, and the conversation around it still fits together.
 
+use std::collections::BTreeSet;
+
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::rng::Rng;
 
 use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 use crate::streams::Socket;
@@ -139,4 +142,193 @@ async fn followers_learn_what_was_redacted() {
     Response::of(client.request(Method::DELETE, &id)).await.expect(204);
     assert_eq!(redact(&client, &format!("{id}/events/2")).await["version"], 5);
     assert!(!client.get(&client.log(&id)).await.expect(200).text.contains(SECRET));
+}
+
+/// A random chat in which three IDs recur. Each text names the ID of its message, and differs from all
+/// others.
+struct Walk {
+    client: Client,
+    id: String,
+    rng: Rng,
+    texts: u64,
+}
+
+impl Walk {
+    const IDS: [&str; 3] = ["m1", "m2", "m3"];
+
+    fn text(&mut self, own_id: &str) -> String {
+        self.texts += 1;
+        format!("text-of-{own_id} {}", self.texts)
+    }
+
+    fn message(&mut self) -> Value {
+        let own_id = *self.rng.pick(&Self::IDS);
+        let role = *self.rng.pick(&["user", "user", "assistant"]);
+        json!({"id": own_id, "role": role, "parts": [{"type": "text", "text": self.text(own_id)}]})
+    }
+
+    async fn send(&self, method: Method, route: &str, body: Value) -> Response {
+        let response = self.client.send(method, &format!("{}/{route}", self.id), body).await;
+        assert!(response.status < 500, "{}", response.text);
+        response
+    }
+
+    async fn events(&self, query: &str) -> Vec<Value> {
+        let page = self.client.get(&format!("{}/events?format=ai-sdk&limit=1000&{query}", self.id)).await;
+        self.client.entries(&page.expect(200).json).clone()
+    }
+
+    /// Makes a random write. Returns its kind, unless it was rejected.
+    async fn write(&mut self) -> Option<&'static str> {
+        let log = self.events("").await;
+        let seq = 1 + self.rng.below(log.len().max(1));
+        let mut body = json!({"event": self.message()});
+        if self.rng.below(2) == 0 {
+            body["format"] = "ai-sdk".into();
+        }
+        let kind = *self.rng.pick(&KINDS_OF_WRITES);
+        let (method, route) = match kind {
+            "append" => (Method::POST, "events".to_owned()),
+            "batch" | "copy" => {
+                body["events"] = json!([body["event"].take(), self.message()]);
+                body["keep_ids"] = (kind == "copy").into();
+                (Method::POST, "events".to_owned())
+            }
+            "rewind" => {
+                body["rewind_to"] = (seq - 1).into();
+                (Method::POST, "events".to_owned())
+            }
+            "edit" => {
+                let old = &log.get(seq - 1)?["message"];
+                let text = self.text(old["id"].as_str()?);
+                body["event"] = json!({"role": old["role"], "parts": [{"type": "text", "text": text}]});
+                (Method::PUT, format!("events/{seq}"))
+            }
+            "switch" => {
+                body = json!({"to_seq": seq});
+                (Method::POST, "switch".to_owned())
+            }
+            "sync" => {
+                let transcript = self.events("include_taken_back=false").await;
+                let kept = transcript.iter().take(seq - 1).map(|event| event["message"].clone());
+                let messages = Vec::from_iter(kept.chain([body["event"].take()]));
+                body = json!({"format": "ai-sdk", "rewind": true, "messages": messages});
+                (Method::POST, "sync".to_owned())
+            }
+            _ => return self.reply(kind, body, &log, seq).await.then_some(kind),
+        };
+        self.send(method, &route, body).await.is_success().then_some(kind)
+    }
+
+    /// Streams a reply, which may continue the event `seq`, or has `append` queued behind it.
+    async fn reply(&mut self, kind: &str, mut append: Value, log: &[Value], seq: usize) -> bool {
+        let mut begin = json!({"format": "ai-sdk"});
+        let mut own_id = *self.rng.pick(&Self::IDS);
+        if kind == "continuation" {
+            let Some(continued) = log.get(seq - 1).and_then(|event| event["message"]["id"].as_str()) else {
+                return false;
+            };
+            own_id = continued;
+            begin["continues"] = seq.into();
+        }
+        let text = self.text(own_id);
+        let reply = format!("replies/r{}", self.texts);
+        let begun = self.send(Method::PUT, &reply, begin).await.json;
+        let Some(writer) = begun["writer"].as_str() else { return false };
+        let chunks = json!({"chunks": [
+            {"type": "start", "messageId": own_id},
+            {"type": "text-start", "id": "t"},
+            {"type": "text-delta", "id": "t", "delta": text},
+            {"type": "text-end", "id": "t"},
+            {"type": "finish"},
+        ]});
+        self.send(Method::POST, &format!("{reply}/chunks?writer={writer}&from={}", begun["next"]), chunks)
+            .await;
+        append["if_replying"] = "queue".into();
+        let is_done = kind != "queue" || self.send(Method::POST, "events", append).await.status == 202;
+        self.send(Method::POST, &format!("{reply}/end?writer={writer}"), json!({})).await.is_success()
+            && is_done
+    }
+
+    /// All that can be read of the chat's messages.
+    async fn everything(&self) -> String {
+        let mut routes =
+            Vec::from(["events?limit=1000", "window?format=openai-chat", "queue"].map(String::from));
+        routes.extend((1..=self.texts).map(|number| format!("replies/r{number}/stream")));
+        let mut all = String::new();
+        for route in routes {
+            all += &self.client.get(&format!("{}/{route}", self.id)).await.text;
+        }
+        all
+    }
+}
+
+const KINDS_OF_WRITES: [&str; 10] =
+    ["append", "batch", "copy", "rewind", "edit", "switch", "sync", "reply", "continuation", "queue"];
+
+#[tokio::test]
+async fn no_text_of_an_id_remains_however_it_was_stored() {
+    let given = std::env::var("FASTPACA_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
+    let mut kinds = BTreeSet::new();
+    for seed in given.map_or(0..40, |seed| seed..seed + 1) {
+        let client = Client::shared(CONVERSATIONS);
+        let mut walk = Walk { client, id: fresh("walk"), rng: Rng::new(seed), texts: 0 };
+        walk.client.create(&walk.id).await;
+        for _ in 0..16 {
+            kinds.extend(walk.write().await);
+        }
+        let own_id = *walk.rng.pick(&Walk::IDS);
+        let texts = |log: &[Value], is_own: bool| {
+            let events = log.iter().filter(|event| (event["message"]["id"] == own_id) == is_own);
+            Vec::from_iter(events.map(|event| event["message"].clone()))
+        };
+        let before = walk.events("").await;
+        if texts(&before, true).is_empty() {
+            continue;
+        }
+        redact(&walk.client, &format!("{}/events/{own_id}", walk.id)).await;
+        let left = walk.everything().await;
+        assert!(!left.contains(&format!("text-of-{own_id}")), "FASTPACA_SEED={seed}: {own_id} in {left}");
+        assert_eq!(texts(&walk.events("").await, false), texts(&before, false), "FASTPACA_SEED={seed}");
+    }
+    assert!(given.is_some() || kinds == KINDS_OF_WRITES.into(), "only {kinds:?} were accepted");
+}
+
+#[tokio::test]
+async fn a_redaction_by_id_searches_further_back_than_a_read() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("long");
+    client.create(&id).await;
+    let message = json!({"id": "m1", "role": "user", "content": SECRET});
+    client.post(&id, json!({"event": message})).await.expect(201);
+    for _ in 0..5 {
+        client.say(&id, &"x".repeat(7 << 20), 1).await.expect(201);
+    }
+    client.post(&id, json!({"event": message})).await.expect(201);
+    redact(&client, &format!("{id}/events/m1")).await;
+    assert_eq!(client.get(&format!("{id}/events/1")).await.expect(200).json["erased"], true);
+}
+
+#[tokio::test]
+async fn a_redaction_by_id_withdraws_that_message_from_the_queue_but_no_other() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("queued");
+    client.create(&id).await;
+    let message =
+        |own_id: &str| json!({"id": own_id, "role": "user", "content": format!("text-of-{own_id}")});
+    client.post(&id, json!({"events": [message("m1"), message("m2")]})).await.expect(201);
+    client.send(Method::PUT, &format!("{id}/replies/r"), json!({"format": "text"})).await.expect(201);
+    for events in [json!([message("m1")]), json!([message("m2"), message("m3")])] {
+        client.post(&id, json!({"events": events, "if_replying": "queue"})).await.expect(202);
+    }
+    redact(&client, &format!("{id}/events/m1")).await;
+    Response::of(client.request(Method::DELETE, &format!("{id}/events/m2")))
+        .await
+        .fails(409, "event_id_taken");
+    assert!(!client.get(&format!("{id}/events")).await.text.contains("text-of"));
+    let queue = client.get(&format!("{id}/queue")).await.json;
+    assert_eq!(
+        Vec::from_iter(queue["messages"].as_array().unwrap().iter().map(|it| &it["id"])),
+        ["m2", "m3"]
+    );
 }

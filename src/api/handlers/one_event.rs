@@ -11,6 +11,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::log_pages::{revision, unchanged, with_etag};
+use super::queue;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::error::body::Range;
@@ -21,7 +22,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
-use crate::conversation::{Action, ConversationId, Outcome};
+use crate::conversation::{Action, ConversationId, Outcome, QueueRejection};
 use crate::formats::Format;
 use crate::formats::redacted::{is_redacted, placeholder};
 use crate::formats::view::View;
@@ -69,7 +70,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
 }
 
 /// Redacts an event with its copies, and the other texts that its message has had. By id, also every other
-/// event with that id. Erasures of a conversation finish in order, so the response names the last one.
+/// event with that id, and a queued message with it is withdrawn. Erasures of a conversation finish in order,
+/// so the response names the last one.
 pub(crate) async fn redact(
     State(scope): State<Scope>,
     name: EventName,
@@ -83,9 +85,14 @@ pub(crate) async fn redact(
     let Outcome::Redacted { mut index, mut version, mut summaries } = first else {
         return Err(ApiError::unexpected(first));
     };
+    // Before the search of the log, so that no message joins it unnoticed.
+    let is_still_queued = match &name {
+        EventName::Id(event_id) => queue::withdraw_by_id(&scope, &id, event_id, &mut version).await?,
+        EventName::Seq(_) => false,
+    };
     // From now on `replace` adds no copy, so this finds all of them.
     for seq in others(&scope, &id, &name, event.seq, version).await? {
-        let copy = target(&scope, &id, EventName::Seq(seq), at_least(version)).await?;
+        let copy = target(&scope, &id, EventName::Seq(seq), ReadOptions::default()).await?;
         if !copy.is_lost && is_redacted(&copy.event.body) {
             continue;
         }
@@ -97,6 +104,9 @@ pub(crate) async fn redact(
             }
             other => return Err(ApiError::unexpected(other)),
         }
+    }
+    if is_still_queued {
+        return Err(ApiError::Queue(QueueRejection::IdTaken));
     }
     summaries.sort_unstable();
     summaries.dedup();
@@ -148,8 +158,7 @@ async fn others(
     let page = scope.events(id, query, at_least(version)).await?;
     let mut others = BTreeSet::from_iter(page.events.into_iter().flat_map(|event| event.other_texts));
     if let EventName::Id(event_id) = name {
-        let found = scope.app.shards.find_event(id, event_id, at_least(version)).await?;
-        others.extend(found.into_iter().flat_map(|found| found.earlier.into_iter().chain(found.seq)));
+        others.extend(scope.app.shards.find_all_events(id, event_id).await?);
     }
     others.remove(&seq);
     Ok(others)

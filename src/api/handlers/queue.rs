@@ -17,8 +17,10 @@ use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::api::wire::response;
 use crate::conversation::{
-    Action, ConversationId, Outcome, QueuePage, QueueState, Queued, ReplyId, TakeQueued, Write, Written,
+    Action, ConversationId, EventId, Outcome, QueuePage, QueueRejection, QueueState, Queued, Rejection,
+    ReplyId, TakeQueued, Write, Written,
 };
+use crate::formats::event_id::id_digest;
 use crate::shards::{ReadOptions, StoredEvent};
 
 /// Messages were queued or withdrawn.
@@ -159,6 +161,32 @@ pub(crate) async fn withdraw(
     let number = scope.param(uri.path(), "queued").unwrap_or_default();
     let number = whole_number("The number of a queued message", &number, 0..=u64::MAX)?;
     respond(StatusCode::OK, conditions.propose(&scope, &id, if_version, Action::Withdraw { number }).await?)
+}
+
+/// Withdraws the queued messages with an ID, and advances `version`. Returns true if one has to stay, because
+/// it was queued together with other messages, which would be withdrawn with it.
+pub(super) async fn withdraw_by_id(
+    scope: &Scope,
+    id: &ConversationId,
+    event_id: &str,
+    version: &mut u64,
+) -> Result<bool, ApiError> {
+    let shards = &scope.app.shards;
+    let Some(page) = shards.queue(id, ReadOptions::default()).await? else { return Ok(false) };
+    let has_id = |queued: &Queued| id_digest(&queued.message.body) == Some(EventId::digest(event_id));
+    let mut is_still_queued = false;
+    for append in page.messages.chunk_by(|one, next| one.number == next.number) {
+        if !append.iter().all(has_id) {
+            is_still_queued |= append.iter().any(has_id);
+            continue;
+        }
+        match shards.propose(id, Action::Withdraw { number: append[0].number }).await? {
+            Outcome::Queued { version: now, .. } => *version = now,
+            Outcome::Rejected(Rejection::Queue(QueueRejection::Joined)) => {}
+            other => return Err(ApiError::unexpected(other)),
+        }
+    }
+    Ok(is_still_queued)
 }
 
 pub(crate) fn withdraw_doc(dialect: Dialect) -> Operation {

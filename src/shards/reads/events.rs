@@ -21,7 +21,8 @@ use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, S
 
 /// Most changes in one page of a stream.
 const CHANGES_PER_PAGE: usize = 256;
-/// How many of the newest messages, and how many bytes of them, are read to find an ID that was not recorded.
+/// How many of the newest messages, and how many bytes of them, a read searches for an ID that was not
+/// recorded.
 const SCANNED_EVENTS: usize = 100_000;
 const SCANNED_BYTES: u64 = 32 << 20;
 
@@ -232,30 +233,47 @@ pub(super) async fn changes(
 
 /// Finds an event by the digest of its own id. The ids of a long conversation take a while to read, so this
 /// runs on the blocking pool.
-pub(super) async fn find(bodies: BodyReader<'_>, event_id: u64) -> Result<Option<FoundEvent>, ReadError> {
+pub(super) async fn find(
+    bodies: BodyReader<'_>,
+    event_id: u64,
+    is_exhaustive: bool,
+) -> Result<Option<FoundEvent>, ReadError> {
     let store = bodies.store.clone();
     let id = bodies.id.clone();
     let found = run_blocking(move || store.find_event(&id, event_id)).await?;
     let Some((mut seqs, version)) = found else { return Ok(None) };
-    if seqs.is_empty() {
-        seqs = find_in_bodies(bodies, event_id, version).await?;
+    if seqs.is_empty() || is_exhaustive {
+        seqs.extend(find_in_bodies(bodies, event_id, version, is_exhaustive).await?);
+        seqs.sort_unstable();
+        seqs.dedup();
     }
     Ok(Some(FoundEvent { seq: seqs.pop(), earlier: seqs, version }))
 }
 
 /// The events up to a version whose ID was not recorded, because they were appended without their format.
-async fn find_in_bodies(bodies: BodyReader<'_>, event_id: u64, version: u64) -> Result<Vec<u64>, ReadError> {
+async fn find_in_bodies(
+    bodies: BodyReader<'_>,
+    event_id: u64,
+    version: u64,
+    is_exhaustive: bool,
+) -> Result<Vec<u64>, ReadError> {
     let store = bodies.store.clone();
     let id = bodies.id.clone();
-    let plan = move || store.read(&id, |c, ids| c.events_without_id(&id, ids, SCANNED_EVENTS, SCANNED_BYTES));
+    let (limit, limit_bytes) =
+        if is_exhaustive { (usize::MAX, u64::MAX) } else { (SCANNED_EVENTS, SCANNED_BYTES) };
+    let plan = move || store.read(&id, |c, ids| c.events_without_id(&id, ids, limit, limit_bytes));
     let unnamed = run_blocking(plan).await?.transpose()?.unwrap_or_default();
     let mut unread = &unnamed[..];
     let mut originals = Vec::new();
     while !unread.is_empty() {
         let batch = next_batch(&mut unread, |event| event.location);
-        let read =
-            bodies.clone().read(Vec::from_iter(batch.iter().map(|it| (it.seq, it.location))).into_iter());
-        let found = batch.iter().zip(read.await?).filter(|(_, body)| id_digest(body) == Some(event_id));
+        let wanted = Vec::from_iter(batch.iter().map(|event| (event.seq, event.location)));
+        let read = if is_exhaustive {
+            unless_lost(&bodies, &wanted).await?
+        } else {
+            bodies.clone().read(wanted.into_iter()).await?
+        };
+        let found = batch.iter().zip(read).filter(|(_, body)| id_digest(body) == Some(event_id));
         originals.extend(found.map(|(event, _)| event.seq));
         tokio::task::yield_now().await;
     }
@@ -268,6 +286,24 @@ async fn find_in_bodies(bodies: BodyReader<'_>, event_id: u64, version: u64) -> 
         Ok::<_, HistoryError>(instances.into_iter().filter(|seq| *seq <= last_seq).collect::<Vec<_>>())
     })?;
     Ok(seqs.transpose()?.unwrap_or_default())
+}
+
+/// A body that no replica and no archive has is empty, so that it does not block the redaction of the others.
+async fn unless_lost(bodies: &BodyReader<'_>, wanted: &[(u64, Location)]) -> Result<Vec<Bytes>, ReadError> {
+    let mut read = Vec::with_capacity(wanted.len());
+    // A batch with a lost body is halved, until that body is alone.
+    let mut batches = vec![wanted];
+    while let Some(batch) = batches.pop() {
+        match bodies.clone().try_read(batch).await {
+            Err(ReadError::Lost(_)) if batch.len() == 1 => read.push(Bytes::new()),
+            Err(ReadError::Lost(_)) => {
+                let (first, second) = batch.split_at(batch.len() / 2);
+                batches.extend([second, first]);
+            }
+            found => read.extend(found?.into_iter().map(Option::unwrap_or_default)),
+        }
+    }
+    Ok(read)
 }
 
 /// The range of seqs that a query means, in a log of `last_seq` events. The `skipped` ones do not count.

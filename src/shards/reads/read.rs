@@ -143,10 +143,19 @@ impl Shards {
         event_id: &str,
         options: ReadOptions,
     ) -> Result<Option<FoundEvent>, ReadError> {
-        let event_id = EventId::digest(event_id);
-        match self.ask(id, options, ReadRequest::FindEvent { event_id }).await? {
+        let request = ReadRequest::FindEvent { event_id: EventId::digest(event_id), is_exhaustive: false };
+        match self.ask(id, options, request).await? {
             Some(ReadResponse::FoundEvent(found)) => Ok(Some(found)),
             other => none(other),
+        }
+    }
+
+    /// Finds every event with an id that a client gave, however it was appended. That may read the whole log.
+    pub async fn find_all_events(&self, id: &ConversationId, event_id: &str) -> Result<Vec<u64>, ReadError> {
+        let request = ReadRequest::FindEvent { event_id: EventId::digest(event_id), is_exhaustive: true };
+        match self.ask(id, ReadOptions::default(), request).await? {
+            Some(ReadResponse::FoundEvent(found)) => Ok(found.earlier.into_iter().chain(found.seq).collect()),
+            other => none(other).map(Option::unwrap_or_default),
         }
     }
 

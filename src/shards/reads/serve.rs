@@ -83,8 +83,8 @@ impl Shards {
             ReadRequest::Inventory { ref after } => {
                 Some(ReadResponse::Inventory(inventory::read(store.clone(), after.clone()).await?))
             }
-            ReadRequest::FindEvent { event_id } => {
-                find(bodies(), event_id).await?.map(ReadResponse::FoundEvent)
+            ReadRequest::FindEvent { event_id, is_exhaustive } => {
+                find(bodies(), event_id, is_exhaustive).await?.map(ReadResponse::FoundEvent)
             }
             ReadRequest::Edits { at_version } => {
                 edits(bodies().within(memory), at_version).await?.map(ReadResponse::Edits)

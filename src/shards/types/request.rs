@@ -50,6 +50,9 @@ pub(in crate::shards) enum ReadRequest {
     /// Which event has this id, see [`EventId::digest`](crate::conversation::EventId::digest).
     FindEvent {
         event_id: u64,
+        /// Reads every message whose id was not recorded, to find them all.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_exhaustive: bool,
     },
     Edits {
         at_version: Option<u64>,
