@@ -1,7 +1,7 @@
 //! Writes small files that survive a power cut: when a function returns, the file and its name are on disk.
 //! Keeps messages from other users of the machine, whatever the umask is.
 //!
-//! Files that grow are synced elsewhere: by the journal and the backups. There is no locking.
+//! Files that grow are synced elsewhere: by the journal and the backups.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -25,6 +25,14 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub fn note(path: &Path, bytes: &[u8]) -> io::Result<()> {
     write_synced(path, bytes)?;
     sync_directory_of(path)
+}
+
+/// Waits until no other process has locked a file, which is created if it is missing. The lock lasts until
+/// the result is dropped.
+pub fn lock(path: &Path) -> io::Result<File> {
+    let file = OpenOptions::new().append(true).create(true).open(path)?;
+    file.lock()?;
+    Ok(file)
 }
 
 /// Renames a file or a directory within its directory.

@@ -534,12 +534,21 @@ impl LoadedConfig {
                 let rule = rule.to_owned();
                 return Err(ConfigError::Combination { name: settings::env_name(key), key, value, rule });
             }
-            let name = uuid::Uuid::new_v4().to_string();
-            files::replace(&dir.join(NODE_NAME_FILE), format!("{name}\n").as_bytes())
-                .map_err(|error| ConfigError::DataDir { path: dir, error })?;
-            self.config.node_name = name;
+            self.generate_node_name().map_err(|error| ConfigError::DataDir { path: dir, error })?;
         }
         Ok(self.config)
+    }
+
+    /// Two simultaneous first starts get the same name, since either of them may become the node.
+    fn generate_node_name(&mut self) -> io::Result<()> {
+        let path = self.config.data_dir.join(NODE_NAME_FILE);
+        let _lock = files::lock(&path)?;
+        self.recall_node_name();
+        if self.config.node_name.is_empty() {
+            self.config.node_name = uuid::Uuid::new_v4().to_string();
+            files::note(&path, format!("{}\n", self.config.node_name).as_bytes())?;
+        }
+        Ok(())
     }
 
     /// If no name is set, uses the one that an earlier start has generated.
@@ -560,7 +569,8 @@ fn prove_writable(dir: &Path) -> io::Result<()> {
     files::create_private_dir(dir)?;
     let probe = dir.join(".writable");
     fs::File::create(&probe)?.write_all(b"fastpaca")?;
-    fs::remove_file(&probe)
+    // A process that starts at the same time may have removed it.
+    files::remove(&probe)
 }
 
 #[cfg(test)]

@@ -218,6 +218,21 @@ fn a_generated_name_is_kept_and_a_given_one_wins() {
 }
 
 #[test]
+fn simultaneous_first_starts_get_the_same_name() {
+    for _ in 0..10 {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let at = dir.path().join("data");
+        let load = || LoadedConfig::load(None, &[("FASTPACA_DATA_DIR", at.to_str().expect("UTF-8"))]);
+        let loaded = [(); 4].map(|()| load().expect("loads"));
+        let starts =
+            loaded.map(|loaded| std::thread::spawn(|| loaded.prepare().expect("writable").node_name));
+        let names = starts.map(|start| start.join().expect("it starts"));
+        let kept = load().expect("loads").config().node_name.clone();
+        assert!(names.iter().all(|name| *name == kept), "{names:?}, {kept}");
+    }
+}
+
+#[test]
 fn a_data_directory_that_cannot_be_written_is_rejected() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("file");

@@ -31,6 +31,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The pause before an address is tried again that leads to this node itself, or to a node that already has a
 /// link.
 const RECHECK: Duration = Duration::from_secs(5);
+/// An address is not reported as unreachable for this long, since its node may be starting together with this
+/// one.
+const START_GRACE: Duration = Duration::from_secs(3);
 /// A connection that lasted this long does not count as a failed attempt.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
@@ -77,6 +80,8 @@ type Socket = WebSocketStream<Box<dyn Io>>;
 /// Dials until `stop` is cancelled.
 pub(crate) async fn keep(shared: Arc<PeersState>, address: SocketAddr, stop: CancellationToken) {
     let mut backoff = Backoff::default();
+    let first_dial = Instant::now();
+    let mut is_unlogged = false;
     loop {
         let began = Instant::now();
         let state = tokio::select! {
@@ -94,7 +99,11 @@ pub(crate) async fn keep(shared: Arc<PeersState>, address: SocketAddr, stop: Can
         let is_duplicate = state == LinkState::Duplicate;
         // Taken before the state is shown, so that a link that goes down in between is not missed.
         let freed = shared.link_freed.notified();
-        note(&shared, address, state);
+        is_unlogged |= shared.links.set_state(address, state.clone());
+        let may_be_starting = matches!(state, LinkState::Down(_)) && first_dial.elapsed() < START_GRACE;
+        if !may_be_starting && std::mem::take(&mut is_unlogged) {
+            log_state(address, state);
+        }
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
@@ -104,10 +113,7 @@ pub(crate) async fn keep(shared: Arc<PeersState>, address: SocketAddr, stop: Can
     }
 }
 
-fn note(shared: &PeersState, address: SocketAddr, state: LinkState) {
-    if !shared.links.set_state(address, state.clone()) {
-        return;
-    }
+fn log_state(address: SocketAddr, state: LinkState) {
     match state {
         LinkState::Down(reason) => tracing::warn!(event = "peer_unreachable", peer = %address, reason),
         LinkState::Myself => tracing::info!(event = "peer_is_this_node", peer = %address),

@@ -112,6 +112,11 @@ async fn a_wiped_node_is_rejected_unless_it_replaces_itself() {
     cluster.set(2, "FASTPACA_REPLACE", "true");
     cluster.spawn(2);
     is_one_cluster(&mut cluster).await;
+    let warnings =
+        Vec::from_iter(cluster.log(2).lines().filter(|line| line.contains("WARN")).map(String::from));
+    assert_eq!(warnings, [""; 0]);
+    let report = client.get("/internal/lost").await.json;
+    assert!(!report.to_string().contains("out of reach"), "the old node is compared with: {report}");
     let log = cluster.client(2).get("/v1/conversations/kept/events?consistency=local&min_version=1").await;
     assert_eq!(log.expect(200).json["events"].as_array().unwrap().len(), 1);
 }

@@ -1,12 +1,14 @@
 //! Asks a cluster to admit this node.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use tracing::{error, warn};
+use tokio::time::Instant;
+use tracing::{error, info, warn};
 
 use crate::cluster::calls::{self, ChangeFailure, ChangeRequest, ChangeResponse, FailureKind};
 use crate::cluster::change::StateChange;
+use crate::cluster::last_seen::DEAD_AFTER;
 use crate::cluster::own::record::OwnRecord;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::NodeId;
@@ -18,13 +20,21 @@ pub(super) struct Joining {
     replace: bool,
     peers: Peers,
     own: Arc<OwnRecord>,
-    /// Why the last attempt was rejected. Each reason is logged once.
-    rejected: Mutex<String>,
+    /// Why the last attempt was rejected, and whether that was expected. Each is logged once.
+    rejected: Mutex<(String, bool)>,
+    first_rejected: OnceLock<Instant>,
 }
 
 impl Joining {
     pub(super) fn new(me: NodeId, replace: bool, parts: &NodeParts, own: &Arc<OwnRecord>) -> Joining {
-        Joining { me, replace, peers: parts.peers.clone(), own: own.clone(), rejected: Mutex::default() }
+        Joining {
+            me,
+            replace,
+            peers: parts.peers.clone(),
+            own: own.clone(),
+            rejected: Mutex::default(),
+            first_rejected: OnceLock::new(),
+        }
     }
 
     /// Asks a node to admit this one to its cluster. Returns whether the cluster did.
@@ -43,14 +53,19 @@ impl Joining {
                 return false;
             }
         };
+        // A replacement has to wait until the old node counts as dead.
+        let is_expected =
+            is_transient && self.first_rejected.get_or_init(Instant::now).elapsed() < 3 * DEAD_AFTER;
         let mut last = self.rejected.lock();
-        if *last != why {
-            if is_transient {
+        if last.0 != why || last.1 != is_expected {
+            if is_expected {
+                info!(event = "join_refused", reason = why, "it is tried again");
+            } else if is_transient {
                 warn!(event = "join_refused", reason = why, "it is tried again");
             } else {
                 error!(event = "join_refused", reason = why);
             }
-            *last = why;
+            *last = (why, is_expected);
         }
         false
     }

@@ -13,6 +13,8 @@ const KEPT: Duration = Duration::from_secs(60);
 /// A heartbeat's time counts only if its node has responded to a call of at most this age. Otherwise the
 /// heartbeat may have waited in a buffer, as it does while this process is paused.
 const FRESH: Duration = Duration::from_secs(3);
+/// A node that has just started or joined needs some heartbeats to hear from a majority.
+const GRACE: Duration = Duration::from_secs(5);
 
 /// What a clock showed.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +54,8 @@ pub(super) struct Comparison {
     pub(super) time: Time,
     /// Whether this node's clock agrees with at most half of the known ones, itself included.
     pub(super) is_wrong: bool,
+    /// Whether the time has been carried for longer than it takes to hear the clocks of the members.
+    pub(super) has_lost_majority: bool,
 }
 
 /// The clocks of the other nodes.
@@ -61,6 +65,8 @@ pub(super) struct Clocks {
     other_members: Option<BTreeSet<u128>>,
     peers: HashMap<u128, Peer>,
     confirmed: Option<(Instant, Reading)>,
+    /// Since when the members are known, and the time is carried.
+    carried_since: Option<Instant>,
 }
 
 struct Peer {
@@ -123,7 +129,10 @@ impl Clocks {
         };
         let is_confirmed = confirmed.is_some_and(|confirmed| agree(confirmed.time_ms, own_ms));
         let own = Reading { is_confirmed, time_ms: own_ms };
-        Comparison { own, time, is_wrong: support(&own) * 2 <= all.len() }
+        let is_carried = members.is_some() && matches!(time, Time::Carried(_));
+        self.carried_since = is_carried.then(|| self.carried_since.unwrap_or(now));
+        let has_lost_majority = self.carried_since.is_some_and(|since| since + GRACE <= now);
+        Comparison { own, time, is_wrong: support(&own) * 2 <= all.len(), has_lost_majority }
     }
 }
 
@@ -210,6 +219,22 @@ mod tests {
         assert_eq!(verdict(restarted, RIGHT, start), (Time::Unconfirmed { latest_ms: RIGHT + HOUR }, true));
         tell(restarted, 2, RIGHT - HOUR, true, start);
         assert_eq!(verdict(restarted, RIGHT, start), (Time::Carried(RIGHT - HOUR), true));
+    }
+
+    #[test]
+    fn a_node_that_joins_has_lost_no_majority() {
+        let start = Instant::now();
+        let clocks = &mut Clocks::default();
+        let has_lost = |clocks: &mut Clocks, seconds| {
+            clocks.compare(RIGHT + seconds * 1_000, start + Duration::from_secs(seconds)).has_lost_majority
+        };
+        tell(clocks, 2, RIGHT, true, start);
+        assert!(!has_lost(clocks, 0) && !has_lost(clocks, 20), "the members are not known yet");
+        clocks.set_other_members([2, 3, 4].into());
+        assert!(!has_lost(clocks, 20) && !has_lost(clocks, 24));
+        assert!(has_lost(clocks, 25), "two of four stay silent");
+        tell(clocks, 3, RIGHT + 26_000, true, start + Duration::from_secs(26));
+        assert!(!has_lost(clocks, 26));
     }
 
     #[test]

@@ -232,8 +232,8 @@ impl Heartbeats {
     }
 
     fn log_change_of_clock(&self, wrong: &mut bool, carried: &mut bool) {
-        let Comparison { is_wrong, time, .. } = self.compare_clocks();
-        if !std::mem::replace(carried, matches!(time, Time::Carried(_))) && *carried {
+        let Comparison { is_wrong, has_lost_majority, .. } = self.compare_clocks();
+        if !std::mem::replace(carried, has_lost_majority) && *carried {
             warn!(event = "time_unconfirmed", "nothing expires until the clocks of most members agree again");
         }
         match (std::mem::replace(wrong, is_wrong), *wrong) {
