@@ -321,6 +321,15 @@ groups:
           summary: "{{ $labels.instance }}: conversations on which two replicas differ above 0"
           description: "Is {{ $value | humanize }}. replace no node yet: `fastpaca scrub --list` names the nodes and the conversations; export them from each node first."
           runbook_url: "docs/operations.md#replicas_differ"
+      - alert: FastpacaReplicasNotCompared
+        expr: "(fastpaca_uncompared_groups) > 0"
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: groups whose replicas could not be compared above 0"
+          description: "Is {{ $value | humanize }}. `fastpaca scrub --list` says why: start the nodes that are down, or finish the upgrade."
+          runbook_url: "docs/operations.md#replicas_not_compared"
       - alert: FastpacaErasureLate
         expr: "(fastpaca_erasure_late_seconds) > 0"
         labels:

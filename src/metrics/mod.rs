@@ -296,7 +296,8 @@ metrics! {
     salvaged_messages_total: Counter() = "fastpaca_salvaged_messages_total",
     /// Conversations on this node with a damaged message that no replica in reach has.
     lost_conversations: Gauge() = "fastpaca_lost_conversations",
-    /// Conversations on which a replica on this node differs from another replica.
+    /// Conversations on which a replica on this node differs from another replica. A group's erasures count
+    /// as one.
     differing_conversations: Gauge() = "fastpaca_differing_conversations",
     /// Groups whose replica on this node could not be compared in full with another one, at the last attempt.
     uncompared_groups: Gauge() = "fastpaca_uncompared_groups",

@@ -34,7 +34,7 @@ pub(crate) use self::damage::{Findings, file_name};
 pub use self::error::StoreError;
 pub use self::failure::{Failure, FailureReason};
 pub(crate) use self::group::{
-    ConversationDigest, Found, KnownErasure, OpenErasures, OwnCopy, Replicas, UnlockedRead,
+    ConversationDigest, ErasureDigests, Found, KnownErasure, OpenErasures, OwnCopy, Replicas, UnlockedRead,
 };
 pub use self::group::{GroupStore, Trimmable};
 pub use self::index::{Applied, Batch, Copied, Index, IndexError, Records, SledIndex};

@@ -61,6 +61,18 @@ async fn a_difference_of_an_earlier_release_is_found_and_ended_without_a_loss() 
     let differing: Vec<&str> = said.lines().filter(|line| line.starts_with("differs")).collect();
     assert_eq!((output.status.code(), differing), (Some(3), vec!["differs\tchat\tnode-1 and node-2"]));
 
+    // No comparison can end the difference while the other node is down.
+    cluster.kill(1);
+    cluster.kill(0);
+    cluster.spawn(0);
+    cluster.wait_listening(0);
+    let report = cluster.client(0).get_served("/internal/lost").await.json;
+    assert!(report["node-1"]["differing"]["node-2"].to_string().contains("before a restart"), "{report}");
+    cluster.spawn(1);
+    cluster.wait_ready();
+    let client = cluster.client(0);
+    assert_eq!(client.metric("fastpaca_differing_conversations").await, 1.0);
+
     // Only the first node's replica has this version. So whichever node leads, only that replica applies it.
     let version = client.get_served("/v1/conversations/chat?consistency=local").await.json["version"].take();
     let body = json!({"event": message(ONE_SIDED), "if_version": version});

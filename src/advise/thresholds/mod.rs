@@ -34,6 +34,7 @@ pub enum Signal {
     DiskDamage,
     LostMessages,
     ReplicasDiffer,
+    ReplicasNotCompared,
     ErasureLate,
     GroupsHalted,
     ClockWrong,

@@ -330,6 +330,18 @@ pub static THRESHOLDS: &[Threshold] = &[
         ..DEFAULTS
     },
     Threshold {
+        signal: Signal::ReplicasNotCompared,
+        id: "replicas_not_compared",
+        title: "groups whose replicas could not be compared",
+        unit: Unit::Count,
+        expr: Some("fastpaca_uncompared_groups"),
+        soon: Some(0.0),
+        minutes: 30,
+        action: "`fastpaca scrub --list` says why: start the nodes that are down, or finish the upgrade",
+        source: "a difference would go unnoticed; a restart or a rolling upgrade ends sooner",
+        ..DEFAULTS
+    },
+    Threshold {
         signal: Signal::ErasureLate,
         id: "erasure_late",
         title: "seconds that an erasure is overdue",

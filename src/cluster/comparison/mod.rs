@@ -1,15 +1,16 @@
 //! Compares the replicas of this node with those of the other nodes, so that no difference goes unnoticed.
 //!
 //! A group is due when a scrub reaches it, when a snapshot has filled its replica here, and after an upgrade.
-//! Its replica is then compared with every other voter's; [`pair`] has the method. A comparison that could
-//! not be made is repeated in the next round. `cluster.json` lists the groups that are due or differ, so a
-//! restart compares them again.
+//! Its replica is then compared with every other voter's; [`pair`] has the method. What could not be
+//! compared is repeated in the next round. `cluster.json` lists the groups that are due and the pairs that
+//! differ, so a restart forgets neither.
 //!
 //! Nothing is repaired: the replica that differs may have the only copy of an acknowledged write.
 
 mod pair;
+mod state;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,13 +21,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
-use self::pair::{Findings, Side};
+use self::pair::{Difference, Extent, Findings, Side};
+use self::state::State;
 use super::calls;
 use super::known_state::KnownState;
-use super::own::file::DurableFile;
+use super::own::file::{DurableFile, Pair};
 use super::settings::NodeParts;
-use super::state::{ClusterState, META_GROUP, NodeId, Role};
-use crate::conversation::ConversationId;
+use super::state::{ClusterState, META_GROUP, NodeId, NodeState, Role};
 use crate::peer::{CallError, Lane, PROTOCOLS, Rejected};
 use crate::shards::{DigestQuery, Digests, TaskReport};
 
@@ -34,35 +35,10 @@ use crate::shards::{DigestQuery, Digests, TaskReport};
 const PAGE_MAX: Duration = Duration::from_secs(30);
 /// After each read, a comparison rests for this many times as long as the read has worked.
 const REST_FACTOR: u32 = 9;
+/// The longest rest while an operator waits. Only very long conversations would need more.
+const HURRIED_REST_MAX: Duration = Duration::from_secs(1);
 /// What a record counts for the pace of scrubs, in bytes.
 const RECORD_BYTES: usize = 512;
-
-/// The replica of a group on this node and one on another node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Pair {
-    group: u16,
-    other: NodeId,
-    /// Their IDs, which are never reused. So a finding ends when one of the two is replaced.
-    replicas: (u64, u64),
-}
-
-/// Why a comparison says nothing about some conversations.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Gap {
-    /// The next round tries again.
-    Failed(String),
-    /// This many conversations changed during every attempt. The next scrub tries again.
-    Changing(usize),
-}
-
-#[derive(Default)]
-struct State {
-    due: BTreeSet<Pair>,
-    /// Whether an operator waits for the pairs that are due.
-    is_asked_for: bool,
-    differing: BTreeMap<Pair, BTreeSet<ConversationId>>,
-    gaps: BTreeMap<Pair, Gap>,
-}
 
 /// The body of [`calls::DIGESTS`].
 #[derive(Serialize, Deserialize)]
@@ -90,15 +66,19 @@ impl Comparisons {
         known: &Arc<KnownState>,
         file: &Arc<DurableFile>,
     ) -> Self {
-        let (state, asked) = Default::default();
-        Self { me, parts: parts.clone(), known: known.clone(), file: file.clone(), state, asked }
+        let state = Mutex::new(State::remembering(&file.open_checks().differing));
+        let asked = Notify::new();
+        let comparisons =
+            Self { me, parts: parts.clone(), known: known.clone(), file: file.clone(), state, asked };
+        comparisons.set_metrics();
+        comparisons
     }
 
     /// Compares all groups now. Returns immediately.
     pub(super) fn hurry(&self) {
         let pairs = self.pairs(0..=META_GROUP);
         let mut state = self.state.lock();
-        state.due.extend(pairs);
+        state.make_due(pairs);
         state.is_asked_for = true;
         self.asked.notify_one();
     }
@@ -110,12 +90,17 @@ impl Comparisons {
 
     /// Adds what the last comparisons have found to a report.
     pub(super) fn report(&self, report: &mut TaskReport) {
+        let current = self.pairs(0..=META_GROUP);
         let state = self.state.lock();
-        for (pair, ids) in &state.differing {
-            let names = ids.iter().map(|id| id.as_str().to_owned());
+        for (pair, differences) in &state.differing {
+            let names = differences.iter().map(|difference| match difference {
+                Difference::Conversation(id) => id.as_str().to_owned(),
+                Difference::Erasures => format!("(erasures of group {})", pair.group),
+                Difference::BeforeRestart => format!("(group {}, before a restart)", pair.group),
+            });
             report.differing.entry(self.name(pair.other)).or_default().extend(names);
         }
-        for (pair, gap) in &state.gaps {
+        for (pair, gap) in state.gaps.iter().filter(|(pair, _)| current.contains(pair)) {
             let why = format!("{}: {gap}", self.name(pair.other));
             report.uncompared.entry(why).or_default().push(pair.group);
         }
@@ -128,7 +113,7 @@ impl Comparisons {
             return;
         }
         let saved = self.pairs(self.file.open_checks().groups);
-        self.state.lock().due.extend(saved);
+        self.state.lock().make_due(saved);
         let mut next_round = Instant::now() + interval;
         loop {
             self.take_marks().await;
@@ -144,16 +129,17 @@ impl Comparisons {
 
     async fn round(&self) {
         let current = self.pairs(0..=META_GROUP);
-        let gaps_before = self.state.lock().begin_round(&current);
+        let gaps_before = self.state.lock().gaps.clone();
+        self.state.lock().begin_round(current);
         loop {
             self.take_marks().await;
-            let Some(pair) = self.state.lock().next_pair() else { break };
-            self.compare(pair).await;
+            let Some((pair, extent)) = self.state.lock().next_pair() else { break };
+            self.compare(pair, &extent).await;
             self.set_metrics();
         }
         self.set_metrics();
         let gaps = self.state.lock().gaps.clone();
-        let mut new = gaps.iter().filter(|(pair, _)| !gaps_before.contains(pair));
+        let mut new = gaps.iter().filter(|(pair, _)| !gaps_before.contains_key(pair));
         if let Some((pair, gap)) = new.next() {
             let node = self.name(pair.other);
             info!(event = "replicas_not_compared", group = pair.group, node, reason = %gap, more = new.count());
@@ -162,11 +148,12 @@ impl Comparisons {
         self.save(open).await;
     }
 
-    async fn compare(&self, pair: Pair) {
+    async fn compare(&self, pair: Pair, extent: &Extent) {
         let mut findings = Findings::default();
         let side = |node| Replica { comparisons: self, group: pair.group, node };
-        let compared = findings.compare(&side(self.me), &side(pair.other)).await;
-        if !findings.differing.is_empty() {
+        let compared = findings.compare(extent, &side(self.me), &side(pair.other)).await;
+        let differs = !findings.differing.is_empty();
+        if differs {
             let (node, conversations) = (self.name(pair.other), findings.differing.len());
             error!(
                 event = "replicas_differ",
@@ -176,7 +163,10 @@ impl Comparisons {
                 "run `fastpaca scrub --list`"
             );
         }
-        self.state.lock().note(pair, findings, compared);
+        self.state.lock().note(pair, extent, findings, compared);
+        if differs {
+            self.keep_open([pair.group]).await;
+        }
     }
 
     /// Makes the groups due that a scrub or a snapshot has marked, and saves those that are new.
@@ -190,16 +180,23 @@ impl Comparisons {
             return;
         }
         let pairs = self.pairs(marked);
+        self.state.lock().make_due(pairs.iter().copied());
+        self.keep_open(BTreeSet::from_iter(pairs.iter().map(|pair| pair.group))).await;
+    }
+
+    /// Adds groups to those that a restart must compare.
+    async fn keep_open(&self, groups: impl IntoIterator<Item = u16>) {
         let mut saved = self.file.open_checks().groups;
-        saved.extend(pairs.iter().map(|pair| pair.group));
-        self.state.lock().due.extend(pairs);
+        saved.extend(groups);
         self.save(saved).await;
     }
 
     async fn save(&self, groups: BTreeSet<u16>) {
         let file = self.file.clone();
-        let saving =
-            tokio::task::spawn_blocking(move || file.change_open_checks(|checks| checks.groups = groups));
+        let differing = self.state.lock().differing.keys().copied().collect();
+        let saving = tokio::task::spawn_blocking(move || {
+            file.change_open_checks(|checks| (checks.groups, checks.differing) = (groups, differing))
+        });
         if let Ok(Err(error)) = saving.await {
             warn!(event = "comparisons_not_saved", %error);
         }
@@ -208,9 +205,9 @@ impl Comparisons {
     fn set_metrics(&self) {
         let state = self.state.lock();
         let metrics = &self.parts.node.shared.metrics;
-        metrics
-            .differing_conversations
-            .set(BTreeSet::from_iter(state.differing.values().flatten()).len() as i64);
+        let differences =
+            state.differing.iter().flat_map(|(pair, all)| all.iter().map(|one| (pair.group, one)));
+        metrics.differing_conversations.set(BTreeSet::from_iter(differences).len() as i64);
         metrics
             .uncompared_groups
             .set(BTreeSet::from_iter(state.gaps.keys().map(|pair| pair.group)).len() as i64);
@@ -253,68 +250,14 @@ impl Comparisons {
     }
 }
 
-/// A learner is left out as the other replica: it compares itself once a snapshot has filled it.
+/// A learner is left out as the other replica: it compares itself once a snapshot has filled it. So is the
+/// replica of a removed node, which stays in the placement until it has moved.
 fn pairs_in(state: &ClusterState, group: u16, me: NodeId) -> Vec<Pair> {
     let replicas = state.groups.get(usize::from(group)).map_or(&[][..], |placement| &placement.replicas);
     let Some(own) = replicas.iter().find(|replica| replica.node == me) else { return Vec::new() };
     let others = replicas.iter().filter(|replica| replica.node != me && replica.role != Role::Learner);
+    let others = others.filter(|replica| !state.is(replica.node, NodeState::Removed));
     others.map(|other| Pair { group, other: other.node, replicas: (own.id, other.id) }).collect()
-}
-
-impl State {
-    /// Forgets the pairs that no longer exist, and makes the failed ones due. Returns the pairs with gaps.
-    fn begin_round(&mut self, current: &BTreeSet<Pair>) -> BTreeSet<Pair> {
-        self.due.retain(|pair| current.contains(pair));
-        self.differing.retain(|pair, _| current.contains(pair));
-        self.gaps.retain(|pair, _| current.contains(pair));
-        let failed: Vec<Pair> = self.failed().collect();
-        self.due.extend(failed);
-        self.gaps.keys().copied().collect()
-    }
-
-    fn failed(&self) -> impl Iterator<Item = Pair> {
-        self.gaps.iter().filter(|(_, gap)| matches!(gap, Gap::Failed(_))).map(|(pair, _)| *pair)
-    }
-
-    fn next_pair(&mut self) -> Option<Pair> {
-        let next = self.due.pop_first();
-        self.is_asked_for &= next.is_some();
-        next
-    }
-
-    /// Only a comparison without a gap can end a known difference.
-    fn note(
-        &mut self,
-        pair: Pair,
-        Findings { mut differing, changing }: Findings,
-        compared: Result<(), String>,
-    ) {
-        let gap = compared.err().map(Gap::Failed).or((changing > 0).then_some(Gap::Changing(changing)));
-        let known = self.differing.remove(&pair);
-        self.gaps.remove(&pair);
-        if let Some(gap) = gap {
-            differing.extend(known.into_iter().flatten());
-            self.gaps.insert(pair, gap);
-        }
-        if !differing.is_empty() {
-            self.differing.insert(pair, differing);
-        }
-    }
-
-    /// The groups that a restart must compare.
-    fn open_groups(&self) -> BTreeSet<u16> {
-        let pairs = self.due.iter().chain(self.differing.keys()).copied().chain(self.failed());
-        pairs.map(|pair| pair.group).collect()
-    }
-}
-
-impl std::fmt::Display for Gap {
-    fn fmt(&self, f: &mut std::fmt::Formatter) -> std::fmt::Result {
-        match self {
-            Gap::Failed(why) => f.write_str(why),
-            Gap::Changing(count) => write!(f, "{count} conversations changed during every attempt"),
-        }
-    }
 }
 
 /// A group's replica on some node, read at the pace of a scrub.
@@ -331,9 +274,11 @@ impl Side for Replica<'_> {
 
     async fn rest(&self, read: &Digests) {
         let records: usize = read.conversations.values().map(|digest| digest.records).sum();
+        let records = records + read.erasures.as_ref().map_or(0, |erasures| erasures.entries.len());
         self.comparisons.parts.node.keep_scrub_pace(records * RECORD_BYTES).await;
         if records > 0 {
-            sleep(read.work * REST_FACTOR).await;
+            let longest = if self.comparisons.is_hurrying() { HURRIED_REST_MAX } else { Duration::MAX };
+            sleep(longest.min(read.work * REST_FACTOR)).await;
         }
     }
 }

@@ -3,14 +3,22 @@
 //! Every read is linearizable, so reads that follow each other never go back in the log. If a conversation
 //! has not changed on this replica between two reads, a read of the other replica in between must therefore
 //! find the same. Only a contradiction to that counts as a difference, so lag and load never cause one.
+//!
+//! The records of erasures never change. They are compared for the entries that both replicas have applied,
+//! and that neither has forgotten.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::try_join;
 
 use crate::conversation::ConversationId;
 use crate::shards::{DigestQuery, Digests};
 
 /// How often to read conversations again that keep changing.
 const ATTEMPTS_MAX: usize = 16;
+/// No further attempt begins once the reads have taken this long, as those of a long conversation do.
+const ATTEMPTS_WORK_MAX: Duration = Duration::from_millis(250);
 /// Most differing conversations that one comparison names. It ends there.
 const NAMED_MAX: usize = 1_000;
 
@@ -24,17 +32,49 @@ pub(super) trait Side {
     async fn rest(&self, _read: &Digests) {}
 }
 
+/// What to compare.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Extent {
+    All,
+    Only(Vec<ConversationId>),
+}
+
+/// What two replicas differ on.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Difference {
+    Conversation(ConversationId),
+    /// The records of erasures, which have no IDs.
+    Erasures,
+    /// Something that was found before this node restarted.
+    BeforeRestart,
+}
+
 /// What a comparison has found.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Findings {
-    pub(super) differing: BTreeSet<ConversationId>,
-    /// How many conversations changed during every attempt.
-    pub(super) changing: usize,
+    pub(super) differing: BTreeSet<Difference>,
+    /// The conversations that changed during every attempt.
+    pub(super) changing: Vec<ConversationId>,
 }
 
 impl Findings {
-    /// Compares all conversations. After an error, the findings so far remain.
-    pub(super) async fn compare(&mut self, own: &impl Side, other: &impl Side) -> Result<(), String> {
+    /// After an error, the findings so far remain.
+    pub(super) async fn compare(
+        &mut self,
+        extent: &Extent,
+        own: &impl Side,
+        other: &impl Side,
+    ) -> Result<(), String> {
+        match extent {
+            Extent::Only(ids) => self.settle(ids.clone(), own, other).await,
+            Extent::All => {
+                self.compare_conversations(own, other).await?;
+                self.compare_erasures(own, other).await
+            }
+        }
+    }
+
+    async fn compare_conversations(&mut self, own: &impl Side, other: &impl Side) -> Result<(), String> {
         let mut after = None;
         loop {
             // The other replica first, since nothing needs to be read if it is out of reach.
@@ -60,23 +100,54 @@ impl Findings {
         own: &impl Side,
         other: &impl Side,
     ) -> Result<(), String> {
+        let mut work = Duration::ZERO;
         for _ in 0..ATTEMPTS_MAX {
-            if suspects.is_empty() {
+            if suspects.is_empty() || work > ATTEMPTS_WORK_MAX {
                 break;
             }
+            // A digest is of the moment at which its read began. So reads that begin together can match
+            // although the conversation changes many times while it is read.
             let query = DigestQuery::Ids(suspects.clone());
-            let before = own.digests(query.clone()).await?;
-            let there = other.digests(query.clone()).await?;
-            let after = own.digests(query).await?;
-            suspects.retain(|id| differ(&before, &there, id) && differ(&after, &there, id));
-            let is_unchanged =
-                |id: &mut ConversationId| before.conversations.get(id) == after.conversations.get(id);
-            self.differing.extend(suspects.extract_if(.., is_unchanged));
+            let (before, mut there) = try_join(own.digests(query.clone()), other.digests(query)).await?;
+            suspects.retain(|id| differ(&before, &there, id));
+            work += before.work;
+            // But only reads that follow each other can prove a difference.
+            if !suspects.is_empty() {
+                let query = DigestQuery::Ids(suspects.clone());
+                there = other.digests(query.clone()).await?;
+                let after = own.digests(query).await?;
+                suspects.retain(|id| differ(&before, &there, id) && differ(&after, &there, id));
+                let is_unchanged =
+                    |id: &mut ConversationId| before.conversations.get(id) == after.conversations.get(id);
+                self.differing.extend(suspects.extract_if(.., is_unchanged).map(Difference::Conversation));
+                work += after.work;
+            }
             other.rest(&there).await;
-            own.rest(&after).await;
+            own.rest(&before).await;
         }
-        self.changing += suspects.len();
+        self.changing.append(&mut suspects);
         Ok(())
+    }
+
+    async fn compare_erasures(&mut self, own: &impl Side, other: &impl Side) -> Result<(), String> {
+        let mut after = 0;
+        loop {
+            let query = DigestQuery::ErasuresAfter(after);
+            let (here, there) = try_join(own.digests(query.clone()), other.digests(query)).await?;
+            other.rest(&there).await;
+            own.rest(&here).await;
+            let (here, there) = here.erasures.zip(there.erasures).ok_or("no erasures were returned")?;
+            after = here.upto.min(there.upto);
+            let forgotten = here.forgotten.max(there.forgotten);
+            let is_common = |(at, _): &&(u64, u64)| forgotten < *at && *at <= after;
+            if here.entries.iter().filter(is_common).ne(there.entries.iter().filter(is_common)) {
+                self.differing.insert(Difference::Erasures);
+                return Ok(());
+            }
+            if [here, there].iter().any(|page| page.upto == after && page.is_last) {
+                return Ok(());
+            }
+        }
     }
 }
 
@@ -90,7 +161,7 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::store::ConversationDigest;
+    use crate::store::{ConversationDigest, ErasureDigests};
 
     const IDS: u64 = 9;
 
@@ -114,6 +185,9 @@ mod tests {
             });
             let mut digests = Digests::default();
             match query {
+                DigestQuery::ErasuresAfter(_) => {
+                    digests.erasures = Some(ErasureDigests { is_last: true, ..ErasureDigests::default() });
+                }
                 DigestQuery::Ids(ids) => digests.conversations.extend(all.filter(|(id, _)| ids.contains(id))),
                 DigestQuery::After(after) => {
                     let existing =
@@ -132,7 +206,10 @@ mod tests {
     ) -> Findings {
         let reads = &Cell::new(0);
         let mut findings = Findings::default();
-        findings.compare(&Replica { reads, state: own }, &Replica { reads, state: other }).await.unwrap();
+        findings
+            .compare(&Extent::All, &Replica { reads, state: own }, &Replica { reads, state: other })
+            .await
+            .unwrap();
         findings
     }
 
@@ -140,8 +217,8 @@ mod tests {
     async fn conversations_that_differ_or_exist_on_one_side_are_named() {
         let own = |number, _| (1, (number != 1 && number != 2).then_some(number));
         let other = |number, _| (1, (number != 8).then_some(number + u64::from(number == 4)));
-        let differing = [1, 2, 4, 8].map(id).into();
-        assert_eq!(compare(own, other).await, Findings { differing, changing: 0 });
+        let differing = [1, 2, 4, 8].map(id).map(Difference::Conversation).into();
+        assert_eq!(compare(own, other).await, Findings { differing, changing: Vec::new() });
     }
 
     #[tokio::test]
@@ -152,10 +229,49 @@ mod tests {
             let changes = reads / (number + 1);
             (changes, (number.is_multiple_of(2) || changes.is_multiple_of(2)).then_some(changes))
         };
-        assert_eq!(compare(state, state).await, Findings { differing: BTreeSet::new(), changing: 1 });
+        assert_eq!(
+            compare(state, state).await,
+            Findings { differing: BTreeSet::new(), changing: vec![id(0)] }
+        );
         for offset in 0..3 {
             let recreated = |_, reads: u64| (reads, (reads % 3 == offset).then_some(reads));
             assert_eq!(compare(recreated, recreated).await.differing, BTreeSet::new());
+        }
+    }
+
+    /// A replica with an erasure at every log index that it has applied and not forgotten, except at `lacks`.
+    /// A page has three.
+    struct Erasures {
+        forgotten: u64,
+        applied: u64,
+        lacks: u64,
+    }
+
+    impl Side for Erasures {
+        async fn digests(&self, query: DigestQuery) -> Result<Digests, String> {
+            let DigestQuery::ErasuresAfter(after) = query else { return Ok(Digests::default()) };
+            let all = (after.max(self.forgotten) + 1..=self.applied).filter(|at| *at != self.lacks);
+            let entries = Vec::from_iter(all.take(3).map(|at| (at, at)));
+            let is_last = entries.len() < 3;
+            let upto = if is_last { self.applied } else { entries[2].0 };
+            let erasures = Some(ErasureDigests { entries, forgotten: self.forgotten, upto, is_last });
+            Ok(Digests { erasures, ..Digests::default() })
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_erasure_that_both_must_know_can_differ() {
+        let one = Erasures { forgotten: 2, applied: 20, lacks: 0 };
+        for lacks in 0..=25 {
+            for (forgotten, applied) in [(2, 20), (0, 25), (9, 17), (22, 25)] {
+                let other = Erasures { forgotten, applied, lacks };
+                let [mut here, mut there] = [Findings::default(), Findings::default()];
+                here.compare(&Extent::All, &one, &other).await.unwrap();
+                there.compare(&Extent::All, &other, &one).await.unwrap();
+                let differs = forgotten.max(2) < lacks && lacks <= applied.min(20);
+                assert_eq!(here.differing.contains(&Difference::Erasures), differs, "{lacks}, {forgotten}");
+                assert_eq!(here, there);
+            }
         }
     }
 }

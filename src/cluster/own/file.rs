@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bootstrap::protocol::Durable;
-use crate::cluster::state::META_GROUP;
+use crate::cluster::state::{META_GROUP, NodeId};
 use crate::files;
 use crate::peer::RestoreMarker;
 
@@ -59,13 +59,26 @@ pub(in crate::cluster) struct UpgradeNotes {
 pub(in crate::cluster) struct OpenChecks {
     /// The groups whose replica must be compared with the others.
     pub(in crate::cluster) groups: BTreeSet<u16>,
+    /// The replicas that are known to differ. The conversations are not named, since no wipe reaches this
+    /// file.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(in crate::cluster) differing: BTreeSet<Pair>,
     /// Whether the local snapshots must be renewed.
     pub(in crate::cluster) local_snapshots: bool,
 }
 
+/// The replica of a group on this node and one on another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::cluster) struct Pair {
+    pub(in crate::cluster) group: u16,
+    pub(in crate::cluster) other: NodeId,
+    /// Their IDs, which are never reused.
+    pub(in crate::cluster) replicas: (u64, u64),
+}
+
 impl OpenChecks {
     fn after_upgrade() -> Self {
-        Self { groups: (0..=META_GROUP).collect(), local_snapshots: true }
+        Self { groups: (0..=META_GROUP).collect(), local_snapshots: true, ..Self::default() }
     }
 }
 

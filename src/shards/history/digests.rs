@@ -12,18 +12,22 @@ use crate::shards::routing::attempt::Deadline;
 use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::search::Search;
 use crate::shards::{ReadError, Shards, Unavailable};
-use crate::store::{ConversationDigest, GroupStore, StoreError};
+use crate::store::{ConversationDigest, ErasureDigests, GroupStore, StoreError};
 
 /// Conversations in a page of digests.
 const PAGE: usize = 128;
+/// Records of erasures in a page.
+const ERASURES_PAGE: usize = 4_096;
 
-/// Which conversations of a group to digest. Nodes exchange it as JSON.
+/// What to digest of a group. Nodes exchange it as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DigestQuery {
-    /// A page of those that exist, hidden ones included.
+    /// A page of the conversations that exist, hidden ones included.
     After(Option<ConversationId>),
     /// These, whether they exist or not.
     Ids(Vec<ConversationId>),
+    /// A page of the erasures after a log index.
+    ErasuresAfter(u64),
 }
 
 /// The digests of a [`DigestQuery`]. Nodes exchange it as JSON.
@@ -32,6 +36,7 @@ pub(crate) struct Digests {
     pub(crate) conversations: BTreeMap<ConversationId, ConversationDigest>,
     /// The ID after which the next page begins. `None` after the last.
     pub(crate) next: Option<ConversationId>,
+    pub(crate) erasures: Option<ErasureDigests>,
     /// How long reading them took.
     pub(crate) work: Duration,
 }
@@ -89,6 +94,10 @@ impl Shards {
 fn digest_some(store: &GroupStore, query: DigestQuery) -> Result<Digests, StoreError> {
     let begun = Instant::now();
     let (ids, next) = match query {
+        DigestQuery::ErasuresAfter(after) => {
+            let erasures = Some(store.erasure_digests(after, ERASURES_PAGE)?);
+            return Ok(Digests { erasures, work: begun.elapsed(), ..Digests::default() });
+        }
         DigestQuery::Ids(ids) => (ids, None),
         DigestQuery::After(after) => {
             let ids = store.ids_after("", after.as_ref().map(ConversationId::as_str), PAGE)?;
@@ -98,7 +107,7 @@ fn digest_some(store: &GroupStore, query: DigestQuery) -> Result<Digests, StoreE
     };
     let digests = ids.into_iter().map(|id| store.conversation_digest(&id).map(|digest| (id, digest)));
     let conversations = digests.collect::<Result<_, _>>()?;
-    Ok(Digests { conversations, next, work: begun.elapsed() })
+    Ok(Digests { conversations, next, erasures: None, work: begun.elapsed() })
 }
 
 fn digest_all(hosted: &[Arc<dyn LocalReplica>]) -> Result<Vec<ReplicaDigest>, StoreError> {

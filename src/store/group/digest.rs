@@ -2,10 +2,10 @@
 //! wherever their journals keep the messages. Message bodies count by the checksums in their records.
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use super::{Contents, GroupStore, Overview};
-use crate::conversation::ConversationId;
+use crate::conversation::{ConversationId, ErasureRecord};
 use crate::store::StoreError;
 
 /// How many times to try to read the state without a change in between.
@@ -21,6 +21,18 @@ pub(crate) struct ConversationDigest {
     pub(crate) digest: Option<u64>,
     /// How many records and runs were read for it.
     pub(crate) records: usize,
+}
+
+/// A page of the erasures that one replica remembers. Nodes exchange it as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ErasureDigests {
+    /// The log index and the digest of each, in order.
+    pub(crate) entries: Vec<(u64, u64)>,
+    /// The page may lack erasures up to this log index.
+    pub(crate) forgotten: u64,
+    /// The page lacks no other erasure up to this log index.
+    pub(crate) upto: u64,
+    pub(crate) is_last: bool,
 }
 
 impl GroupStore {
@@ -83,6 +95,28 @@ impl GroupStore {
             records: 1 + contents.event_runs.len() + contents.change_runs.len(),
         })
     }
+
+    /// Reads about `limit` records of erasures after a log index, so it does IO.
+    pub(crate) fn erasure_digests(&self, after: u64, limit: usize) -> Result<ErasureDigests, StoreError> {
+        self.ensure_verified()?;
+        // In this order, the bounds hold although entries are applied meanwhile.
+        let applied = self.applied().map_or(0, |at| at.index);
+        let records = self.erasures_from(after.saturating_add(1), limit)?;
+        let forgotten = self.done_erasures()?.forgotten();
+        let is_last = records.len() < limit;
+        let upto = records.last().filter(|_| !is_last).map_or(applied, |(at, _)| *at);
+        let entries = records.iter().filter_map(|(at, record)| Some((*at, erasure_digest(*at, record)?)));
+        Ok(ErasureDigests { entries: entries.collect(), forgotten, upto, is_last })
+    }
+}
+
+/// The digest of what the entry at log index `at` has destroyed. `None` for a record that only asks for one
+/// more wipe: replicas that earlier releases have filled may differ in those.
+fn erasure_digest(at: u64, record: &ErasureRecord) -> Option<u64> {
+    let is_named_again = record.was_erased_here() && record.erasure.index != at;
+    let numbers = [record.seq, record.erasure.next_version].map(u64::to_le_bytes);
+    let digest = xxh3_64_with_seed(numbers.as_flattened(), xxh3_64(&record.id));
+    (!is_named_again && !record.is_repeated_event()).then_some(digest)
 }
 
 impl Contents {

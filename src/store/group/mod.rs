@@ -42,7 +42,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 pub(super) use self::contents::{Contents, Overview};
-pub(crate) use self::digest::ConversationDigest;
+pub(crate) use self::digest::{ConversationDigest, ErasureDigests};
 pub(crate) use self::erase::{KnownErasure, OpenErasures};
 use self::exports::Exports;
 pub(super) use self::salvage::distinct;
