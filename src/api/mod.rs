@@ -17,6 +17,7 @@ mod error;
 mod extract;
 mod frames;
 mod handlers;
+mod history;
 mod openapi;
 mod origin;
 mod precondition;

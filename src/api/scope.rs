@@ -13,6 +13,7 @@ use super::body_parser::BodyParser;
 use super::dialect::Dialect;
 use super::error::ApiError;
 use super::frames::Followed;
+use super::history::History;
 use super::transport::body::Bodies;
 use super::transport::limits::Limits;
 use super::transport::response_budget::ResponseBudget;
@@ -24,7 +25,9 @@ use super::wire::viewed::Viewer;
 use crate::config::Config;
 use crate::conversation::{ConversationId, Revision};
 use crate::metrics::{Counted, Metrics};
-use crate::shards::{ClusterControl, EventPage, EventsQuery, ListOrder, ReadOptions, Selection, Shards};
+use crate::shards::{
+    ClusterControl, EventPage, EventsQuery, ListOrder, ReadError, ReadOptions, Selection, Shards, Unavailable,
+};
 use crate::tokens::Estimator;
 
 /// Most files that are read and decoded at a time. No other limit counts them until they are responses.
@@ -122,6 +125,7 @@ pub(crate) struct AppState {
     pub uploads: Uploads,
     /// Cancelled when the node shuts down: streams end, long polls return.
     pub closing: CancellationToken,
+    history: OnceLock<History>,
     streams: Slots,
     reply_readers: Slots,
     reply_writers: Slots,
@@ -140,6 +144,7 @@ impl AppState {
             shards,
             access: Access::new(&config),
             control: OnceLock::new(),
+            history: OnceLock::new(),
             windows: WindowCache::new(config.read_caches().window_bytes, &metrics),
             followed: Followed::default(),
             body_parser: BodyParser::new(estimator, metrics.clone()),
@@ -156,6 +161,16 @@ impl AppState {
             limits,
             config,
         }
+    }
+
+    /// Fails until the node belongs to a cluster.
+    pub(crate) fn history(&self) -> Result<&History, ApiError> {
+        if let Some(history) = self.history.get() {
+            return Ok(history);
+        }
+        let cluster = self.control.get().and_then(|control| control.id());
+        let cluster = cluster.ok_or(ReadError::from(Unavailable::Starting))?;
+        Ok(self.history.get_or_init(|| History::of(cluster)))
     }
 
     /// Ends streams and long polls, and makes the node report that it is not ready.

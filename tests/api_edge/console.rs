@@ -205,6 +205,41 @@ async fn messages_of_every_provider_read_as_a_chat() {
 }
 
 #[tokio::test]
+async fn an_open_page_drops_the_messages_of_a_replaced_history() {
+    let Some(mut page) = Browser::open().await else { return };
+    let mut server = TestServer::start(|_| {});
+    let address = server.address;
+    let shows = |text: &str| {
+        format!(
+            "[...document.querySelectorAll('.message .body')].map((it) => it.innerText).join() === '{text}'"
+        )
+    };
+    let say = async |text: &str| {
+        let body = json!({"create": {}, "event": {"role": "user", "content": text}});
+        Client::new(CONVERSATIONS, address).post("chat", body).await.expect(201);
+    };
+    say("first").await;
+    page.go(&format!("http://{address}/console#/conversations/chat")).await;
+    page.until(&shows("first")).await;
+    // Each cluster is empty at first, as during a restore, and then reaches the same version.
+    server.join();
+    server = TestServer::start(move |config| config.listen = address);
+    page.until(&shows("")).await;
+    say("second").await;
+    page.until(&shows("second")).await;
+
+    page.click("[role=tab]", "Live").await;
+    page.until("document.querySelector('.panel [role=status]')?.textContent.startsWith('Connected')").await;
+    say("lost").await;
+    page.until(&shows("lost")).await;
+    server.join();
+    let _server = TestServer::start(move |config| config.listen = address);
+    page.until(&shows("")).await;
+    say("third").await;
+    page.until("document.querySelector('.panel').textContent.includes('reset: ')").await;
+}
+
+#[tokio::test]
 async fn a_rewind_shows_in_the_open_log_and_in_the_list() {
     let Some(mut page) = Browser::open().await else { return };
     let client = Client::shared(CONVERSATIONS);

@@ -280,6 +280,61 @@ async fn a_cursor_beyond_the_last_version_is_reset() {
     assert_eq!(socket.next().await.unwrap()["seq"], 2);
 }
 
+/// The `id` and the frame of the first event that a new stream sends.
+async fn first_event(client: &Client, id: &str, query: &str, last: &str) -> (String, Value) {
+    let stream = client.request(Method::GET, &format!("{id}/stream?{query}"));
+    let mut response =
+        stream.header(ACCEPT, "text/event-stream").header("Last-Event-ID", last).send().await.unwrap();
+    let mut text = String::new();
+    loop {
+        if let Some((before, data)) = text.split_once("\ndata: ")
+            && let Some((frame, _)) = data.split_once('\n')
+        {
+            return (before.rsplit("id: ").next().unwrap().to_owned(), serde_json::from_str(frame).unwrap());
+        }
+        let chunk = timeout(PATIENCE, response.chunk()).await.unwrap().unwrap().unwrap();
+        text.push_str(std::str::from_utf8(&chunk).unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_cursor_of_another_history_is_reset() {
+    let id = fresh("history");
+    // A restore fills a new cluster.
+    let old_server = TestServer::start(|_| {});
+    let missing = Client::new(CONVERSATIONS, old_server.address).get(&id).await.expect(404);
+    let old = missing.header("fastpaca-history");
+    let client = Client::shared(CONVERSATIONS);
+    let new = client.create(&id).await.header("fastpaca-history").to_owned();
+    client.say_all(&id, (1..=3).map(|n| n.to_string())).await;
+
+    let first = async |query: String, last: String| first_event(&client, &id, &query, &last).await;
+    let reset = (format!("3@{new}"), json!({"type": "reset", "version": 3, "history": new}));
+    for cursor in [2, 3, 4] {
+        assert_eq!(first(format!("cursor={cursor}&history={old}"), String::new()).await, reset);
+        assert_eq!(first("cursor=0&history=".into(), format!("{cursor}@{old}")).await, reset);
+    }
+    for (cursor, history) in [(2, ""), (0, old)] {
+        let ping = (format!("{cursor}@{new}"), json!({"type": "ping", "version": cursor, "history": new}));
+        assert_eq!(first(format!("cursor={cursor}&history={history}"), String::new()).await, ping);
+    }
+    let (next_id, next) = first(format!("cursor=1&history={old}"), format!("2@{new}")).await;
+    assert_eq!((next_id, &next["seq"]), (format!("3@{new}"), &json!(3)));
+    assert_eq!(
+        Socket::open(&client, &id, &format!("?cursor=2&history={old}")).await.next().await,
+        Ok(reset.1)
+    );
+
+    for (query, seqs) in
+        [("cursor=3&wait=60", [1, 2, 3]), ("after=lost", [1, 2, 3]), ("cursor=2&order=desc", [3, 2, 1])]
+    {
+        let page = client.get(&format!("{id}/events?{query}&history={old}")).await.expect(200).json;
+        assert_eq!((client.seqs(&page), &page["reset"]), (seqs.into(), &json!(true)), "{query}");
+    }
+    let page = client.get(&format!("{id}/events?cursor=2&history={new}")).await.expect(200).json;
+    assert_eq!((client.seqs(&page), page.get("reset")), (vec![3], None));
+}
+
 #[tokio::test]
 async fn events_can_be_left_out() {
     for words in DIALECTS.into_iter().chain([MIXED]) {

@@ -353,37 +353,57 @@ class Endpoints(Client):
         """The frames after the version `cursor`, or from now, until the conversation is deleted or erased.
 
         Reconnects without losing a frame. With `pings`, an idle or broken stream yields `ping` frames, so that a
-        relay can notice that its own reader has gone.
+        relay can notice that its own reader has gone. With the `history` of the frame that `cursor` is from, the
+        first frame after a restore is a `reset`.
         """
         failures = 0
+        history = query.pop("history", None)
+        is_waiting = False
         delivered = dict[str, int]()
         while True:
             url = self.url
-            connection = self._http.server_sent_events(url + path(conversation, "stream"), cursor=cursor, **query)
+            connection = self._http.server_sent_events(
+                url + path(conversation, "stream"), cursor=cursor, history=history or "", **query
+            )
             try:
                 async with aclosing(connection):
                     async for fields in connection:
                         if b"data" not in fields:
-                            cursor = int(fields[b"id"]) if b"id" in fields else cursor
+                            cursor = int(fields[b"id"].partition(b"@")[0]) if b"id" in fields else cursor
                             continue
                         frame = json.loads(fields[b"data"])
                         failures = 0
+                        is_waiting = False
                         cursor = frame["version"]
-                        if (pings or frame["type"] != "ping") and is_news(frame, delivered):
-                            yield frame
+                        history = frame.get("history", history)
+                        # The server names its history in a ping of its own, unless it begins with a reset.
+                        is_wanted = frame["type"] != "ping" or (pings and "history" not in frame)
+                        if is_wanted and is_news(frame, delivered):
+                            yield frame | present(history=history)
                         # An `erased` frame with a `seq` redacts one message.
                         if frame["type"] == "tombstoned" or (frame["type"] == "erased" and "seq" not in frame):
                             return
             except EOFError:
                 return
             except (Refused, httpx2.TransportError) as error:
-                if isinstance(error, Refused) and not error.is_transient():
+                if self._is_not_restored(history, error):
+                    # The cursor stays, so that the server sends another reset once the conversation exists.
+                    if not is_waiting:
+                        yield {"type": "reset", "version": 0, "history": history}
+                    is_waiting = True
+                elif isinstance(error, Refused) and not error.is_transient():
                     raise
-                self._http.leave(url, error)
+                else:
+                    self._http.leave(url, error)
             failures += 1
             if pings:
-                yield {"type": "ping", "version": cursor}
+                yield {"type": "ping", "version": cursor} | present(history=history)
             await self._http.runtime.sleep(pause(failures))
+
+    def _is_not_restored(self, history: str | None, error: Exception) -> bool:
+        """Whether a conversation is missing because its history was replaced. A restore may still bring it back."""
+        is_missing = isinstance(error, Refused) and error.code == "not_found"
+        return is_missing and bool(history) and self._http.history not in (None, history)
 
     async def close(self) -> None:
         """Waits for summaries and replies in the background, then releases connections and an embedded server."""
@@ -400,6 +420,8 @@ class Endpoints(Client):
 
 def is_news(frame: Json, delivered: dict[str, int]) -> bool:
     """Each connection sends a reply's chunks from the start. Removes those that `delivered` counts, and updates it."""
+    if frame["type"] == "reset":
+        delivered.clear()
     if frame["type"] == "replies":
         for ended in delivered.keys() - {reply["id"] for reply in frame["open"]}:
             del delivered[ended]

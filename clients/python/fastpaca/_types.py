@@ -193,6 +193,7 @@ class SearchQuery(PageQuery, total=False):
 
 
 class FollowQuery(TypedDict, total=False):
+    history: str | None
     replies: bool
     includeEvents: bool
     format: Format | None

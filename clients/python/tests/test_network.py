@@ -9,6 +9,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from fastpaca import AsyncFastpaca, Fastpaca, Refused
@@ -59,6 +60,22 @@ def test_following_from_now_loses_nothing_before_the_first_frame(proxied, proxy,
         proxy.fault = lambda request: None
         assert first.result(30)["seq"] == 2
         frames.close()
+
+
+def test_a_follower_is_reset_when_another_cluster_takes_over(proxied, proxy):
+    proxied.conversation("chat").append(user("lost"))
+    frames = (frame for frame in proxied.follow("chat", 0) if frame["type"] != "window")
+    last = next(frames)
+    with Fastpaca.embedded(api_key=proxied.key) as restored:
+        proxy.upstream = (urlsplit(restored.url).hostname, urlsplit(restored.url).port)
+        proxy.cut()
+        assert next(frames) == {"type": "reset", "version": 0, "history": last["history"]}, "it is still empty"
+        restored.conversation("chat").append([user("new"), user("newer")])
+        reset = next(frames)
+        assert (reset["type"], reset["version"]) == ("reset", 2) and reset["history"] != last["history"]
+        assert next(restored.follow("chat", last["version"], history=last["history"])) == reset
+        restored.conversation("chat").append(user("newest"))
+        assert next(frames)["seq"] == 3
 
 
 def test_a_relay_gets_pings_while_the_server_is_away(proxied, proxy):

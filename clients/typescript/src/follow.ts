@@ -2,7 +2,7 @@
 
 import { withUrls } from "./http/links.js";
 import { PING_SECONDS, serverSentEvents } from "./http/sse.js";
-import { Http, isFinal, path, sleep } from "./http/transport.js";
+import { Http, isFinal, isRefused, path, sleep } from "./http/transport.js";
 import type { FollowOptions, Frame } from "./types.js";
 
 /** If `isStale` says so when a token expires, the reader gets a `reset`, so that it reads the log again. */
@@ -13,9 +13,12 @@ export async function* follow(
   options: FollowOptions,
   isStale = () => false,
 ): AsyncGenerator<Frame> {
-  const { replies, rewrites, media, signal, onConnection, ...unknown } = options;
+  const { replies, rewrites, media, signal, onConnection, history: given, ...unknown } = options;
   http.warnOfUnknown("follow", unknown);
   const seen = new SeenChunks();
+  let history = given;
+  let isWaiting = false;
+  const named = (frame: Frame): Frame => (history ? { ...frame, history } : frame);
   const ping_seconds = http.canFailOver ? PING_SECONDS : undefined;
   for (let failures = 1; !signal?.aborted; failures++) {
     const { node } = http;
@@ -24,32 +27,43 @@ export async function* follow(
       for await (const event of serverSentEvents(
         http,
         id,
-        path(id, "/stream", { cursor, replies, rewrites, media, ping_seconds }),
+        path(id, "/stream", { cursor, history: history ?? "", replies, rewrites, media, ping_seconds }),
         signal,
       )) {
         if (event === "over" || signal?.aborted) return;
         if (failures > 0) onConnection?.(true);
         failures = 0;
+        isWaiting = false;
         // The first event has only an ID: the version from which a stream without a cursor starts.
-        if (event.id) cursor = Number(event.id);
+        if (event.id) cursor = Number.parseInt(event.id);
         if (!event.data) continue;
-        const frame: Frame | { type: "expired" } = JSON.parse(event.data);
+        const frame: Frame | { type: "expired"; history?: string } = JSON.parse(event.data);
+        history = frame.history ?? history;
         if (frame.type === "expired") {
           http.forgetToken();
-          if (isStale()) yield { type: "reset", version: cursor ?? 0 };
-        } else if (frame.type === "event" && media === "link") yield withUrls(frame, http.filesUrl);
-        else if (frame.type !== "ping" && seen.keepsNew(frame)) yield frame;
+          if (isStale()) yield named({ type: "reset", version: cursor ?? 0 });
+        } else if (frame.type === "event" && media === "link") yield named(withUrls(frame, http.filesUrl));
+        else if (frame.type !== "ping" && seen.keepsNew(frame)) yield named(frame);
         // An `erased` frame with a `seq` redacts one message.
         if (frame.type === "tombstoned" || (frame.type === "erased" && frame.seq === undefined)) return;
       }
     } catch (error) {
-      if (isFinal(error)) throw error;
+      if (isNotRestored(http, history, error)) {
+        // The cursor stays, so that the server sends another `reset` once the conversation exists.
+        if (!isWaiting) yield named({ type: "reset", version: 0 });
+        isWaiting = true;
+      } else if (isFinal(error)) throw error;
       failure = error;
     }
     // A stream that has worked is usually opened again at the first attempt.
     if (failures > 0 && !signal?.aborted) onConnection?.(false);
     await sleep(http.failOver(node, failures, failure), signal);
   }
+}
+
+/** Whether a conversation is missing because its `history` was replaced. A restore may still bring it back. */
+export function isNotRestored(http: Http, history: string | undefined, error: unknown): boolean {
+  return isRefused(error, "not_found") && Boolean(history && http.history && history !== http.history);
 }
 
 /** The server sends the chunks of open replies from the start on every connection. */

@@ -1,7 +1,7 @@
 // Keeps what a chat page shows up to date: the events that are not rewound, and the replies that are being written.
 
 import type { Endpoints } from "./endpoints.js";
-import { follow } from "./follow.js";
+import { follow, isNotRestored } from "./follow.js";
 import { hasSignedLinks } from "./http/links.js";
 import { isFinal, isRefused, path, sleep } from "./http/transport.js";
 import type { FollowOptions, Frame, LogEvent, Outcome, QueuedMessage, SeqRange, ShowOptions } from "./types.js";
@@ -35,6 +35,11 @@ export interface WatchOptions extends ShowOptions, Pick<FollowOptions, "onConnec
   signal?: AbortSignal | undefined;
 }
 
+/** The history in which a watch has last seen its conversation. */
+interface Seen {
+  history?: string | undefined;
+}
+
 /** How often `wait` looks for the conversation, and a failed read is repeated. */
 const POLL_MS = 500;
 const ERASED: Transcript = { status: "erased", events: [], replies: [] };
@@ -42,14 +47,18 @@ const ERASED: Transcript = { status: "erased", events: [], replies: [] };
 export async function* watch(client: Endpoints, id: string, options: WatchOptions): AsyncGenerator<Transcript> {
   const { last, wait, signal, versions, branch, media, onConnection, ...unknown } = options;
   client.http.warnOfUnknown("watch", unknown);
-  if (wait && !(await exists(client, id))) {
-    yield { status: "active", events: [], replies: [] };
-    do await sleep(POLL_MS, signal);
-    while (!signal?.aborted && !(await exists(client, id)));
-  }
+  if (wait && !(await exists(client, id))) yield* emptyUntilCreated(client, id, signal);
+  const seen: Seen = {};
   for (let hasBegun = false, isOver = false; !isOver && !signal?.aborted;) {
     try {
-      for await (const transcript of fromLog(client, id, { last, signal, onConnection, versions, branch, media })) {
+      for await (const transcript of fromLog(client, id, seen, {
+        last,
+        signal,
+        onConnection,
+        versions,
+        branch,
+        media,
+      })) {
         if (signal?.aborted) return;
         hasBegun = true;
         isOver = transcript.status !== "active";
@@ -59,6 +68,10 @@ export async function* watch(client: Endpoints, id: string, options: WatchOption
           : transcript;
       }
     } catch (error) {
+      if (isNotRestored(client.http, seen.history, error)) {
+        yield* emptyUntilCreated(client, id, signal);
+        continue;
+      }
       // The conversation was erased while there was no connection.
       if (hasBegun && isRefused(error, "not_found")) return yield ERASED;
       // A page that shows its connection also waits for the first one.
@@ -69,13 +82,21 @@ export async function* watch(client: Endpoints, id: string, options: WatchOption
   }
 }
 
+async function* emptyUntilCreated(client: Endpoints, id: string, signal?: AbortSignal): AsyncGenerator<Transcript> {
+  yield { status: "active", events: [], replies: [] };
+  do await sleep(POLL_MS, signal);
+  while (!signal?.aborted && !(await exists(client, id)));
+}
+
 /** Reads the log and applies frames. Ends with the conversation, or if only the log can tell what the events are. */
 async function* fromLog(
   client: Endpoints,
   id: string,
+  seen: Seen,
   { last, signal, onConnection, ...show }: Omit<WatchOptions, "wait">,
 ): AsyncGenerator<Transcript> {
   const { version, last_seq, status } = await client.get(id);
+  seen.history = client.http.history;
   const query = { ...show, order: "desc", include_taken_back: false, limit: last } as const;
   const events: LogEvent[] = [];
   for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
@@ -92,9 +113,10 @@ async function* fromLog(
     client.http,
     id,
     version,
-    { replies: true, rewrites: true, media: show.media, signal, onConnection },
+    { history: seen.history, replies: true, rewrites: true, media: show.media, signal, onConnection },
     hasExpiredLinks,
   )) {
+    seen.history = frame.history;
     if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
     if (frame.type === "compaction" && frame.removed) return;
     if (show.branch !== undefined && ["event", "rewind", "rewrite", "metadata"].includes(frame.type)) return;

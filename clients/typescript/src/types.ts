@@ -486,6 +486,8 @@ export interface FollowOptions extends Pick<ShowOptions, "media"> {
   replies?: boolean | undefined;
   /** An edit, a switch or a sync that appends copies sends one `rewrite` frame, without the messages. */
   rewrites?: boolean | undefined;
+  /** The `history` of the frame that `cursor` is from. After a restore, the first frame is then a `reset`. */
+  history?: string | undefined;
   /** Gets `false` after each attempt to connect that has failed, and `true` after one that has succeeded. */
   onConnection?: ((isConnected: boolean) => void) | undefined;
   /** Ends the iteration. */
@@ -497,7 +499,10 @@ export interface SeqRange {
   to_seq: number;
 }
 
-export type Frame =
+/** To resume after a frame, pass its `version` as the cursor, and its `history`. Servers up to 0.6.0 name none. */
+export type Frame = Change & { history?: string };
+
+type Change =
   | { type: "event"; version: number; seq: number; event: LogEvent }
   | { type: "window"; version: number; used_tokens: number; needs_compaction: boolean }
   | { type: "compaction"; version: number; range: SeqRange; removed?: true }

@@ -86,6 +86,9 @@ impl App {
             && let Some(id) = named_id()
         {
             leader_hint::add(response.headers_mut(), &inner.state.shards, &id);
+            if let Ok(history) = inner.state.history() {
+                history.announce(response.headers_mut());
+            }
             if let Some(reply) = asked_reply
                 && response.status().is_success()
                 && !is_private

@@ -11,6 +11,9 @@ export class RequestError extends Error {
   }
 }
 
+/** What the last response called the cluster's history. A restore changes it, and then versions and seqs recur. */
+export let currentHistory = null;
+
 /** The path of a conversation. */
 export function conversationPath(id, rest = "") {
   return `v1/conversations/${encodeURIComponent(id)}${rest}`;
@@ -80,6 +83,7 @@ async function ask(method, path, signal, params, accept, body) {
     if (signal?.aborted) throw error;
     throw new RequestError(0, "unreachable", "The server does not respond.");
   }
+  currentHistory = response.headers.get("fastpaca-history") ?? currentHistory;
   if (response.ok) return response;
   if (response.status === 401) demand();
   const said = await response.json().catch(() => ({}));

@@ -2,7 +2,7 @@
 
 import { about, titleOf } from "./browser.js";
 import { callsView } from "./calls.js";
-import { conversationPath, getLocal } from "./client.js";
+import { conversationPath, currentHistory, getLocal } from "./client.js";
 import { h, problem } from "./dom.js";
 import { eraseForm } from "./erase.js";
 import { count, seconds, time } from "./format.js";
@@ -26,9 +26,9 @@ export async function showConversation(root, signal, id, seq, tab) {
   /** Reads the conversation, and updates the heading if it has changed. */
   const load = async () => {
     const conversation = await getLocal(conversationPath(id), signal);
-    if (conversation.version !== drawn)
-      heading.replaceChildren(h("h1", { dir: "auto" }, titleOf(conversation)), about(conversation));
-    drawn = conversation.version;
+    const state = `${conversation.version}@${currentHistory}`;
+    if (state !== drawn) heading.replaceChildren(h("h1", { dir: "auto" }, titleOf(conversation)), about(conversation));
+    drawn = state;
     return conversation;
   };
   try {

@@ -1,6 +1,6 @@
 // The live stream. Server-sent events are read from a fetch, because an EventSource cannot send a key.
 
-import { follow } from "./client.js";
+import { currentHistory, follow } from "./client.js";
 import { h, pause, say } from "./dom.js";
 import { count, plural, range } from "./format.js";
 import { message } from "./message.js";
@@ -44,8 +44,10 @@ export function live({ root, id, signal, load }) {
     button.textContent = "Stop";
     list.replaceChildren();
     let cursor = from.value === "" ? null : Number(from.value);
+    let history = currentHistory;
     let ended = false;
     const onFrame = (frame) => {
+      history = frame.history ?? history;
       if (frame.type === "ping") return;
       cursor = frame.version;
       // With a seq, only one message is redacted.
@@ -59,13 +61,15 @@ export function live({ root, id, signal, load }) {
     };
     while (!mine.aborted && !ended) {
       try {
-        await follow(id, { cursor }, mine, () => say(said, "Connected, waiting for changes"), onFrame);
+        await follow(id, { cursor, history }, mine, () => say(said, "Connected, waiting for changes"), onFrame);
         // An orderly end: the node shuts down, or the conversation is deleted and everything was sent.
         if (!ended) say(said, "The stream ended, connecting again");
       } catch (error) {
         if (mine.aborted) break;
         say(said, `${error.message ?? "The connection broke."} Trying again.`);
-        if (error.status >= 400 && error.status < 500) break;
+        // A cluster that is being restored may not have the conversation yet.
+        if (error.status === 404 && history !== currentHistory) list.replaceChildren();
+        else if (error.status >= 400 && error.status < 500) break;
       }
       await pause(AGAIN_MS, mine);
     }

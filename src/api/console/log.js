@@ -1,7 +1,7 @@
 // The log or one branch of it, from its end backwards, or from any seq in both directions. While its end is shown,
 // new messages are added.
 
-import { conversationPath, getLocal } from "./client.js";
+import { conversationPath, currentHistory, getLocal } from "./client.js";
 import { h, problem, repeat } from "./dom.js";
 import { redactEventForm } from "./erase.js";
 import { forkForm } from "./fork.js";
@@ -80,6 +80,7 @@ export function log({ root, id, seq: start, signal, load }) {
   let branch = null;
   /** The version up to which the page has followed the conversation. */
   let version = null;
+  let history = currentHistory;
   let otherChanges = 0;
   const withForms = (event) =>
     message(
@@ -170,6 +171,11 @@ export function log({ root, id, seq: start, signal, load }) {
   /** Adds new messages, and updates changed ones. The rest of the page stays as it is, because somebody may be reading it. */
   async function follow() {
     const conversation = await load();
+    if (history !== currentHistory) {
+      history = currentHistory;
+      version = null;
+      return view(null);
+    }
     if (conversation.version === version) return;
     const isAtEnd = belowView() < AT_END;
     // Each append adds one version and one seq. Only other changes, and new versions, affect earlier messages.
@@ -193,7 +199,8 @@ export function log({ root, id, seq: start, signal, load }) {
   function missed(error) {
     if (error.status !== 404) return;
     shown = [];
-    hasEnd = false;
+    // A cluster that is being restored may not have the conversation yet.
+    hasEnd = history !== currentHistory;
     list.replaceChildren();
     said.replaceChildren(problem(error));
   }

@@ -1,7 +1,7 @@
 // The replies that are being written, as they grow. One disappears when it ends: its message is then in the log. A reply
 // that ends without a message leaves its outcome instead, until the conversation goes on.
 
-import { conversationPath, follow, getLocal, stopReply } from "./client.js";
+import { conversationPath, currentHistory, follow, getLocal, stopReply } from "./client.js";
 import { h, pause, problem } from "./dom.js";
 import { queuedMessages } from "./queue.js";
 
@@ -36,11 +36,14 @@ export function openReplies(id, signal) {
       showQueue();
     }
   };
+  // A cluster that is being restored may not have the conversation yet.
+  const history = currentHistory;
+  const isFinal = ({ status }) => (status === 404 ? history === currentHistory : status >= 400 && status < 500);
   (async () => {
     while (!signal.aborted && !isOver) {
       // The log next to this element reports errors.
       await follow(id, { includeEvents: "false", replies: "true", as: "text" }, signal, showQueue, onFrame).catch(
-        (error) => (isOver = error.status >= 400 && error.status < 500),
+        (error) => (isOver = isFinal(error)),
       );
       // The next connection begins each reply again.
       [...open.keys()].forEach(forget);

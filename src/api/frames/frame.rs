@@ -111,9 +111,16 @@ impl Frame {
         Frame::new("erased", version, 64, |_| {})
     }
 
-    /// The client's cursor is of another generation of the conversation.
+    /// The client's cursor is of another generation of the conversation, or of another history.
     pub(crate) fn reset(version: u64) -> Frame {
         Frame::new("reset", version, 64, |_| {})
+    }
+
+    /// Adds the history to a frame, since browsers do not show a page the headers of a stream.
+    pub(crate) fn naming(self, history: &str) -> Frame {
+        let mut json = Json::with_capacity(self.text.len() + 32);
+        json.raw(&self.text[..self.text.len() - 1]).raw(r#","history":"#).string(history).raw("}");
+        Frame { text: json.finish().into(), ..self }
     }
 
     /// The client's token has expired, or its key is revoked. It reconnects with another one.

@@ -69,6 +69,12 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
             "Only messages after this seq, or before it in descending order. In ascending order, it excludes \
              `from_seq`.",
         )
+        .query(
+            "history",
+            Kind::Text,
+            "The `Fastpaca-History` that the cursor belongs to. After a restore, the response is then the first \
+             page, with `reset`.",
+        )
         .query("order", Kind::OneOf(&["asc", "desc"]), "`asc` by default.")
         .limit()
         .query("include_taken_back", Kind::Flag, INCLUDE_REWOUND)
@@ -103,11 +109,12 @@ async fn page(
     request: EventsRequest,
     cached: &ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let EventsRequest { mut query, format, options, found_at, links, .. } = request;
-    if let Some(unchanged) = unchanged(scope, id, options, cached).await? {
+    let EventsRequest { mut query, format, options, found_at, links, is_reset, .. } = request;
+    if !is_reset && let Some(unchanged) = unchanged(scope, id, options, cached).await? {
         return Ok(unchanged);
     }
-    let (page, reset) = first_page(&scope.app.shards, id, &mut query, options).await?;
+    let (page, is_past_the_end) = first_page(&scope.app.shards, id, &mut query, options).await?;
+    let reset = is_reset || is_past_the_end;
     one_event::check_generation(&page, found_at)?;
     let response = response::event_page(
         scope.dialect,
@@ -167,13 +174,14 @@ async fn poll(
     wait: Duration,
     cached: &ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let EventsRequest { mut query, format, options, found_at, links, .. } = request;
+    let EventsRequest { mut query, format, options, found_at, links, is_reset, .. } = request;
     let permit = StreamPermit::take(scope)?;
     let shards = &scope.app.shards;
     // Watch before the first read: a replica on this node may get entries late until it reports that somebody
     // follows a conversation.
     let watcher = shards.watch(id)?;
-    let (first, reset) = first_page(shards, id, &mut query, options).await?;
+    let (first, is_past_the_end) = first_page(shards, id, &mut query, options).await?;
+    let reset = is_reset || is_past_the_end;
     one_event::check_generation(&first, found_at)?;
     let page = if is_awaited(&first) && !reset {
         let later = tokio::select! {
@@ -185,7 +193,7 @@ async fn poll(
         first
     };
     let revision = revision(scope, id, page.version).await;
-    if let Some(revision) = revision.filter(|revision| cached.has(*revision)) {
+    if let Some(revision) = revision.filter(|revision| !is_reset && cached.has(*revision)) {
         return Ok(cached.not_modified(revision));
     }
     let response = response::event_page(
@@ -332,6 +340,8 @@ pub(crate) struct EventsRequest {
     pub(super) links: bool,
     pub(super) options: ReadOptions,
     wait: Option<Duration>,
+    /// The client's cursor was of another history, and has been dropped.
+    is_reset: bool,
 }
 
 impl FromRequestParts<Scope> for EventsRequest {
@@ -346,7 +356,7 @@ impl FromRequestParts<Scope> for EventsRequest {
         if branch.is_some() && searched.is_some() {
             return Err(ApiError::InvalidRequest("branch and q_versions=all exclude each other".into()));
         }
-        let query = EventsQuery {
+        let mut query = EventsQuery {
             from_seq: params.number("from_seq", i64::MIN..=i64::MAX)?,
             to_seq: params.number("to_seq", 0..=u64::MAX)?,
             cursor: params.number("cursor", 0..=u64::MAX)?,
@@ -369,7 +379,7 @@ impl FromRequestParts<Scope> for EventsRequest {
             search,
         };
         let wait = params.number("wait", 0..=WAIT_SECONDS_MAX)?.map(Duration::from_secs);
-        let named = Named::from_query(params)?;
+        let mut named = Named::from_query(params)?;
         let cursor = match &named {
             Some(Named::Cursor(_)) => Some("after"),
             _ => query.cursor.map(|_| "cursor"),
@@ -390,7 +400,15 @@ impl FromRequestParts<Scope> for EventsRequest {
         }
         let format = params.format()?;
         let options = ReadOptions::from_query(params)?;
-        Ok(EventsRequest { query, named, found_at: None, format, links, options, wait })
+        let is_reset = match params.text("history")? {
+            Some(history) => cursor.is_some() && scope.app.history()?.replaces(history),
+            None => false,
+        };
+        if is_reset {
+            named = None;
+            query.cursor = ascending.then_some(0);
+        }
+        Ok(EventsRequest { query, named, found_at: None, format, links, options, wait, is_reset })
     }
 }
 

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, header};
 
 use self::replies::Replies;
-use self::source::Source;
+use self::source::{Cursor, Source};
 use super::dialect::Dialect;
 use super::error::ApiError;
 use super::extract::Id;
@@ -44,10 +44,11 @@ pub(super) async fn open(
     };
     let lens =
         params.flag("replies", false)?.then(|| Lens::new(scope.principal.view(), &params)).transpose()?;
-    let from_query = params.number("cursor", 0..=u64::MAX)?;
+    let from_query =
+        Cursor { version: params.number("cursor", 0..=u64::MAX)?, history: params.text("history")? };
     // A client that reconnects automatically repeats the URL. How far it got is in the header.
     let cursor = match transport {
-        Transport::Sse => last_event_id(head.headers())?.or(from_query),
+        Transport::Sse => resumed(head.headers(), from_query)?,
         Transport::WebSocket => from_query,
     };
     let asked = params.number("ping_seconds", 1..=u64::MAX)?.map_or(Duration::MAX, Duration::from_secs);
@@ -59,7 +60,11 @@ pub(super) async fn open(
     match transport {
         // This response makes an `EventSource` stop reconnecting.
         Transport::Sse if source.is_spent() => Ok(StatusCode::NO_CONTENT.into_response()),
-        Transport::Sse => Ok(sse::respond(source, permit, &scope, ping_every)),
+        Transport::Sse => {
+            // Clients that name no history read an `id` as a number.
+            let history = cursor.history.map(|_| scope.app.history()).transpose()?;
+            Ok(sse::respond(source, history, permit, &scope, ping_every))
+        }
         Transport::WebSocket => websocket::respond(head, source, permit, &scope, ping_every),
     }
 }
@@ -74,6 +79,12 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
         "cursor",
         Kind::Number,
         "The last version that you have processed. 0: from the beginning. Omitted: from now on.",
+    )
+    .query(
+        "history",
+        Kind::Text,
+        "The `Fastpaca-History` that `cursor` belongs to. After a restore, the stream then begins with `reset`. \
+         Empty: the first frame names it.",
     )
     .query("replies", Kind::Flag, "`true`: also the frames `replies`, `chunks` and `reply_ended`.")
     .query(
@@ -92,7 +103,7 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
     .query("token", Kind::Text, "A short-lived token, for browsers that can send no `Authorization` header.")
     .header("Last-Event-ID", "The same as `cursor`, for server-sent events. Takes precedence.")
     .empty(101, "Websocket frames follow.")
-    .streams(200, media_type::EVENT_STREAM, "Frames as `data`, versions as `id`.")
+    .streams(200, media_type::EVENT_STREAM, "Frames as `data`. The `id` is the version, or `VERSION@HISTORY` with `history`.")
     .empty(204, "For server-sent events: the conversation is deleted, and the client has everything.")
     .fails(&[400, 404])
 }
@@ -116,11 +127,17 @@ impl Transport {
     }
 }
 
-fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
-    let Some(value) = headers.get("last-event-id") else { return Ok(None) };
-    match String::from_utf8_lossy(value.as_bytes()).trim() {
-        // An `EventSource` sends an empty value if it has received no event yet.
-        "" => Ok(None),
-        text => whole_number("Last-Event-ID", text, 0..=u64::MAX).map(Some),
+/// The cursor of the query, updated by the header `Last-Event-ID`.
+fn resumed<'a>(headers: &'a HeaderMap, from_query: Cursor<'a>) -> Result<Cursor<'a>, ApiError> {
+    let Some(value) = headers.get("last-event-id") else { return Ok(from_query) };
+    let text = value.to_str().unwrap_or("\u{fffd}").trim();
+    // An `EventSource` sends an empty value if it has received no event yet.
+    if text.is_empty() {
+        return Ok(from_query);
     }
+    let (version, history) = match text.split_once('@') {
+        Some((version, history)) => (version, Some(history)),
+        None => (text, from_query.history),
+    };
+    Ok(Cursor { version: Some(whole_number("Last-Event-ID", version, 0..=u64::MAX)?), history })
 }

@@ -23,6 +23,7 @@ use super::replies::Replies;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::frames::{Frame, FramedChange, Kind, Newest, Wanted};
+use crate::api::history::History;
 use crate::api::scope::Scope;
 use crate::api::transport::response_budget::StreamMemory;
 use crate::api::wire::viewed::Viewer;
@@ -37,6 +38,15 @@ const WINDOW_EVERY: Duration = Duration::from_millis(250);
 /// How long a `window` frame that may be sent waits for an event to go out with. If many streams follow a
 /// conversation, writing it separately would take as long as writing an event.
 const WINDOW_WAIT: Duration = Duration::from_millis(50);
+
+/// Where a client wants to begin.
+#[derive(Clone, Copy)]
+pub(super) struct Cursor<'a> {
+    /// The last version that it has: 0 means the beginning, `None` means the next change.
+    pub(super) version: Option<u64>,
+    /// The history of that version. Empty if the client only wants to learn it.
+    pub(super) history: Option<&'a str>,
+}
 
 /// The frames of one stream, in order.
 pub(super) struct Source {
@@ -81,11 +91,10 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Begins after `cursor`: 0 means at the beginning, `None` means with the next change.
     pub(super) async fn open(
         scope: &Scope,
         id: ConversationId,
-        cursor: Option<u64>,
+        Cursor { version: cursor, history: named }: Cursor<'_>,
         viewer: Viewer,
         wanted: Wanted,
         replies: Option<Replies>,
@@ -97,7 +106,11 @@ impl Source {
         let described = shards.describe(&id, ReadOptions::default()).await?.ok_or(ApiError::NotFound)?;
         let first_version = described.first_version;
         let current = described.version;
-        let position = cursor.unwrap_or(current).clamp(first_version, current);
+        let history = named.map(|_| scope.app.history()).transpose()?;
+        let is_replaced = history.zip(named).is_some_and(|(history, named)| history.replaces(named));
+        // 0 is the beginning of any generation and any history.
+        let valid = cursor.filter(|cursor| *cursor == 0 || !is_replaced);
+        let position = valid.unwrap_or(current).clamp(first_version, current);
         let newest = scope.app.followed.join((id.clone(), scope.dialect, viewer.clone(), wanted));
         let mut source = Source {
             shards,
@@ -123,12 +136,16 @@ impl Source {
             is_over: false,
             is_erased: false,
             is_expired: false,
-            is_spent: described.status == Status::Tombstoned && cursor == Some(current),
+            is_spent: described.status == Status::Tombstoned && valid == Some(current),
         };
-        // 0 is the beginning of any generation.
-        if cursor.is_some_and(|cursor| cursor > 0 && cursor != position) {
-            source.ready.push_back(Frame::reset(position));
-        }
+        let is_stale = cursor.is_some_and(|cursor| cursor > 0 && valid != Some(position));
+        let reset = is_stale.then(|| Frame::reset(position));
+        source.ready.extend(match history.map(History::as_str) {
+            Some(own) if named != Some(own) => {
+                Some(reset.unwrap_or_else(|| Frame::ping(position)).naming(own))
+            }
+            _ => reset,
+        });
         Ok(source)
     }
 

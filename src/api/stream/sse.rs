@@ -1,6 +1,6 @@
 //! Server-sent events: every frame is sent as `data` with its version as `id`, so that a client that
 //! reconnects resumes there. The first block has an `id` too, so that a client that is cut off before the
-//! first frame misses nothing.
+//! first frame misses nothing. For a client that has named a history, an `id` is `VERSION@HISTORY`.
 //!
 //! Frames have no `event:` name, so that `onmessage` gets them all. A shutdown ends the response, and an
 //! `EventSource` then reconnects automatically.
@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::source::Source;
 use crate::api::frames::Frame;
+use crate::api::history::History;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::streaming::{event_stream, pings};
 
@@ -29,10 +30,18 @@ const RETRY: &[u8] = b"retry: 1000\n";
 const END_OF_EVENT: &[u8] = b"\n\n";
 
 /// Responds with the frames of a source until it ends or the node shuts down.
-pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope, ping_every: Duration) -> Response {
+pub(super) fn respond(
+    source: Source,
+    history: Option<&History>,
+    permit: StreamPermit,
+    scope: &Scope,
+    ping_every: Duration,
+) -> Response {
+    let id_suffix = history.map(|history| format!("@{}", history.as_str())).unwrap_or_default();
     let events = Events {
-        queued: [first_block(&source)].into(),
+        queued: [first_block(&source, &id_suffix)].into(),
         source,
+        id_suffix,
         ping: pings(ping_every),
         closing: scope.app.closing.child_token(),
         expired: scope.principal.expired().boxed().fuse(),
@@ -47,6 +56,8 @@ pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope, ping_
 
 struct Events {
     source: Source,
+    /// What follows the version in each `id`.
+    id_suffix: String,
     ping: Interval,
     closing: CancellationToken,
     expired: Fuse<BoxFuture<'static, ()>>,
@@ -88,7 +99,7 @@ impl Events {
     fn chunk(&mut self, mut frame: Frame) -> Bytes {
         let mut chunk = Vec::with_capacity(64 + if frame.is_large() { 0 } else { frame.text.len() });
         loop {
-            push_id(&mut chunk, frame.version);
+            push_id(&mut chunk, frame.version, &self.id_suffix);
             chunk.extend_from_slice(b"data: ");
             if frame.is_large() {
                 self.queued.extend([frame.text, END_OF_EVENT.into()]);
@@ -105,19 +116,20 @@ impl Events {
 }
 
 /// The first block, which comes before the first frame.
-fn first_block(source: &Source) -> Bytes {
+fn first_block(source: &Source, id_suffix: &str) -> Bytes {
     let mut first_block = RETRY.to_vec();
     // If a `reset` is waiting, the position is already the one after it. A client that got it and was cut
     // off before the `reset` would never learn of it.
     if !source.has_ready() {
-        push_id(&mut first_block, source.position());
+        push_id(&mut first_block, source.position(), id_suffix);
     }
     first_block.push(b'\n');
     first_block.into()
 }
 
-fn push_id(chunk: &mut Vec<u8>, version: u64) {
+fn push_id(chunk: &mut Vec<u8>, version: u64, suffix: &str) {
     chunk.extend_from_slice(b"id: ");
     chunk.extend_from_slice(itoa::Buffer::new().format(version).as_bytes());
+    chunk.extend_from_slice(suffix.as_bytes());
     chunk.push(b'\n');
 }

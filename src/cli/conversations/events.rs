@@ -103,7 +103,16 @@ pub(crate) async fn tail(args: &TailArgs, config: &Config) -> Result<String, Fai
         print_range(&client, &args.id, &format!("from_seq={from}&to_seq={last_seq}"), args.json).await?;
     }
     if args.follow {
-        Follower { client: &client, id: &args.id, json: args.json, version, last_seq }.follow().await?;
+        Follower {
+            client: &client,
+            id: &args.id,
+            json: args.json,
+            version,
+            history: String::new(),
+            last_seq,
+        }
+        .follow()
+        .await?;
     }
     Ok(String::new())
 }
@@ -160,6 +169,8 @@ struct Follower<'a> {
     json: bool,
     /// The version after which the stream continues.
     version: u64,
+    /// The history of that version, once the server has named it.
+    history: String,
     /// The last event that was printed or skipped.
     last_seq: u64,
 }
@@ -170,6 +181,7 @@ struct Frame<'a> {
     r#type: &'a str,
     version: u64,
     seq: Option<u64>,
+    history: Option<String>,
     #[serde(borrow)]
     event: Option<&'a RawValue>,
 }
@@ -193,7 +205,8 @@ impl Follower<'_> {
 
     /// Reads one connection to its end. Returns whether the conversation is deleted, so that nothing follows.
     async fn stream(&mut self) -> Result<bool, Broken> {
-        let path = format!("{}/stream?cursor={}", path_of(self.id), self.version);
+        let path =
+            format!("{}/stream?cursor={}&history={}", path_of(self.id), self.version, encoded(&self.history));
         let mut lines = self.client.lines(&path, EVENT_STREAM).await.map_err(|error| self.broken(&error))?;
         if lines.status == StatusCode::NO_CONTENT {
             return Ok(true);
@@ -225,6 +238,9 @@ impl Follower<'_> {
             _ => {}
         }
         self.version = self.version.max(frame.version);
+        if let Some(history) = frame.history {
+            self.history = history;
+        }
         Ok(false)
     }
 

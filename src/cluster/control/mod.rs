@@ -38,6 +38,10 @@ pub(super) struct Control {
 }
 
 impl ClusterControl for Control {
+    fn id(&self) -> Option<u128> {
+        self.status.cluster()
+    }
+
     fn status(&self) -> BoxFuture<'_, ClusterStatus> {
         Box::pin(self.status.gather())
     }

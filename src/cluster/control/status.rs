@@ -51,6 +51,10 @@ impl StatusView {
         }
     }
 
+    pub(super) fn cluster(&self) -> Option<u128> {
+        self.bootstrap.cluster().map(|cluster| cluster.0)
+    }
+
     pub(super) async fn gather(&self) -> ClusterStatus {
         let Some(document) = self.known.document() else { return self.status_alone() };
         let reports = self.reports.gather(&document).await;

@@ -13,6 +13,8 @@ use crate::raft::DiskStatus;
 
 /// Shows and changes the members of the cluster. Any node can be asked about any node.
 pub trait ClusterControl: Send + Sync + 'static {
+    /// `None` until this node belongs to a cluster.
+    fn id(&self) -> Option<u128>;
     /// Returns after about a second at most, even if nodes are out of reach.
     fn status(&self) -> BoxFuture<'_, ClusterStatus>;
     /// Starts to move a node's replicas elsewhere. The only node of a cluster stops taking writes instead.

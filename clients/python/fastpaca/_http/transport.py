@@ -142,6 +142,8 @@ class Http:
         self.urls = node_urls(url)
         self._leaders = Leaders()
         self.headers = {"authorization": f"Bearer {key}"} if key else {}
+        # What the last response called the cluster's history. A restore changes it, and then versions recur.
+        self.history: str | None = None
         self._warned: set[str] = set()
 
     async def json(self, method: str, path: str, body: Json | bytes | None = None, **query: Any) -> Json:
@@ -268,9 +270,10 @@ class Http:
             extensions={"timeout": httpx2.Timeout(timeout, connect=connect).as_dict()},
         )
         response = await self.runtime.send(request)
+        self.history = response.headers.get("fastpaca-history", self.history)
         names = (name.strip() for name in response.headers.get("fastpaca-ignored", "").split(","))
-        # The package sends this name itself, and older servers work without it.
-        if ignored := ", ".join(name for name in names if name != "probe_in_turn"):
+        # The package sends these names itself, and older servers work without them.
+        if ignored := ", ".join(name for name in names if name not in ("probe_in_turn", "history")):
             self.warn_once(ignored, f"Fastpaca ignored unknown fields or parameters: {ignored}")
         if not response.is_success:
             content, _ = await self._file(response)
