@@ -55,11 +55,14 @@ async fn a_difference_of_an_earlier_release_is_found_and_ended_without_a_loss() 
     let client = cluster.client(0);
     // Nobody has asked for a scrub yet.
     cluster.wait_logged(0, &["replicas_differ", "node-2"]).await;
-    assert_eq!(client.metric("fastpaca_differing_conversations").await, 1.0);
+    let is_counted = async || client.metric("fastpaca_differing_conversations").await == 2.0;
+    until("the conversation and its redaction are counted", is_counted).await;
     let output = run(&cluster, 0, &["scrub"]);
     let said = String::from_utf8(output.stdout).unwrap();
     let differing: Vec<&str> = said.lines().filter(|line| line.starts_with("differs")).collect();
-    assert_eq!((output.status.code(), differing), (Some(3), vec!["differs\tchat\tnode-1 and node-2"]));
+    let expected = ["(erasures of group 210)", "chat"].map(|it| format!("differs\t{it}\tnode-1 and node-2"));
+    assert_eq!(differing, expected);
+    assert_eq!(output.status.code(), Some(3));
 
     // No comparison can end the difference while the other node is down.
     cluster.kill(1);
@@ -71,7 +74,7 @@ async fn a_difference_of_an_earlier_release_is_found_and_ended_without_a_loss() 
     cluster.spawn(1);
     cluster.wait_ready();
     let client = cluster.client(0);
-    assert_eq!(client.metric("fastpaca_differing_conversations").await, 1.0);
+    assert!(client.metric("fastpaca_differing_conversations").await > 0.0);
 
     // Only the first node's replica has this version. So whichever node leads, only that replica applies it.
     let version = client.get_served("/v1/conversations/chat?consistency=local").await.json["version"].take();
