@@ -109,7 +109,8 @@ fn only_an_erased_conversation_may_break_off() {
     let path = dir.path().join("whole");
     let sum = Sum { conversations: 2, versions: 2, keys: 0, erasures: 1 };
     assert_eq!(broken_off(&path, &erasure(&a)), Ok(sum));
-    let erased = Reader::open(&path).unwrap().erased();
+    let mut erased = Erased::default();
+    Reader::open(&path).unwrap().read_erased(&mut erased).unwrap();
     assert!(erased.has(&a, 0) && !erased.has(&a, 2) && !erased.has(&b, 0));
     let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err();
     assert!(rejected.contains("a is not whole"), "{rejected}");
