@@ -95,7 +95,6 @@ pub struct PageWriter<'c> {
 impl<'c> PageWriter<'c> {
     /// The passages that suit a query best, after the first `offset` of them.
     pub fn search(&self, query: &str, offset: usize) -> Page {
-        // The later text wins a tie.
         let chats = self.chats.iter().enumerate().rev();
         let messages =
             Vec::from_iter(chats.flat_map(|(at, chat)| chat.messages.iter().map(move |it| (at, it))));
@@ -103,6 +102,7 @@ impl<'c> PageWriter<'c> {
             text: &said.text,
             weight: if said.is_user { 1.0 } else { ASSISTANT_WEIGHT },
             follows_previous: at > 0 && messages[at - 1].0 == *chat,
+            written_at_ms: said.written_at_ms,
         };
         let passages = Query::parse(query).rank(&Vec::from_iter(messages.iter().enumerate().map(text)));
         let candidates = passages.into_iter().map(|passage| {

@@ -184,6 +184,14 @@ fn the_users_words_rank_first_and_no_score_passes_between_chats() {
     assert_eq!(writer(&chats, 2_000).openings(1).hits, [(1, 1), (2, 1)]);
 }
 
+#[test]
+fn of_equal_hits_the_newer_message_comes_first_whichever_chat_changed_last() {
+    let mut chats =
+        [chat(1, &["My favourite player is Haaland."]), chat(2, &["My favourite player is Saka."])];
+    chats[1].messages[0].written_at_ms += 1;
+    assert_eq!(writer(&chats, 2_000).search("favourite player", 0).hits, [(1, 1), (0, 1)]);
+}
+
 fn number_after(text: &str, words: &str) -> Option<usize> {
     text.split_once(words)?.1.split('.').next()?.parse().ok()
 }

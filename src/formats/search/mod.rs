@@ -3,6 +3,7 @@
 
 mod fold;
 pub(crate) mod rank;
+mod repetitions;
 mod terms;
 
 use std::borrow::Cow;

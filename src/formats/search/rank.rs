@@ -4,19 +4,17 @@
 //! are cut into *chunks*, and a passage is a chunk with its two neighbours. So a hit shows what surrounds the
 //! words, also in a long output of a tool.
 
-use std::collections::BTreeSet;
 use std::mem;
 use std::ops::Range;
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
 use super::fold::{Folded, Markup};
+use super::repetitions::repetitions_last;
 use super::terms::{self, Script, Term, is_separator};
 
 /// Further passages are ignored.
 const PASSAGES_MAX: usize = 256;
 /// The size of a chunk, which is about 25 to 40 tokens in any script.
-const CHUNK_LETTERS: usize = 100;
+pub(super) const CHUNK_LETTERS: usize = 100;
 /// A character that stands for a syllable costs a model about as much as this many letters.
 const LETTERS_PER_SYLLABLE: usize = 3;
 /// BM25's `k1`: how soon more occurrences of a word stop raising the score. Passages are about equally long,
@@ -55,12 +53,14 @@ pub(crate) struct Text<'t> {
     pub(crate) weight: f32,
     /// Whether it may be the answer to the text before it.
     pub(crate) follows_previous: bool,
+    /// Of equal passages, the newer comes first. If the times are equal too, that of the later text does.
+    pub(crate) written_at_ms: i64,
 }
 
 impl<'t> Text<'t> {
-    /// One of the messages of a conversation, which all count alike.
+    /// One of the messages of a conversation, which all count alike, and are in the order of writing.
     pub(crate) fn plain(text: &'t str) -> Text<'t> {
-        Text { text, weight: 1.0, follows_previous: true }
+        Text { text, weight: 1.0, follows_previous: true, written_at_ms: 0 }
     }
 }
 
@@ -76,12 +76,16 @@ impl Query {
         self.0.is_empty()
     }
 
-    /// The passages that have any of the words or follow them, the best first. None overlaps another. `texts`
-    /// are in the order in which they were written, and the newer wins a tie.
+    /// The passages that have any of the words or follow them, the best first. None overlaps another.
     pub(crate) fn rank(&self, texts: &[Text<'_>]) -> Vec<Passage> {
         let chunks: Vec<Vec<usize>> = texts.iter().map(|it| chunk_ends(it.text)).collect();
         let mut places: Vec<(Place, f32)> = self.scores(texts, &chunks).into_iter().rev().collect();
-        places.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        let best_first = |(one, one_score): (usize, f32), (other, other_score): (usize, f32)| {
+            other_score.total_cmp(&one_score).then(texts[other].written_at_ms.cmp(&texts[one].written_at_ms))
+        };
+        places.sort_by(|((one, _), score), ((other, _), other_score)| {
+            best_first((*one, *score), (*other, *other_score))
+        });
 
         let mut shown = Vec::from_iter(chunks.iter().map(|ends| vec![false; ends.len()]));
         let mut shares = vec![1.0; texts.len()];
@@ -97,7 +101,9 @@ impl Query {
             Some((Passage { text, bytes }, score))
         };
         let mut passages: Vec<(Passage, f32)> = places.into_iter().filter_map(passage).collect();
-        passages.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        passages.sort_by(|(one, score), (other, other_score)| {
+            best_first((one.text, *score), (other.text, *other_score))
+        });
         repetitions_last(passages.into_iter().take(PASSAGES_MAX).map(|(passage, _)| passage), texts)
     }
 
@@ -176,26 +182,6 @@ fn fold(texts: &[Text<'_>], chunks: &[Vec<usize>]) -> (Vec<u8>, Vec<(Place, usiz
         folded.bytes.extend([0xff; 2]);
     }
     (folded.bytes, places)
-}
-
-/// Moves a passage to the end if better ones have over a third of its text. Agents read files repeatedly.
-fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[Text<'_>]) -> Vec<Passage> {
-    let mut seen = BTreeSet::new();
-    let (mut new, repeated): (Vec<_>, Vec<_>) = passages.partition(|passage| {
-        // The arguments of a call are JSON, in which the same text has escapes.
-        let lines = texts[passage.text].text[passage.bytes.clone()].split("\\n");
-        let words = lines.flat_map(|line| line.split("\\t")).flat_map(|piece| piece.split(is_separator));
-        let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-        let digest = |three: &[&str]| three.iter().fold(0, |seed, it| xxh3_64_with_seed(it.as_bytes(), seed));
-        let triples: BTreeSet<u64> = words.windows(3).map(digest).collect();
-        let is_new = 3 * triples.intersection(&seen).count() <= triples.len();
-        if is_new {
-            seen.extend(triples);
-        }
-        is_new
-    });
-    new.extend(repeated);
-    new
 }
 
 /// Where the chunks of a text end: after a word if possible. There is at least one.
@@ -310,6 +296,44 @@ mod tests {
         let at = |text| hits.iter().rposition(|hit| *hit == text).unwrap();
         assert!(hits[0] == file && at(texts[0]) < at(file), "{hits:?}");
         assert_eq!(ranked("YouTube", &texts), [texts[6]]);
+    }
+
+    #[test]
+    fn statements_that_differ_in_a_fact_are_no_repetitions() {
+        for facts in [
+            &["peanuts", "kiwi", "shellfish", "penicillin", "latex"][..],
+            &["kiwi", "kiwi no longer"],
+            &["2 drugs", "20 drugs"],
+            &["blood of type A+", "blood of type A-"],
+        ] {
+            let facts =
+                Vec::from_iter(facts.iter().map(|it| format!("My daughter Ella is allergic to {it}")));
+            let mut texts = Vec::from_iter(facts.iter().flat_map(|fact| [fact.as_str(), "-", fact, "-"]));
+            texts.push("A present for my daughter");
+            let hits = ranked("daughter allergic", &texts);
+            let newest_first = Vec::from_iter(facts.iter().rev());
+            assert_eq!(hits[..facts.len()], newest_first[..]);
+            assert_eq!(
+                Vec::from_iter(hits.iter().filter(|hit| **hit != "-"))[facts.len()],
+                &texts[texts.len() - 1]
+            );
+        }
+    }
+
+    #[test]
+    fn neither_runs_of_a_template_nor_reads_of_a_file_fill_a_page() {
+        let wanted = "Who pays the invoice?";
+        let lines = String::from_iter((0..40).map(|line| format!("let value{line} = read(input{line});\n")));
+        let file = format!("{lines}let total = invoice(overdue);\n{}", lines.replace("value", "other"));
+        let runs = Vec::from_iter((0..120).map(|day| format!("List each overdue invoice on day {day}.")));
+        let reads = Vec::from_iter((0..120).map(|skipped| file[7 * skipped..].to_owned()));
+        for (repeated, before_max) in [(runs, 5), (reads, 1)] {
+            let texts =
+                Vec::from_iter([wanted].into_iter().chain(repeated.iter().flat_map(|text| ["", text, ""])));
+            let hits = ranked("overdue invoice", &texts);
+            let before = hits.iter().take_while(|hit| **hit != wanted).filter(|hit| hit.contains("overdue"));
+            assert_eq!(before.count(), before_max);
+        }
     }
 
     #[test]
