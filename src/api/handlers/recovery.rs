@@ -13,11 +13,12 @@ use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
-use crate::api::wire::request::RecoveryReport;
+use crate::api::wire::request::{CallStage, RecoveryReport};
 use crate::api::wire::response;
-use crate::conversation::{ConversationId, NO_LIMIT};
-use crate::formats::fallback::{Attempt, Limit, Probe, Rejection, Retry, Step};
+use crate::conversation::{self, ConversationId, NO_LIMIT, Outcome, Write};
+use crate::formats::fallback::{Attempt, Limit, Probe, Recipe, Rejection, Retry, Step};
 use crate::metrics::{MODEL_ERRORS, RECOVERIES};
+use crate::shards::{EventsQuery, ReadOptions};
 
 #[derive(Serialize, ToSchema, Default)]
 struct Recovery {
@@ -26,7 +27,8 @@ struct Recovery {
     /// For an error: `overflow`, `invalid`, `content`, `account` or `other`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
-    /// For an error: true if the request was a probe. The retry then has the steps in force.
+    /// True if the request was a probe that has failed, or is to be skipped. The retry then has the steps in
+    /// force.
     #[serde(skip_serializing_if = "Option::is_none")]
     probe: Option<bool>,
     /// For a success: `overflow`, or the step of the fallback that has helped.
@@ -48,15 +50,51 @@ pub(crate) async fn report(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let recovery = match RecoveryReport::parse(&body.bytes)? {
-        Some(report) => match report.rejection {
-            Some(rejection) => failed(&scope, &id, conditions, report, rejection).await?,
-            None => succeeded(&scope, &id, conditions, report).await?,
+        Some(report) => match report.stage {
+            CallStage::Announced => announced(&scope, &id, report).await?,
+            CallStage::Failed(rejection) => failed(&scope, &id, conditions, report, rejection).await?,
+            CallStage::Succeeded => succeeded(&scope, &id, conditions, report).await?,
         },
         None => {
             overflow::record(&scope, &id, conditions, None, NO_LIMIT).await.map(|_| Recovery::default())?
         }
     };
     Ok(response::json(StatusCode::OK, &recovery))
+}
+
+/// A probe that was announced before has led to no reply, so the client is told to skip it.
+///
+/// The announcement is stored as the idempotency key of a write that keeps the whole transcript and appends
+/// nothing. That adds no version, and every node finds it.
+async fn announced(scope: &Scope, id: &ConversationId, report: RecoveryReport) -> Result<Recovery, ApiError> {
+    if report.attempt.probe == Probe::None {
+        return Ok(Recovery::default());
+    }
+    let newest = EventsQuery {
+        descending: true,
+        skip_rewound: true,
+        as_placeholders: true,
+        limit: 1,
+        ..EventsQuery::default()
+    };
+    let page = scope.events(id, newest, ReadOptions::default()).await?;
+    let Some(last_seq) = page.events.first().map(|event| event.seq) else { return Ok(Recovery::default()) };
+    let mut nonce = [0; 16];
+    getrandom::fill(&mut nonce).map_err(|error| ApiError::Internal(error.to_string()))?;
+    let write = Write {
+        rewind_to: i64::try_from(last_seq).ok(),
+        idempotency: Some(report.announcement(last_seq, nonce)),
+        ..Write::default()
+    };
+    // The version keeps this write from rewinding a message that has arrived since the read.
+    match scope.app.shards.write(id, write, Some(page.version)).await? {
+        Outcome::Written(_) => Ok(Recovery::default()),
+        Outcome::Rejected(conversation::Rejection::IdempotencyConflict) => {
+            let retry = Retry::Exactly(Recipe::default(), Limit::None).to_string();
+            Ok(Recovery { retry: Some(retry), probe: Some(true), ..Recovery::default() })
+        }
+        other => Err(ApiError::unexpected(other)),
+    }
 }
 
 async fn failed(
@@ -76,14 +114,12 @@ async fn failed(
     scope.app.metrics.model_errors.of(position(&MODEL_ERRORS, reason)).inc();
     let reason = Some(reason);
     let retry = Retry::after(report.attempt, report.receipt.window.tokens, rejection);
-    // To the client, a lifted limit that is held again is a rejected probe.
-    let holds_again = matches!(
-        (report.attempt.passed_on.limit, retry),
-        (Limit::Lifted(_), Some(Retry::Exactly(_, Limit::Held(_))))
-    );
+    // To the client, a lifted limit that meets an outage, or is held again, is a rejected probe.
+    let was_lifted = matches!(report.attempt.passed_on.limit, Limit::Lifted(_))
+        && (rejection == Rejection::Other || matches!(retry, Some(Retry::Exactly(_, Limit::Held(_)))));
     let retry = retry.map(|retry| retry.to_string());
     let retry = retry.filter(|_| report.may_fall_back || matches!(rejection, Rejection::Overflow(_)));
-    if report.attempt.probe != Probe::None || holds_again {
+    if report.attempt.probe != Probe::None || was_lifted {
         // The steps in force may prevent an overflow too, so nothing is recorded.
         return Ok(Recovery { retry, reason, probe: Some(true), ..Recovery::default() });
     }
@@ -128,9 +164,12 @@ fn position(labels: &[&str], label: &str) -> usize {
 }
 
 pub(crate) fn report_doc(_: Dialect) -> Operation {
-    describe("recover_conversation", "Report the outcome of a model call, or reset the fallback")
-        .id()
-        .takes(body::<schema::RecoveryReport>(), true)
-        .responds(200, "What to do next.", body::<Recovery>())
-        .fails(&[400, 404, 408, 409, 413, 415])
+    describe(
+        "recover_conversation",
+        "Report the outcome of a model call, announce a probe, or reset the fallback",
+    )
+    .id()
+    .takes(body::<schema::RecoveryReport>(), true)
+    .responds(200, "What to do next.", body::<Recovery>())
+    .fails(&[400, 404, 408, 409, 413, 415])
 }

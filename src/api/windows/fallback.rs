@@ -221,7 +221,7 @@ impl Read<'_> {
 }
 
 /// The fields of a response that decide what the provider gets.
-fn prompt(response: &WindowResponse, format: Option<Format>) -> [Option<String>; 4] {
+fn prompt(response: &WindowResponse, format: Option<Format>) -> [Option<String>; 5] {
     let json = response.with_sections_as("");
     let json = String::from_utf8_lossy(&json);
     let field = |name: &str| get_field(&json, name).map(str::to_owned);
@@ -232,6 +232,8 @@ fn prompt(response: &WindowResponse, format: Option<Format>) -> [Option<String>;
         field("instructions_breakpoint"),
         field("messages"),
         field("roles").filter(|_| is_arranged_by_client),
+        // An adapter adds cache breakpoints itself.
+        field("uncached").filter(|_| format.is_none()),
     ]
 }
 

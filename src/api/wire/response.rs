@@ -185,6 +185,9 @@ impl Json {
         if let Some(step) = fallback.step() {
             self.raw(r#","fallback":"#).string(step.name());
         }
+        if fallback.is_uncached() {
+            self.raw(r#","uncached":true"#);
+        }
         if fallback.is_probe() {
             self.raw(r#","probe":true"#);
         }

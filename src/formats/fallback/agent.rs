@@ -1,8 +1,9 @@
 //! Ends steps within a turn. An agent may call its model a hundred times before the user writes again.
 //!
 //! - **The limit of `half` is lifted** on the next call. The window keeps its cut and grows from there, so
-//!   the prompt cache and bound reasoning stay valid. If the provider rejects it again, the limit is held
-//!   once more, and lifted after 8 and after 64 calls under it.
+//!   the prompt cache and bound reasoning stay valid. If a call fails twice, the limit is held once more,
+//!   and lifted after 8 and after 64 calls under it. An outage proves less than a rejection, so after one
+//!   it is lifted after 2, 4, 8 and so on.
 //! - **The other steps are probed** on the calls 1, 2, 4, 8 and so on after their reply. The first rounds of
 //!   a turn do not count, so a chat with a few tools pays for no such probe.
 
@@ -17,6 +18,7 @@ const AGENT_ROUNDS_MIN: usize = 4;
 /// A limit is lifted whenever the number of calls under it is a power of this. Under a lasting limit, each
 /// lift costs two rejections.
 const LIFT_BASE: u32 = 8;
+const LIFT_BASE_AFTER_OUTAGE: u32 = 2;
 
 /// A turn whose next call follows a tool round.
 pub(super) struct OpenTurn<'m, 'a> {
@@ -47,8 +49,8 @@ impl<'m, 'a> OpenTurn<'m, 'a> {
 
     /// The limit for the next call.
     pub(super) fn limit(&self, recorded: &Recorded) -> Limit {
-        let is_due =
-            |calls: u32| calls.checked_ilog(LIFT_BASE).is_some_and(|power| LIFT_BASE.pow(power) == calls);
+        let base = if recorded.is_held_after_outage { LIFT_BASE_AFTER_OUTAGE } else { LIFT_BASE };
+        let is_due = |calls: u32| calls.checked_ilog(base).is_some_and(|power| base.pow(power) == calls);
         match recorded.in_force.passed_on.limit {
             Limit::Held(budget) if recorded.held_calls.is_some_and(is_due) => Limit::Lifted(budget),
             limit => limit,

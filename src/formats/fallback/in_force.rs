@@ -111,6 +111,8 @@ pub struct Recorded {
     halved_at: Vec<u64>,
     /// How many replies have held the limit, if the first of them is in the window.
     pub(super) held_calls: Option<u32>,
+    /// Whether an outage, and no rejection, has last brought the limit back.
+    pub(super) is_held_after_outage: bool,
     /// The seq and the receipt of the last reply that has held a limit.
     last_held: Option<(u64, String)>,
     marks: Vec<usize>,
@@ -186,6 +188,9 @@ impl Recorded {
             Limit::None | Limit::Once(_) => return,
             Limit::Lifted(budget) if tokens() > OUTGROWN_FACTOR * u64::from(budget) => Limit::Outgrown,
             Limit::Held(budget) => {
+                if recipe.follows_outage || recipe.step == Step::Half || !matches!(limit, Limit::Held(_)) {
+                    self.is_held_after_outage = recipe.follows_outage;
+                }
                 if recipe.step == Step::Half {
                     self.halved_at.push(seq);
                     if matches!(limit, Limit::None | Limit::Outgrown) {

@@ -9,7 +9,8 @@
 //! 4. At growing intervals, a client that can retry gets a [`Probe`] instead, which omits steps in force. The
 //!    receipt of an accepted probe ends them. An [agent] gets probes within its turn too.
 //!
-//! The server keeps nothing else. `tests/calls.txt` has examples, call by call.
+//! The server keeps nothing else, except which probes were announced. `tests/calls.txt` has examples, call by
+//! call.
 
 mod agent;
 mod files;

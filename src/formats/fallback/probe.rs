@@ -8,7 +8,9 @@
 //! further step tries the earlier ones alone.
 //!
 //! A probe that fails in any way is retried with the steps in force, unless it was refused. If the client
-//! cannot do that, the log shows the failed turn, and the next one gets no probe.
+//! cannot do that, the log shows the failed turn, and the next one gets no probe. The log does not show that
+//! the same call is made again, as after a timeout. So a client announces each probe, and skips one that was
+//! announced before.
 
 use super::Recorded;
 use super::in_force::{Origin, receipt_of};

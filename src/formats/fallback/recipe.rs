@@ -110,6 +110,9 @@ pub struct Recipe {
     pub keeps_reasoning: bool,
     /// Whether an earlier attempt of the same model call was too long.
     pub has_overflowed: bool,
+    /// Whether it holds a lifted limit again because of an outage, which may have had nothing to do with
+    /// size.
+    pub follows_outage: bool,
 }
 
 impl Recipe {

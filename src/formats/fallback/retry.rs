@@ -36,7 +36,9 @@ impl Retry {
         let exactly = |step, has_overflowed| Retry::Exactly(Recipe::new(step, has_overflowed), held);
         let held_again = match passed_on.limit {
             Limit::Lifted(budget) => {
-                Some(Retry::Exactly(Recipe::new(Step::First, tried.has_overflowed), Limit::Held(budget)))
+                let follows_outage = rejection == Rejection::Other;
+                let recipe = Recipe { follows_outage, ..Recipe::new(Step::First, tried.has_overflowed) };
+                Some(Retry::Exactly(recipe, Limit::Held(budget)))
             }
             _ => None,
         };
@@ -44,6 +46,9 @@ impl Retry {
             Rejection::Content => return None,
             // A gateway may respond to a request that is far too large with any error.
             _ if probe != Probe::None => return Some(exactly(Step::First, false)),
+            Rejection::Other if held_again.is_some() && tried.step == Step::First => {
+                return Some(exactly(Step::Same, tried.has_overflowed));
+            }
             Rejection::Other => return held_again,
             Rejection::Account => return None,
             Rejection::Overflow(_) => return (!tried.has_overflowed).then_some(exactly(Step::First, true)),
@@ -114,6 +119,6 @@ impl Steps {
 
     fn recipe(self, step: Step, files: Files) -> Recipe {
         let keeps_reasoning = step == Step::Files && self.is_for_files_only();
-        Recipe { step, files, keeps_reasoning, has_overflowed: self.has_overflowed }
+        Recipe { step, files, keeps_reasoning, has_overflowed: self.has_overflowed, follows_outage: false }
     }
 }

@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | trying [`Step::Uncached`] | `same`, with [`KEEPS_REASONING`] |
 //! | passing it on | [`PROBES_NEWEST`] without [`IS_PROBE`] |
+//! | [`Recipe::follows_outage`] | `first`, with [`KEEPS_REASONING`] |
 //! | [`Limit::Lifted`] | a budget without [`HOLDS_LIMIT`], in any step but `half` |
 //! | [`Limit::Outgrown`] | the same, with the largest budget |
 //!
@@ -67,7 +68,8 @@ impl Attempt {
         let recipe = Recipe {
             step,
             files: FILES.into_iter().find(|(_, bits)| *bits == flags & FILES_MASK)?.0,
-            keeps_reasoning,
+            keeps_reasoning: keeps_reasoning && step != Step::First,
+            follows_outage: keeps_reasoning && step == Step::First,
             has_overflowed: has(HAS_OVERFLOWED),
         };
         let limit = match budget.parse().ok()? {
@@ -93,7 +95,10 @@ impl fmt::Display for Attempt {
         let Attempt { recipe, passed_on, probe, model } = *self;
         let flags = [
             (recipe.has_overflowed, HAS_OVERFLOWED),
-            (recipe.keeps_reasoning || recipe.step == Step::Uncached, KEEPS_REASONING),
+            (
+                recipe.keeps_reasoning || recipe.follows_outage || recipe.step == Step::Uncached,
+                KEEPS_REASONING,
+            ),
             (passed_on.keeps_roles, KEEPS_ROLES),
             (matches!(passed_on.limit, Limit::Held(_)), HOLDS_LIMIT),
             (probe != Probe::None, IS_PROBE),

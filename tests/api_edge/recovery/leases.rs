@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{CLAUDE, Chat, history, linked, long_history, text, thinking, user};
@@ -185,6 +186,53 @@ async fn added_breakpoints_are_left_out_last_and_for_as_long_as_they_are_rejecte
             assert!(window["fallback"] == "uncached" && !lacks_old_image(&window.to_string()), "{window}");
         }
         assert!(turns[5].0.to_string().contains("NEW4"), "reasoning stays");
+    }
+}
+
+#[tokio::test]
+async fn a_window_without_a_format_tells_an_adapter_to_leave_out_its_breakpoints() {
+    let chat = Chat::new("model=claude-opus-5-5", json!([user("Hi")])).await;
+    let (window, steps) = chat.call(400, |window| window.contains(r#""uncached":true"#)).await;
+    assert_eq!(steps.last().unwrap(), "uncached");
+    chat.go_on(&window.unwrap(), json!("Hello."), user("More")).await;
+    assert_eq!(chat.read().await["uncached"], true);
+}
+
+#[tokio::test]
+async fn a_probe_that_was_announced_before_is_skipped() {
+    let chat = Chat::new(PROBING, history()).await;
+    let announce =
+        async |window: &Value| chat.report(json!({"receipt": window["receipt"], "announce": true})).await;
+    let state = async || chat.client.get(&chat.id).await.text;
+    chat.turns(1, 400, lacks_old_image).await;
+    for _ in 0..2 {
+        // An adapter's reply is open by then, and the log may end with a rewound one.
+        chat.client
+            .post(&chat.id, json!({"event": {"role": "assistant", "content": "No."}}))
+            .await
+            .expect(201);
+        chat.client
+            .send(Method::POST, &format!("{}/rewind", chat.id), json!({"to_seq": -1}))
+            .await
+            .expect(200);
+        let reply = format!("{}/replies/{}", chat.id, fresh("reply"));
+        let begun = chat.client.put(&reply, json!({"format": "anthropic"})).await.expect(201).json;
+        let (probe, before) = (chat.read().await, state().await);
+        assert_eq!(probe["probe"], true);
+        assert_eq!(announce(&probe).await, json!({"retry": null}));
+        let advice = announce(&probe).await;
+        assert_eq!((chat.read().await, state().await), (probe, before));
+
+        let path = format!("{}/window?{PROBING}&retry={}", chat.id, advice["retry"].as_str().unwrap());
+        let window = chat.client.get(&path).await.expect(200).json;
+        assert!(lacks_old_image(&window.to_string()) && window["probe"].is_null(), "{window}");
+        assert_eq!(
+            [announce(&window).await, announce(&window).await],
+            [json!({"retry": null}), json!({"retry": null})]
+        );
+        let end = format!("{reply}/end?writer={}", begun["writer"].to_string().trim_matches('"'));
+        chat.client.send(Method::POST, &end, json!({})).await.expect(200);
+        chat.go_on(&window, json!("Yes."), user("More")).await;
     }
 }
 

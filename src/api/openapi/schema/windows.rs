@@ -60,6 +60,8 @@ pub(crate) struct RecoveryReport {
     status: Option<u16>,
     /// True if the provider has accepted the request.
     succeeded: Option<bool>,
+    /// True before a probe is sent. If the response has a `retry`, skip the probe and read with that.
+    announce: Option<bool>,
     /// False to retry only an overflow.
     fallback: Option<bool>,
     /// The tokens of messages that the request had after its window, such as steps that are not stored yet.
@@ -94,6 +96,8 @@ pub(crate) struct Window {
     /// The step of the fallback that has changed this window: `strict`, `clean`, `files`, `text`, `half` or
     /// `uncached`.
     fallback: Option<String>,
+    /// True while the step `uncached` applies. Without `format`, add no cache breakpoints of your own then.
+    uncached: Option<bool>,
     /// With `probe=true`: true if the window ignores the steps in force. Its reply ends them.
     probe: Option<bool>,
     /// The family of the named model, such as `claude`, if it is known.

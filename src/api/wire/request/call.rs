@@ -7,9 +7,12 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::{ALONE, EXACT_MAX, flag, optional, optional_number, parse_fields, positive};
+use super::{
+    ALONE, EXACT_MAX, KEY_BYTES_MAX, digest, flag, optional, optional_number, parse_fields, positive,
+};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
+use crate::conversation::Idempotency;
 use crate::formats::fallback::{Attempt, Rejection};
 use crate::formats::family::{Model, OldReasoning};
 use crate::formats::overflow::Overflow;
@@ -146,13 +149,29 @@ impl OverflowReport {
 pub(crate) struct RecoveryReport {
     pub receipt: RequestReceipt,
     pub attempt: Attempt,
-    /// `None` if the call has succeeded.
-    pub rejection: Option<Rejection>,
+    pub stage: CallStage,
     pub may_fall_back: bool,
     pub added_tokens: u32,
 }
 
+/// What a [`RecoveryReport`] says about its call.
+#[derive(Clone, Copy)]
+pub(crate) enum CallStage {
+    /// It is a probe, and about to be made.
+    Announced,
+    Failed(Rejection),
+    Succeeded,
+}
+
 impl RecoveryReport {
+    /// Identifies the announcement of this probe, for a transcript that ends at `last_seq`. Another
+    /// announcement of the same probe has the same key.
+    pub(crate) fn announcement(&self, last_seq: u64, nonce: [u8; 16]) -> Idempotency {
+        // Longer than the key of any client.
+        let key = format!("probe {} {last_seq:KEY_BYTES_MAX$}", self.attempt.model);
+        Idempotency { key: digest(key.as_bytes()), body: nonce }
+    }
+
     /// `None` for a reset.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Option<RecoveryReport>, ApiError> {
         #[derive(Deserialize)]
@@ -162,6 +181,7 @@ impl RecoveryReport {
             error: Option<&'a RawValue>,
             status: Option<&'a RawValue>,
             succeeded: Option<&'a RawValue>,
+            announce: Option<&'a RawValue>,
             reset: Option<&'a RawValue>,
             fallback: Option<&'a RawValue>,
             added_tokens: Option<&'a RawValue>,
@@ -171,21 +191,27 @@ impl RecoveryReport {
             u16::try_from(whole_number(raw)?).ok().filter(|status| (100..600).contains(status))
         })?;
         let has_failed = fields.error.is_some() || status.is_some();
-        match (has_failed, flag(fields.succeeded, "succeeded")?, flag(fields.reset, "reset")?) {
-            (false, false, true) => return Ok(None),
-            (true, false, false) | (false, true, false) => {}
+        let (succeeded, announce) =
+            (flag(fields.succeeded, "succeeded")?, flag(fields.announce, "announce")?);
+        let stage = match (has_failed, succeeded, announce, flag(fields.reset, "reset")?) {
+            (true, false, false, false) => CallStage::Failed(Rejection::classify(
+                status,
+                &fields.error.map(error_text).unwrap_or_default(),
+            )),
+            (false, true, false, false) => CallStage::Succeeded,
+            (false, false, true, false) => CallStage::Announced,
+            (false, false, false, true) => return Ok(None),
             _ => {
                 let message = "Give either the provider's `error` and `status`, or `\"succeeded\": true`, or \
-                               `\"reset\": true`";
+                               `\"announce\": true`, or `\"reset\": true`";
                 return Err(ApiError::InvalidRequest(message.into()));
             }
-        }
+        };
         let attempt = fields.receipt.and_then(string).and_then(|text| Attempt::in_receipt(&text));
-        let error = fields.error.map(error_text).unwrap_or_default();
         Ok(Some(RecoveryReport {
             receipt: receipt(fields.receipt)?,
             attempt: attempt.unwrap_or_default(),
-            rejection: has_failed.then(|| Rejection::classify(status, &error)),
+            stage,
             may_fall_back: fields.fallback.is_none() || flag(fields.fallback, "fallback")?,
             added_tokens: added_tokens(fields.added_tokens)?,
         }))

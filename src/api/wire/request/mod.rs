@@ -27,7 +27,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-pub(crate) use self::call::{ModelCall, OverflowReport, RecoveryReport, References};
+pub(crate) use self::call::{CallStage, ModelCall, OverflowReport, RecoveryReport, References};
 pub(crate) use self::checkpoints::checkpoints;
 pub(crate) use self::compact::{Compact, CompactOptions};
 pub(crate) use self::edit::Edit;
