@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import httpx2
 import pytest
@@ -195,6 +195,22 @@ def test_a_step_ends_once_its_cause_has_passed(chat, name, tmp_path):
     for call in [*chat.ask_plainly(rounds=1, streams=True), *turn_after_a_probe(chat)]:
         said = without_reasoning(original.prompt.blocks)
         assert are_accepted([call]) == [True] and without_reasoning(call.prompt.blocks)[: len(said)] == said
+
+
+def test_a_call_that_is_made_again_does_not_repeat_its_probe(chat):
+    rule = RULES["file is rejected"]
+    impose(chat, rule.cause, rule.status)
+    chat.ask_plainly()
+    rejects = chat.provider.hidden_rule
+    # A refusal is not retried, so the probe stays due, as it does if its process is killed.
+    impose(chat, lambda *_: lambda *_: True, 400, "content_filter")
+    assert are_accepted(chat.ask_plainly(streams=True)) == [False]
+    chat.provider.hidden_rule = rejects
+    seq, turn = chat.questions()[-1]
+    chat.fp.rewind(chat.id, seq)
+    start = len(chat.calls)
+    chat.take(replace(turn, regenerates=True))
+    assert are_accepted(chat.calls[start:]) == [True]
 
 
 def test_a_rejection_within_a_turn_runs_no_tool_twice(chat, streams):

@@ -25,7 +25,14 @@ from ._http.transport import Received
 from ._model_call import budget
 from ._model_call.instructions import Instructions, as_blocks, instruct, of_messages, text_of
 from ._model_call.receipts import Requests, receipt_of
-from ._model_call.recovery import FAILED_PROBES_MAX, Recovery, may_be_probe, report_overflow, smaller_summary_input
+from ._model_call.recovery import (
+    FAILED_PROBES_MAX,
+    Recovery,
+    announce_probe,
+    may_be_probe,
+    report_overflow,
+    smaller_summary_input,
+)
 from ._model_call.tool_runs import GivenRequest
 from ._recall import excerpts, other_chats, this_chat
 from ._reply import AsyncReply
@@ -345,6 +352,9 @@ class AsyncConversation(Generic[Request]):
             if any(preamble):
                 query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         window, content, *_ = await self._window(call, query | retry)
+        if skipping := await announce_probe(self, window, retry):
+            retry = skipping
+            window, content, *_ = await self._window(call, query | retry)
         find = excerpts.in_request if excerpts.may_have_reference(content) else excerpts.nowhere
         expansion = excerpts.Expansion(self._others, find, "fallback" in window, set())
         if await expansion.needs_new_window(window["request"]):

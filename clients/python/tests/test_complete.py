@@ -214,21 +214,43 @@ def test_a_failed_probe_costs_at_most_its_own_turn(fastpaca, error, is_retried):
     assert ["Long." in str(request) for request in call.requests] == [True, False]
 
 
-@pytest.mark.parametrize("error", [TimeoutError, KeyboardInterrupt])
-def test_a_call_that_the_application_repeats_after_two_failed_probes_is_no_probe(fastpaca, error):
+def with_due_probe(fastpaca):
     chat = begun(fastpaca)
     chat.append([assistant("Long. " * 400), user("Three")], format="openai-chat")
     chat.complete(model(rejection(413, "Too large"), RESPONSES["anthropic"]))
     chat.append(user("Four"))
+    return chat
 
-    def fail(request):
-        assert "Long." in str(request)
-        raise error
 
+def time_out_as_probe(request):
+    assert "Long." in str(request)
+    raise TimeoutError
+
+
+def test_no_worker_repeats_a_probe_that_has_got_no_verdict(fastpaca, proxied, proxy):
+    with pytest.raises(TimeoutError):
+        with_due_probe(fastpaca).complete(time_out_as_probe)
+    requests = []
+    proxy.fault = requests.append
+    chat = proxied.conversation("chat", "anthropic")
+    chat.complete(call := model(RESPONSES["anthropic"]))
+    assert "Long." not in str(call.requests)
+    # The turns 2 and 4 have probes too, and the first is rejected.
+    for rejections in ([rejection(413, "Too large")], []):
+        requests.clear()
+        chat.append(user("More"))
+        chat.complete(model(*rejections, RESPONSES["anthropic"]))
+        assert sum("/recovery" in request for request in requests) == 2 * len(rejections)
+
+
+def test_a_probe_whose_announcement_is_rejected_is_sent_at_most_twice(proxied, proxy):
+    chat = with_due_probe(proxied)
+    rejected = b'HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n{"error": "invalid_request", "message": ""}'
+    proxy.fault = lambda request: rejected if "/recovery" in request else None
     for _ in range(2):
-        with pytest.raises(error):
-            chat.complete(fail)
-    fastpaca.conversation("chat", "anthropic").complete(call := model(RESPONSES["anthropic"]))
+        with pytest.raises(TimeoutError):
+            chat.complete(time_out_as_probe)
+    chat.complete(call := model(RESPONSES["anthropic"]))
     assert "Long." not in str(call.requests)
 
 

@@ -11,7 +11,15 @@ import type { TokenOptions } from "./http/token.js";
 import { isRefused, path, randomId, segment, sleep } from "./http/transport.js";
 import { normalised, staysApart, withInstructions } from "./model-call/instructions.js";
 import { Receipts } from "./model-call/receipts.js";
-import { FAILED_PROBES_MAX, mayBeProbe, Caller, Recovery, reportOverflow, RetryQuery } from "./model-call/recovery.js";
+import {
+  announceProbe,
+  FAILED_PROBES_MAX,
+  mayBeProbe,
+  Caller,
+  Recovery,
+  reportOverflow,
+  RetryQuery,
+} from "./model-call/recovery.js";
 import { stored, throwIfRejected } from "./model-call/responses.js";
 import { estimatorFor, splitRoom } from "./model-call/room.js";
 import { areRunnable, GivenRequest, watched } from "./model-call/tool-runs.js";
@@ -254,11 +262,16 @@ export class Chat {
   private async repeatableRequest(options: RequestOptions, query: RetryQuery | undefined) {
     const tools = options.tools ?? this.options.tools;
     this.calls.runsTools = areRunnable(tools);
-    const read = await this.requestWithReceipt({ ...options, ...(!this.calls.runsTools && query) });
+    const retry = this.calls.runsTools ? undefined : query;
+    let read = await this.requestWithReceipt({ ...options, ...retry });
+    const skipping = await announceProbe(this.caller, read, retry);
+    if (skipping) read = await this.requestWithReceipt({ ...options, ...skipping });
     return { ...read, given: watched(read.request, tools) };
   }
 
-  private async requestWithReceipt(given: RequestOptions): Promise<{ request: any; receipt?: string }> {
+  private async requestWithReceipt(
+    given: RequestOptions,
+  ): Promise<{ request: any; receipt?: string; probe?: boolean }> {
     const { format = this.format, cache_ttl = this.cacheTtl, ...options } = given;
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
     const instructions = normalised(
@@ -289,7 +302,7 @@ export class Chat {
       : window.request;
     // Gemini's SDK ignores the field anywhere else.
     const request = systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
-    return { request, receipt: window.receipt };
+    return { request, receipt: window.receipt, probe: window.probe };
   }
 
   /**

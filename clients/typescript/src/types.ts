@@ -102,6 +102,8 @@ interface WindowSize {
   needs_opening?: boolean;
   /** After a rejection: the step that has made the history plainer. */
   fallback?: string;
+  /** Whether the window ignores the steps of the fallback that are in force. */
+  probe?: boolean;
   /** The named model restricts the order of roles, or may do so. */
   roles?: "joined" | "one_system" | "alternating";
 }

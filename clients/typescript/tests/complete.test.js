@@ -158,10 +158,10 @@ test("a probe is retried after an outage, but not after the function's own error
   }
 });
 
-test("a call that the application repeats after two failed probes is no probe", async (t) => {
+test("no worker repeats a probe that has got no verdict", async (t) => {
   t.mock.method(console, "warn", () => {});
   const chat = await begun({ format: "openai-chat" });
-  const errors = [Object.assign(new Error("E17"), { status: 413 }), undefined, new Error("Own"), new Error("Own")];
+  const errors = [Object.assign(new Error("E17"), { status: 413 }), undefined, new Error("Own")];
   const areWhole = [];
   const call = (request) => {
     areWhole.push(JSON.stringify(request).includes("Yes. Yes."));
@@ -172,9 +172,10 @@ test("a call that the application repeats after two failed probes is no probe", 
   await chat.complete(call);
   await chat.append(user("Four"));
   await assert.rejects(chat.complete(call));
-  await assert.rejects(chat.complete(call));
-  await chat.complete(call);
-  assert.deepEqual(areWhole, [true, false, true, true, false]);
+  await new Fastpaca((await proxy(t, () => {})).url, KEY)
+    .conversation(chat.id, { format: "openai-chat" })
+    .complete(call);
+  assert.deepEqual(areWhole, [true, false, true, false]);
 });
 
 test("only a read whose call can be retried allows probes, also within a turn", async (t) => {

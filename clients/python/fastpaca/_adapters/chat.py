@@ -12,7 +12,7 @@ from .._conversation import AsyncConversation
 from .._data.cache import Entry, Origin, ReadFor, derived
 from .._http import Refused, links, path
 from .._model_call.budget import split
-from .._model_call.recovery import Recovery, first_query
+from .._model_call.recovery import Recovery, announce_probe, first_query
 from .._recall import this_chat
 from .._recall.excerpts import Expansion, Place, in_json, may_have_reference, nowhere
 from .._runtime import Signal
@@ -30,6 +30,8 @@ class Chat(AsyncConversation[Any]):
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
     has_trials = True
+    # The newest message of the probe that this handle has announced. One model call may read its window repeatedly.
+    announced_seq: int | None = None
     _last_read: tuple[ModelCall, str | None, Json | None] | None = None
     _has_read_reference = False
 
@@ -200,9 +202,17 @@ class Chat(AsyncConversation[Any]):
 
         It may be a probe. A caller that cannot `retry` a rejection must prevent that, with `retry={}`.
         """
-        read_for = (self._limits, call, preamble_id)
         self._last_read = call, preamble_id, retry
         retry = first_query(self) if retry is None else retry
+        window = await self._read_window(call, preamble_id, retry)
+        if window.get("probe") and (newest := window["messages"][-1]["seq"]) != self.announced_seq:
+            if skipping := await announce_probe(self, window, retry):
+                return await self._read_window(call, preamble_id, skipping)
+            self.announced_seq = newest
+        return window
+
+    async def _read_window(self, call: ModelCall, preamble_id: str | None, retry: Json) -> Json:
+        read_for = (self._limits, call, preamble_id)
         if self._limits:
             described = split(call | self._limits)[0]
             return without_unchecked(

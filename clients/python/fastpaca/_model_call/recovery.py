@@ -29,7 +29,8 @@ UNCONNECTED = re.compile(
     r".*\.(API|Client)ConnectionError|httpx.*\.TransportError"
     r"|(requests|botocore)\.exceptions\.(ConnectionError|Timeout|HTTPClientError)"
 )
-# A probe stays due if it is cancelled, or fails with an error that is not retried. Once may be a user's stop.
+# A lifted limit is not announced, and release 0.6.0 knows no announcement. Such a request stays due if it is cancelled,
+# or fails with an error that is not retried. Once may be a user's stop.
 FAILED_PROBES_MAX = 2
 # The methods with which a response of httpx or requests reads its body.
 BODY_READERS = ("iter_raw", "aiter_raw", "generate")
@@ -155,6 +156,20 @@ def loggable(chat: Handle, error: BaseException) -> object:
 def first_query(chat: Handle) -> Json:
     """What a read adds to its query if a rejection of its request will be retried."""
     return {"probe": True, "probe_in_turn": True} if chat._falls_back else {}
+
+
+async def announce_probe(chat: Handle, window: Json, query: Json) -> Json | None:
+    """Tells the server if the window that was read with this `query` is a probe, since the call may never return.
+
+    Returns the query for another window if that has happened before.
+    """
+    if not (window.get("probe") and query.get("probe")):
+        return None
+    with suppress(Refused, Unreachable):
+        body = {"receipt": window.get("receipt"), "announce": True}
+        if retry := (await chat._http.json("POST", path(chat.id, "recovery"), body))["retry"]:
+            return query | {"retry": retry}
+    return None
 
 
 def may_be_probe(receipt: str | None) -> bool:

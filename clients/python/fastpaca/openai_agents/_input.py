@@ -170,7 +170,7 @@ class Input:
                 await self._save(self._new)
         self._fitted = (call, described) if is_due else None
         self._window = {}
-        self._recovery = None
+        self._recovery = self._chat.announced_seq = None
         filtered = await self._filtered(call, described if is_due else None)
         if not isinstance(filtered, ModelInputData):
             return filtered  # The SDK explains the mistake.

@@ -8,7 +8,7 @@ import { digest } from "../data/json.js";
 import { isFinal, isRefused, OUTLASTS_OUTAGE, path } from "../http/transport.js";
 import { marked } from "../model-call/instructions.js";
 import { CHANGED, changed } from "../model-call/receipts.js";
-import { Attempt, firstQuery, Recovery } from "../model-call/recovery.js";
+import { announceProbe, Attempt, firstQuery, Recovery } from "../model-call/recovery.js";
 import { referencesIn, statedTokens, withReplaced } from "../recall/references.js";
 import type { NextRequest, RequestOptions, Room } from "../types.js";
 import { withBreakpoints } from "./breakpoints.js";
@@ -214,6 +214,7 @@ export class Run {
     // Only now is it certain that a rejection will be retried.
     if (isFirst) this.retry = firstQuery(this.context.options);
     if (!isSameRoom || (isFirst && this.retry.probe && this.window.fallback)) await this.readAgain(room);
+    if (isFirst) await this.announceProbe();
     if (isFirst) this.learn(this.window.input_tokens);
     this.fresh = fresh.length;
     const fits = this.surelyFits(fresh);
@@ -221,6 +222,14 @@ export class Run {
     if (fits) return;
     await this.countTail();
     if (this.hasTail && this.window.used_tokens + this.tail.tokens > this.available()) await this.cut();
+  }
+
+  private async announceProbe(): Promise<void> {
+    const { client, id } = this.context;
+    const skipping = await announceProbe({ http: client.http, id }, this.window, this.retry);
+    if (!skipping) return;
+    this.retry = skipping;
+    await this.readAgain(this.room);
   }
 
   /** A count takes a request. No text has more tokens than bytes, so most runs need none. */

@@ -11,7 +11,10 @@ import type { GivenRequest } from "./tool-runs.js";
 const STATUSES = [400, 403, 404, 413, 422, 429, 500];
 /** In the errors of SDKs and of `fetch` for a request without any response. */
 const UNCONNECTED = /APIConnection|fetch failed|ECONNRESET|EPIPE/;
-/** A probe stays due if it is aborted, or fails with an error that is not retried. Once may be a user's stop. */
+/**
+ * A lifted limit is not announced, and release 0.6.0 knows no announcement. Such a request stays due if it is aborted,
+ * or fails with an error that is not retried. Once may be a user's stop.
+ */
 export const FAILED_PROBES_MAX = 2;
 /** An error may quote the whole request. Its code often follows that. */
 const HEAD_CHARACTERS = 2_500;
@@ -158,6 +161,21 @@ export class Recovery {
     if (attempt.receipt === undefined) return undefined;
     return http.json<Advice>("POST", path(id, "/recovery"), { ...attempt, ...outcome });
   }
+}
+
+/**
+ * Tells the server if the window that was read with this `query` is a probe, since the call may never return. Resolves
+ * to the query for another window if that has happened before. Never rejects.
+ */
+export async function announceProbe(
+  { http, id }: Pick<Caller, "http" | "id">,
+  { probe, receipt }: { probe?: boolean; receipt?: string },
+  query: RetryQuery | undefined,
+): Promise<RetryQuery | undefined> {
+  if (!probe || !query?.probe) return undefined;
+  const announced = http.json<Advice>("POST", path(id, "/recovery"), { receipt, announce: true });
+  const retry = (await announced.catch(() => undefined))?.retry;
+  return retry ? { ...query, retry } : undefined;
 }
 
 export function mayBeProbe(receipt: string | undefined): boolean {
