@@ -40,7 +40,7 @@ pub(super) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
 /// belongs to the server: its token count, its date in the usual forms, the report of its reply, and its
 /// receipt.
 fn content(stored: &Stored<'_>) -> u64 {
-    let parts = of_array(stored.parts.iter().map(|part| digest(part)));
+    let parts = of_array(stored.sent_parts().iter().map(|part| digest(part)));
     let metadata = receipt::removed_from(stored.metadata);
     let metadata = fields_of(&metadata).filter(|field| !is_report(field));
     let metadata = of_object(metadata.map(|field| (of_string(&field.name), digest(field.value))));

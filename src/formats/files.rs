@@ -11,7 +11,7 @@ use std::ops::Range;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use super::json::{Token, string, tokens};
-use super::request::media::{extension_of_type, is_text_type, type_of_extension};
+use super::request::media::{extension_of_type, is_csv_typed_as_excel, is_text_type, type_of_extension};
 use super::tokens::base64::Base64;
 use super::tokens::type_of_content;
 
@@ -30,9 +30,9 @@ const CONTENT: [&str; 12] = [
     "video_url",
     "result",
 ];
-const MEDIA_TYPE: [&str; 4] = ["media_type", "mediaType", "mimeType", "mime_type"];
+pub(crate) const MEDIA_TYPE: [&str; 4] = ["media_type", "mediaType", "mimeType", "mime_type"];
 /// Fields with the name of a file, the best first.
-const NAME: [&str; 5] = ["filename", "displayName", "display_name", "name", "title"];
+pub(crate) const NAME: [&str; 5] = ["filename", "displayName", "display_name", "name", "title"];
 /// Fields with the arguments of a tool call. Whatever they hold is the model's text.
 const ARGUMENTS: [&str; 3] = ["input", "args", "arguments"];
 /// How much of a string tells whether it is a file.
@@ -176,7 +176,9 @@ impl Slot<'_> {
     /// Whether it is a file of text, by its declared media type.
     pub(crate) fn is_text(&self) -> bool {
         let in_url = self.json.strip_prefix("\"data:").and_then(|url| url.split(';').next());
-        self.media_type.as_deref().or(in_url).is_some_and(is_text_type)
+        let base64 = self.json.split_once(',').map_or(&self.json[1..], |(_, base64)| base64);
+        let is_csv = |mime| is_csv_typed_as_excel(mime, self.name.and_then(string).as_deref(), base64);
+        self.media_type.as_deref().or(in_url).is_some_and(|mime| is_text_type(mime) || is_csv(mime))
     }
 
     pub fn decode(&self) -> File {

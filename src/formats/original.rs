@@ -59,7 +59,7 @@ fn message(stored: &Stored<'_>, format: Format, is_ui: bool, room: usize) -> Str
     let mut calls = &[][..];
     match (format, stored.sent_as) {
         _ if is_ui => {
-            write_list(&mut out, "parts", stored.parts.iter().map(|part| as_sent(part)));
+            write_list(&mut out, "parts", stored.sent_parts().iter().map(|part| as_sent(part)));
             let metadata = match stored.metadata {
                 NO_METADATA => None,
                 EMPTY_METADATA => Some("{}"),

@@ -8,6 +8,7 @@ use std::ops::{BitAnd, BitOr};
 
 use super::Format;
 use super::fields::Object;
+use super::intake::LOADED_TOOLS;
 use super::json::items;
 use super::stored::{SentAs, Stored, is_call, kind, text_alone};
 use fastpaca_conversation::REDACTED_PART;
@@ -76,6 +77,7 @@ pub(super) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
         "text" if has("text") => return of_text(part),
         "function" | "custom" | "file" | "input_audio" if has(kind) => CHAT,
         "image_url" | "video_url" | "audio_url" | "file_url" | "document_url" if has(kind) => CHAT,
+        LOADED_TOOLS => CHAT,
         "refusal" => CHAT | RESPONSES,
         "input_text" | "output_text" | "input_image" | "input_file" | "input_audio" => RESPONSES,
         "image" | "document" | "search_result" if has("source") && !has(kind) => ANTHROPIC,
@@ -267,7 +269,11 @@ fn of_layout(stored: &Stored<'_>) -> Formats {
         _ if is_item_alone(stored) => RESPONSES,
         Some(SentAs::BareParts) => GEMINI,
         Some(SentAs::BareContent) => BEDROCK,
-        Some(SentAs::Beside) if stored.role == "system" => ANTHROPIC,
+        Some(SentAs::Beside)
+            if stored.role == "system" && !stored.parts.iter().any(|it| kind(it) == LOADED_TOOLS) =>
+        {
+            ANTHROPIC
+        }
         Some(SentAs::Beside) => CHAT,
         None if has_own_id => UI,
         Some(_) if has_own_id => NONE,

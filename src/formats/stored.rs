@@ -6,6 +6,7 @@ use super::Format;
 use super::bare::SENT_TYPE;
 use super::date::is_date;
 use super::json::{Field, fields_of, items, string};
+use super::providers::ai_sdk::v4::ADDED_PART;
 
 /// Where a message had its parts, if the message itself does not show it. See the table in
 /// [`formats`](super).
@@ -109,6 +110,11 @@ impl<'a> Stored<'a> {
             is_redacted,
             extra_fields,
         })
+    }
+
+    /// Its parts, without one that the server has added for the planner.
+    pub(crate) fn sent_parts(&self) -> &[&'a str] {
+        if self.parts == [ADDED_PART] { &[] } else { &self.parts }
     }
 
     /// The value of an extra field.

@@ -10,6 +10,7 @@
 use fastpaca_conversation::{BILLED_PERCENT_MAX, STALLED_REPLIES_MIN};
 use serde::{Deserialize, Serialize};
 
+use crate::converted::ConvertedTools;
 use crate::family::ThinkTags;
 use crate::manifest::{Recorded, StoredCall};
 use crate::reduce::without_reasoning;
@@ -73,12 +74,12 @@ impl Call {
             reasoning: 0,
         };
         for (body, token_count) in followed_by {
-            let body = String::from_utf8_lossy(body);
             // The window may have shortened the message.
-            let text = text_tokens(&body).min(token_count.into());
-            call.text += text;
-            if without_reasoning(&body, ThinkTags::Reasoning).is_some() {
-                call.reasoning += u64::from(token_count) - text;
+            let text_of = |body: &[u8]| text_tokens(&String::from_utf8_lossy(body)).min(token_count.into());
+            // The model has read the conversion of a tool's output, but the window counts the output.
+            call.text += text_of(&ConvertedTools::default().hide_outputs(body));
+            if without_reasoning(&String::from_utf8_lossy(body), ThinkTags::Reasoning).is_some() {
+                call.reasoning += u64::from(token_count) - text_of(body);
             }
         }
         Some(call)

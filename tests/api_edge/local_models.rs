@@ -255,6 +255,26 @@ async fn a_billed_input_that_stands_still_is_reported() {
 }
 
 #[tokio::test]
+async fn an_output_that_the_model_reads_converted_is_no_truncation() {
+    for (metadata, is_reported) in [(json!({}), true), (json!({"modelOutput": "25 shirts"}), false)] {
+        let chat = Chat::new("ai-sdk");
+        for turn in 0..8 {
+            chat.append([user("More shirts, please.")]).await;
+            let window = chat.window("budget_tokens=100000").await;
+            let output = "A blue linen shirt. ".repeat(200);
+            let part = json!({"type": "tool-shop", "toolCallId": format!("c{turn}"), "state": "output-available",
+                "input": {}, "output": output, "toolMetadata": metadata});
+            let stamp = json!({"window": {"receipt": window["receipt"], "billed_tokens": 1_500 + 20 * turn}});
+            chat.append([
+                json!({"id": format!("r{turn}"), "role": "assistant", "parts": [part], "metadata": stamp}),
+            ])
+            .await;
+        }
+        assert_eq!(chat.window("budget_tokens=100000").await["truncation"].is_object(), is_reported);
+    }
+}
+
+#[tokio::test]
 async fn reasoning_that_an_unknown_model_drops_is_no_truncation_but_suggests_the_option() {
     let chat = Chat::new("openai-chat");
     let call = json!({"model": "local", "context_tokens": 100_000});

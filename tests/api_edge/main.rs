@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails where it fails")]
 
 mod access;
+mod ai_sdk_4;
 mod auto;
 mod browser;
 mod checkpoints;

@@ -4,7 +4,7 @@ use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::group_of;
 use reqwest::Method;
 use serde_json::{Value, json};
-use support::messages::{calling, said, tool_result, user};
+use support::messages::{calling, said, tool_call, tool_result, user};
 use support::until;
 
 use crate::harness::{CONVERSATIONS, Client, fresh};
@@ -276,4 +276,41 @@ async fn a_request_fits_with_its_excerpts_and_sent_names_them() {
     let reply = json!({"role": "assistant", "content": "Yes.", "metadata": {"window": {"receipt": receipt}}});
     me.client.post(&me.calling, json!({"event": reply})).await.expect(201);
     assert_eq!(me.client.get(&format!("{}/events/4/sent", me.calling)).await.json["excerpts"], json!([3]));
+}
+
+#[tokio::test]
+async fn of_searches_that_overflow_together_as_many_as_fit_stay_whole() {
+    let me = User::new().await;
+    for number in 0..12 {
+        me.chat(json!([user(&String::from_iter(
+            (0..20).map(|at| format!("passport {} ", 100 * number + at))
+        ))]))
+        .await;
+    }
+    let result = me.search("q=passport&max_tokens=1000").await["result"].take();
+    let calls = ["a", "b", "c", "d"].map(|id| tool_call(id, "recall_other_chats", "{}"));
+    let results = ["a", "b", "c", "d"].map(|id| tool_result(id, result.as_str().unwrap()));
+    let events =
+        [&[user("What do I need?"), json!({"role": "assistant", "tool_calls": calls})][..], &results]
+            .concat();
+    let stored = me.client.post(&me.calling, json!({"events": events})).await.expect(201).json;
+    let each = stored["token_estimates"][2].as_u64().unwrap();
+    for policy in [
+        json!("auto"),
+        json!({"strategy": "budget"}),
+        json!({"strategy": "budget", "config": {"cut_to": 0.5}}),
+    ] {
+        for fitting in 1..=3 {
+            let budget = fitting * each + 400;
+            me.client.put(&me.calling, json!({"policy": policy, "token_budget": budget})).await.expect(200);
+            let window =
+                me.client.get(&format!("{}/window?format=openai-chat", me.calling)).await.expect(200);
+            let whole = window.text.matches("[excerpts of other chats, ").count() as u64;
+            assert!(
+                whole == fitting && window.json["used_tokens"].as_u64() <= Some(budget),
+                "{}",
+                window.text
+            );
+        }
+    }
 }

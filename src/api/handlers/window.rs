@@ -81,7 +81,7 @@ async fn respond(
                 Some(xxh3_64_with_seed(&posted.to_le_bytes(), window.query.preamble.unwrap_or(0)));
         }
         window.query.names_recall |= whole.has_recall_tool;
-        window.target = window.target.map(|target| Target { has_no_tools: whole.has_no_tools, ..target });
+        window.target = window.target.map(|target| Target { has_tools: whole.has_tools, ..target });
         window.whole = Some(whole);
         model = posted_model.or(model);
     }

@@ -31,8 +31,8 @@ pub(crate) struct WholeRequest {
     /// See [`Preamble::digest`](crate::tokens::Preamble::digest).
     pub preamble: Option<u64>,
     pub has_recall_tool: bool,
-    /// Whether its `tools` are an empty list. A caller that posts none may still have some.
-    pub has_no_tools: bool,
+    /// `None` if its `tools` are no list. A caller that posts none may still have some.
+    pub has_tools: Option<bool>,
 }
 
 impl WholeRequest {
@@ -75,10 +75,11 @@ impl WholeRequest {
                 output_tokens: output,
                 preamble: call.preamble.digest(),
                 has_recall_tool: call.preamble.has_recall_tool(),
-                has_no_tools: call
+                has_tools: call
                     .preamble
                     .tools
-                    .is_some_and(|tools| tools.starts_with('[') && items(tools).next().is_none()),
+                    .filter(|tools| tools.starts_with('['))
+                    .map(|tools| items(tools).next().is_some()),
             };
             Ok((whole, call.model))
         };

@@ -52,6 +52,9 @@ pub(crate) fn is_indivisible(kind: &str) -> bool {
         || matches!(kind, "computer_call_output" | "tool_search_output" | "mcp_approval_response")
 }
 
+/// Ends the kind of a result that is useless in part, such as a reference to other chats.
+pub(crate) const ALL_OR_NOTHING: &str = "#whole";
+
 /// Whether this call has arguments that may be shortened: those of any shape, a patch or a command. Providers
 /// check those of their other tools.
 pub(crate) fn has_free_arguments(kind: &str) -> bool {

@@ -160,6 +160,10 @@ pub struct WindowPlan {
     pub receipt: Option<Receipt>,
     /// The policy's `cut_to`, for limits that are applied after planning.
     pub cut_to: Option<f64>,
+    /// For requests: whether the policy removes the tool calls of finished rounds, and their files. A message
+    /// may have some outside its parts, which no edit reaches.
+    pub removes_calls: bool,
+    pub removes_files: bool,
     /// Whether the policy asks for cache breakpoints in requests.
     pub adds_breakpoints: bool,
 }

@@ -5,18 +5,21 @@
 //! first, and under the `auto` policy its texts. That size depends only on the round and on what must be
 //! shown with it, so later windows show the same text and prompt caches stay valid.
 //!
+//! Some results are useless in part. As many of those as fit stay whole, and the others become placeholders.
+//!
 //! A call of the newest round that has no result is never shortened. Frameworks run an approved call with the
 //! arguments that the window has.
 //!
 //! This only plans token counts. `formats::reduce` rewrites the bodies.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::edits::Editor;
 use super::turns::{Round, Turns};
 use super::{PartEdit, Shortened};
 use crate::messages::kinds::{
-    has_free_arguments, is_indivisible, is_silent, is_text, is_whole_exchange, needs_result,
+    ALL_OR_NOTHING, has_free_arguments, is_indivisible, is_silent, is_text, is_whole_exchange, needs_result,
 };
 use crate::messages::message::{StoredPart, ToolLink};
 use crate::record::runs::HistoryError;
@@ -66,6 +69,22 @@ impl Room {
         (total(parts, fits) <= left).then_some(fits)
     }
 
+    /// The tokens that each of these parts keeps under a `cap`, if the rest of the round has `others`.
+    fn sizes(self, parts: &[LongPart], others: u64, cap: u32) -> Vec<u32> {
+        let size = |part: &LongPart| if part.is_all_or_nothing { part.tokens } else { part.tokens.min(cap) };
+        let mut sizes = Vec::from_iter(parts.iter().map(size));
+        let mut tokens = others + sizes.iter().copied().map(u64::from).sum::<u64>();
+        let mut above_cap = Vec::from_iter(sizes.iter_mut().filter(|size| **size > cap));
+        above_cap.sort_by_key(|size| Reverse(**size));
+        for size in above_cap {
+            if tokens > self.tokens.min(self.max_tokens) {
+                tokens -= u64::from(*size - PART_TOKENS_MIN);
+                *size = PART_TOKENS_MIN;
+            }
+        }
+        sizes
+    }
+
     /// How many tokens shortening takes from the results of a round that was not edited.
     pub(super) fn saved_of(self, turns: &mut Turns<'_>, round: &Round) -> Result<u64, HistoryError> {
         if !self.is_exceeded_by(round) {
@@ -73,8 +92,9 @@ impl Room {
         }
         let (results, _) = self.parts_of(turns, round, |_, _| true)?;
         let whole = total(&results, u32::MAX);
-        let cap = self.cap(&results, round.size.tokens.saturating_sub(whole)).unwrap_or(u32::MAX);
-        Ok(whole - total(&results, cap))
+        let others = round.size.tokens.saturating_sub(whole);
+        let cap = self.cap(&results, others).unwrap_or(u32::MAX);
+        Ok(whole - self.sizes(&results, others, cap).into_iter().map(u64::from).sum::<u64>())
     }
 
     /// The results in a round that may be shortened, and the other parts that may be, newest line first.
@@ -100,6 +120,7 @@ impl Room {
                     at: (position, 0),
                     tokens: meta.token_count,
                     is_read: false,
+                    is_all_or_nothing: false,
                 }));
                 continue;
             };
@@ -109,6 +130,7 @@ impl Room {
                     at: (position, index as u32),
                     tokens: part.tokens,
                     is_read: index < last_step,
+                    is_all_or_nothing: part.kind.as_str().ends_with(ALL_OR_NOTHING),
                 };
                 let kind = part.kind.as_str();
                 let may_run = is_newest && !resolved.contains(&(line.seq, index as u32));
@@ -149,6 +171,7 @@ struct LongPart {
     tokens: u32,
     /// Whether a later step of the same message follows it, as in a `UIMessage`.
     is_read: bool,
+    is_all_or_nothing: bool,
 }
 
 /// Tokens of these parts, if none keeps more than `cap`.
@@ -179,19 +202,19 @@ impl Shortener {
         let read: Vec<LongPart> = results.iter().filter(|result| result.is_read).copied().collect();
         if room.shortens_texts && !read.is_empty() {
             let cap = room.cap(&read, self.besides(&read, round)).unwrap_or(PART_TOKENS_MIN);
-            oldest = self.cut(turns, round, &read, cap);
+            oldest = self.cut(turns, round, room, &read, cap);
         }
         if room.cap(&results, self.besides(&results, round)).is_none() {
             let rest = self.besides(&results, round).saturating_sub(self.shown(&others));
             let Some(cap) = room.cap(&others, rest + total(&results, PART_TOKENS_MIN)) else {
                 return Ok(oldest);
             };
-            oldest = oldest.max(self.cut(turns, round, &others, cap));
+            oldest = oldest.max(self.cut(turns, round, room, &others, cap));
         }
         if room.is_exceeded_by(round)
             && let Some(cap) = room.cap(&results, self.besides(&results, round))
         {
-            oldest = oldest.max(self.cut(turns, round, &results, cap));
+            oldest = oldest.max(self.cut(turns, round, room, &results, cap));
         }
         Ok(oldest)
     }
@@ -201,18 +224,19 @@ impl Shortener {
         &mut self,
         turns: &mut Turns<'_>,
         round: &mut Round,
+        room: Room,
         parts: &[LongPart],
         cap: u32,
     ) -> Option<usize> {
         let mut oldest = None;
-        for long in parts {
+        for (long, tokens) in parts.iter().zip(room.sizes(parts, self.besides(parts, round), cap)) {
             let (position, part) = long.at;
             let line = &mut turns.lines[position];
-            let saved = self.tokens_of(long).saturating_sub(cap).min(line.tokens);
+            let saved = self.tokens_of(long).saturating_sub(tokens).min(line.tokens);
             if saved > 0 {
                 line.tokens -= saved;
                 round.size.tokens -= u64::from(saved);
-                self.0.insert(long.at, Shortened { seq: line.seq, part, tokens: cap, whole: long.tokens });
+                self.0.insert(long.at, Shortened { seq: line.seq, part, tokens, whole: long.tokens });
                 oldest = Some(position);
             }
         }

@@ -228,6 +228,8 @@ impl<'p> Planner<'p> {
             let own = plan.messages.iter().filter(|message| message.to_seq.is_none());
             let changed = own.filter(|message| message.edit != Edit::Whole || relations.is_edit(message.seq));
             plan.changed = changed.map(|message| message.seq).collect();
+            plan.removes_calls = self.rules.removes("tool-invocation", ToolLink::Call);
+            plan.removes_files = self.rules.removes("file", ToolLink::None);
         }
         // Pinned messages may be far older than the rest, so the search does not go back to them.
         let is_recent = |message: &&PlannedMessage| {

@@ -42,6 +42,12 @@ impl<'a> Rules<'a> {
         }
     }
 
+    /// Whether a part of this kind would not stay as it is.
+    pub(super) fn removes(&self, kind: &str, tool: ToolLink) -> bool {
+        let part = PartKind::new(kind).map(|kind| StoredPart { kind, tokens: 0, marker_tokens: 0, tool });
+        part.is_some_and(|part| self.edit(&part) != PartEdit::Keep)
+    }
+
     /// Whether nothing would be left of the messages in this outline, and none of them begins a turn.
     pub(super) fn skip_all_of(&self, outline: &Outline) -> bool {
         let all_skipped = |kinds: &[StoredPart]| kinds.iter().all(|part| self.edit(part) == PartEdit::Drop);

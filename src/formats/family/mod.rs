@@ -69,6 +69,8 @@ pub(crate) enum Reasoning {
     /// As `Unsigned`, but not on Bedrock. In Chat Completions, each message with calls must have
     /// `reasoning_content`.
     RequiredWithCalls,
+    /// As `RequiredWithCalls`. If the request has tools, every other reply must have that field too.
+    RequiredWithTools,
     /// Neither Claude's, nor any in the extra fields of Chat Completions.
     Rejected,
 }
@@ -119,7 +121,7 @@ const fn rules(roles: Roles, reasoning: Reasoning, breakpoints: Breakpoints, too
 #[rustfmt::skip]
 const FAMILIES: [(&str, &[&str], Rules); 13] = {
     use Breakpoints::{Accepted, IfAskedFor, OnBedrock, Rejected};
-    use Reasoning::{Own, RequiredWithCalls, Unsigned};
+    use Reasoning::{Own, RequiredWithTools, Unsigned};
     const OPEN: Rules = rules(Joined, Unsigned, IfAskedFor, Tools::Any);
     use Roles::{Alternating, Joined, OneSystem};
     const MISTRALS: [&str; 7] =
@@ -128,7 +130,7 @@ const FAMILIES: [(&str, &[&str], Rules); 13] = {
         ("claude",   &[],          rules(Roles::Any,  Reasoning::Any,      Accepted, Tools::Any)),
         ("gpt",      &["chatgpt"], rules(Roles::Any,  Own,                 Rejected, Tools::FreeText)),
         ("gemini",   &[],          rules(Roles::Any,  Own,                 Rejected, Tools::Signed)),
-        ("deepseek", &[],          rules(Joined,      RequiredWithCalls,   Rejected, Tools::Any)),
+        ("deepseek", &[],          rules(Joined,      RequiredWithTools,   Rejected, Tools::Any)),
         ("mistral",  &MISTRALS,    rules(Alternating, Reasoning::Rejected, Rejected, Tools::Minimal)),
         ("gemma",    &[],          rules(Alternating, Unsigned,            Rejected, Tools::Any)),
         ("qwen",     &["qwq"],     rules(OneSystem,   Unsigned,            Rejected, Tools::Any)),
@@ -254,8 +256,10 @@ impl Model {
     /// The model with the `old_reasoning` that a client has stated, which overrides what its name shows.
     #[must_use]
     pub fn with_stated(self, stated: Option<OldReasoning>) -> Model {
-        let needs_calls =
-            matches!(self.rules.reasoning, Reasoning::RequiredWithCalls | Reasoning::UnsignedWithCalls);
+        let needs_calls = matches!(
+            self.rules.reasoning,
+            Reasoning::RequiredWithCalls | Reasoning::RequiredWithTools | Reasoning::UnsignedWithCalls
+        );
         let old_reasoning = match stated {
             None => return self,
             Some(OldReasoning::Dropped) if needs_calls => OldReasoning::KeptWithCalls,
@@ -295,6 +299,12 @@ fn rules_of(name: &str, mut rules: Rules) -> Rules {
     // Their templates keep only the last system message. Ollama names them by their size alone.
     if is_r1(name) && (name.contains("distill") || has_size(name) && !name.contains("671b")) {
         rules.roles = Roles::OneSystem;
+    }
+    // DeepSeek's guide to thinking with tools applies from V3.2 on.
+    if rules.reasoning == Reasoning::RequiredWithTools
+        && (is_r1(name) || version_after("deepseek-v", name).is_some_and(|version| version < (3, 2)))
+    {
+        rules.reasoning = Reasoning::RequiredWithCalls;
     }
     if rules.tools == Tools::Indexed
         && let Some(version) = version_after("kimi-k", name)

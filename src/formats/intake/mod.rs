@@ -15,20 +15,21 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 pub use self::digest::Digests;
-pub(super) use self::parts::CONFIG_ALONE;
 use self::parts::Found;
 pub use self::parts::Part;
+pub(super) use self::parts::{CONFIG_ALONE, LOADED_TOOLS};
 use self::sent::Sent;
 use super::Format;
 use super::date::is_date;
 use super::event_id::event_id;
 use super::hints::hints;
 use super::json::{self, string};
-use super::providers::ai_sdk::v4::Outside;
+use super::others::mark_references;
+use super::providers::ai_sdk::v4::{ADDED_PART, Outside};
 use super::shape::{self, Shape};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
 use super::tokens::BilledInput;
-use fastpaca_conversation::{EventId, Hints, PartFacts, Speaker};
+use fastpaca_conversation::{EventId, Hints, PartFacts, PartKind, Speaker};
 
 /// Why a message is rejected. The text begins with a field's name, such as `.role must be ...`, so that it
 /// can follow the name of the message.
@@ -79,6 +80,8 @@ impl<'a> Message<'a> {
         }
         let call = sent.extra_field("tool_call_id");
         PartFacts::link_to_call(&mut message.parts, &message.role, call, message.metadata);
+        mark_references(message.parts.iter_mut().map(|part| (&*part.json, &mut part.facts)), &message.role);
+        message.show_outside_to_planner();
         match format {
             Some(format) => message.name_format(format)?,
             // A copy of a stored message keeps its format.
@@ -133,6 +136,21 @@ impl<'a> Message<'a> {
             sent_format: None,
             kept_by_first: None,
         })
+    }
+
+    /// The planner passes over a message without words. But one of AI SDK 4 may have files or calls outside
+    /// its parts, so it is recorded as a text.
+    fn show_outside_to_planner(&mut self) {
+        if self.extra_fields.is_empty() || self.parts.len() > 1 || self.outside().is_none() {
+            return;
+        }
+        if self.parts.is_empty() {
+            self.parts.extend(parts::one(ADDED_PART.into(), "", 0));
+            self.parts_json = None;
+        }
+        if let Some(only) = self.parts.first_mut().filter(|only| text_alone(&only.json).is_some()) {
+            only.facts.kind = PartKind::TEXT;
+        }
     }
 
     /// Checks that the message can have this format, and records the format unless the shape shows it. Also

@@ -36,6 +36,8 @@ pub(super) struct Found<'a> {
 
 /// The part of a system message of Anthropic that has no content, and only changes settings.
 pub(crate) const CONFIG_ALONE: &str = r#"{"type":"output_config"}"#;
+/// The type of the part of a system message of Kimi that has no content, and only loads tools.
+pub(crate) const LOADED_TOOLS: &str = "loaded_tools";
 
 /// Finds the type for a part that has none.
 type Namer = fn(&str) -> Cow<'_, str>;
@@ -69,7 +71,11 @@ pub(super) fn find<'a>(sent: &Sent<'a>, role: &str, format: Option<Format>) -> R
 fn part_from_extra_fields(sent: &Sent<'_>, role: &str) -> Option<String> {
     let object = |name| sent.extra_field(name).filter(|json| json.starts_with('{'));
     let text = match role {
-        "system" => return object("output_config").map(|_| CONFIG_ALONE.to_owned()),
+        "system" if object("output_config").is_some() => return Some(CONFIG_ALONE.to_owned()),
+        "system" => {
+            let tools = sent.extra_field("tools").filter(|json| json.starts_with('['))?;
+            return Some(format!(r#"{{"type":"{LOADED_TOOLS}","tools":{tools}}}"#));
+        }
         "tool" | "function" if sent.content.is_some() => "\"\"",
         "assistant" => {
             if let Some(call) = object("function_call") {

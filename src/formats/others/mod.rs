@@ -19,7 +19,7 @@ mod tests;
 
 pub use self::excerpts::{Source, excerpts};
 pub use self::page::{Chat, Coverage, Page, PageWriter, Place};
-pub use self::reference::{ChatKey, Hit, Reference, has_reference};
+pub use self::reference::{ChatKey, Hit, Reference, has_reference, mark_references};
 pub use self::said::{Quote, Said};
 pub use self::scope::Stated;
 

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use fastpaca_conversation::{Reader, Speaker, Writer};
+use fastpaca_conversation::{PartFacts, Reader, Speaker, ToolRef, Writer};
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +120,16 @@ impl Display for Reference {
             }
         }
         write!(f, "{OPENING}{} tokens: {}]", self.tokens, BASE64.encode(writer.finish()))
+    }
+}
+
+/// Tells the planner which results of a message are references, given the JSON and the facts of each part.
+pub fn mark_references<'p>(parts: impl Iterator<Item = (&'p str, &'p mut PartFacts)>, role: &str) {
+    for (json, facts) in parts {
+        let is_result = matches!(facts.tool, ToolRef::Result(_) | ToolRef::Exchange(_));
+        if is_result && Reference::in_part(role, json).is_some() {
+            facts.mark_all_or_nothing();
+        }
     }
 }
 

@@ -374,7 +374,7 @@ impl<'a> Arranger<'a> {
         let format = self.target.format;
         let is_system = message.speaker == Speaker::System;
         let may_be_directive = matches!(format, Format::Anthropic | Format::Bedrock);
-        let is_prompt = message.summary || self.done.turns.is_empty();
+        let is_prompt = (message.summary || self.done.turns.is_empty()) && !message.loads_tools;
         if is_system
             && is_prompt
             && format != Format::OpenaiResponses
@@ -392,6 +392,7 @@ impl<'a> Arranger<'a> {
         // message that needs the role keeps it.
         let roles = self.target.roles();
         let keeps_role = match format {
+            _ if message.loads_tools => true,
             Format::OpenaiResponses if message.summary => roles == Roles::Any,
             Format::OpenaiChat | Format::OpenaiResponses => {
                 roles < Roles::OneSystem || format == Format::OpenaiResponses && self.done.turns.is_empty()

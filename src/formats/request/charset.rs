@@ -1,17 +1,21 @@
 //! Decodes a file of text. Spreadsheets and older programs save other encodings than UTF-8.
 //!
-//! A byte-order mark decides first, then valid UTF-8, then the declared charset. Only then is the encoding
-//! guessed.
+//! A byte-order mark or the zeros of UTF-16 decide first, then UTF-8, even if it is damaged, then the
+//! declared charset. Only then is the encoding guessed.
+
+use std::collections::BTreeSet;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// The detector is slow, so it reads only this much, from the first byte that is not ASCII.
 const SAMPLE_BYTES: usize = 16 << 10;
 /// In UTF-16 without a byte-order mark, at least one of this many bytes is zero.
 const BYTES_PER_ZERO_MAX: usize = 16;
-/// A file is binary if more than one of this many characters is a control character.
+/// A file is binary if more than one of this many characters is a control character, and it has more kinds of
+/// them than separators and padding explain.
 const CHARS_PER_CONTROL_MIN: usize = 20;
+const CONTROL_KINDS_MAX: usize = 3;
 
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Decoded {
@@ -26,7 +30,7 @@ pub(crate) struct Decoded {
 pub(crate) fn decode(bytes: Vec<u8>, charset: Option<&str>) -> Option<Decoded> {
     let declared = charset.and_then(|label| Encoding::for_label_no_replacement(label.as_bytes()));
     // UTF-16 and ISO-2022-JP may be valid UTF-8 too, but then have control characters.
-    let utf16 = unmarked_utf16(&bytes);
+    let utf16 = unmarked_utf16(unpadded(&bytes));
     let is_disguised = utf16.is_some()
         || declared.is_some_and(|it| !it.is_ascii_compatible()) && memchr::memchr2(0, 0x1b, &bytes).is_some();
     let bytes = match String::from_utf8(bytes) {
@@ -34,35 +38,94 @@ pub(crate) fn decode(bytes: Vec<u8>, charset: Option<&str>) -> Option<Decoded> {
         Ok(text) => text.into_bytes(),
         Err(error) => error.into_bytes(),
     };
-    let stated = match Encoding::for_bom(&bytes) {
-        Some((encoding, mark)) => Some(encoding.decode_without_bom_handling(&bytes[mark..]).0),
-        None => declared.and_then(|it| it.decode_without_bom_handling_and_without_replacement(&bytes)),
+    let (text, guess) = if let Some((encoding, mark)) = Encoding::for_bom(&bytes) {
+        (encoding.decode_without_bom_handling(&bytes[mark..]).0, None)
+    } else {
+        let stated = declared.and_then(|it| it.decode_without_bom_handling_and_without_replacement(&bytes));
+        // A few letters of the declared charset may look like UTF-8 by chance. But programs declare
+        // `us-ascii` and `iso-8859-1`, which both mean Windows-1252, without knowing.
+        let is_disputed = stated.is_some() && declared != Some(WINDOWS_1252);
+        let is_utf8 = !is_disguised && is_damaged_utf8(unpadded(&bytes), is_disputed);
+        match stated {
+            Some(text) if !is_utf8 => (text, None),
+            _ => {
+                let encoding = utf16.or(is_utf8.then_some(UTF_8)).unwrap_or_else(|| guess(unpadded(&bytes)));
+                (encoding.decode_without_bom_handling(&bytes).0, Some(encoding.name()))
+            }
+        }
     };
-    let (text, guess) = stated.map_or_else(
-        || {
-            let encoding = utf16.unwrap_or_else(|| guess(&bytes));
-            (encoding.decode_without_bom_handling(&bytes).0, Some(encoding.name()))
-        },
-        |text| (text, None),
-    );
     if is_text(&text) {
-        return Some(Decoded { text: text.into_owned(), is_utf8: false, guess });
+        return Some(Decoded { text: text.trim_end_matches('\0').to_owned(), is_utf8: false, guess });
     }
     String::from_utf8(bytes).ok().map(|text| Decoded { text, is_utf8: true, guess: None })
 }
 
-fn guess(bytes: &[u8]) -> &'static Encoding {
-    // A log that was cut within a character is still UTF-8. Any other encoding would garble all of it.
-    let letters: usize =
-        bytes.utf8_chunks().map(|chunk| chunk.valid().chars().filter(|char| !char.is_ascii()).count()).sum();
-    let errors = bytes.utf8_chunks().filter(|chunk| !chunk.invalid().is_empty()).count();
-    if letters >= 2 * errors {
-        return UTF_8;
+/// A file without the zeros or ones that a crash or a device has left at its end. A single such byte may be
+/// part of the last character.
+fn unpadded(bytes: &[u8]) -> &[u8] {
+    let padding = bytes.iter().rev().take_while(|byte| matches!(byte, 0 | 0xff)).count();
+    if padding > 1 { &bytes[..bytes.len() - padding] } else { bytes }
+}
+
+/// Whether a file has at least as many valid characters outside ASCII as errors, or twice as many if it
+/// `is_disputed`. A character that the end of the file has cut is no error.
+fn is_damaged_utf8(bytes: &[u8], is_disputed: bool) -> bool {
+    let (mut letters, mut errors, mut letters_before_errors) = (0, 0, 0);
+    let mut end: &[u8] = &[];
+    for chunk in bytes.utf8_chunks() {
+        end = chunk.invalid();
+        letters += chunk.valid().chars().filter(|char| !char.is_ascii()).count();
+        errors += usize::from(!end.is_empty());
+        letters_before_errors +=
+            usize::from(!end.is_empty() && chunk.valid().ends_with(|char: char| !char.is_ascii()));
     }
+    errors -= usize::from(str::from_utf8(end).is_err_and(|error| error.error_len().is_none()));
+    // In a word of another encoding, errors alternate with characters that are valid by chance.
+    let by_chance = if errors > 1 { letters_before_errors } else { 0 };
+    letters > 0 && (letters >= 2 * errors || !is_disputed && letters - by_chance >= errors)
+}
+
+/// The detector takes symbols for letters of other encodings, such as `£` for the Polish `Ł`. So a file is in
+/// Windows-1252 if nothing but its symbols speaks against that.
+fn guess(bytes: &[u8]) -> &'static Encoding {
+    let without_symbols = (0..bytes.len()).map(|at| if is_symbol(bytes, at) { b' ' } else { bytes[at] });
+    let without_symbols = Vec::from_iter(without_symbols);
+    if without_symbols.is_ascii() || detect(&without_symbols) == WINDOWS_1252 {
+        WINDOWS_1252
+    } else {
+        detect(bytes)
+    }
+}
+
+fn detect(bytes: &[u8]) -> &'static Encoding {
     let end = Encoding::ascii_valid_up_to(bytes) + SAMPLE_BYTES;
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    detector.feed(&bytes[..end.min(bytes.len())], end >= bytes.len());
+    // Told that the file ends here, the detector would rule out an encoding whose last character is cut.
+    detector.feed(&bytes[..end.min(bytes.len())], false);
     detector.guess(None, Utf8Detection::Deny)
+}
+
+/// Whether this byte is a symbol in Windows-1252, and stands where other encodings rarely have a letter.
+fn is_symbol(bytes: &[u8], at: usize) -> bool {
+    let (before, after) = (&bytes[..at], &bytes[at + 1..]);
+    // Whether it may follow a letter, and how many letters may follow it.
+    let (may_follow_letter, letters_max) = match bytes[at] {
+        // `k€`, `Acme®` and `m²`
+        0x80 | 0xae | 0xb2 => (true, 0),
+        // `m³`, but not `zł`
+        0xb3 => (before.ends_with(b"m"), 0),
+        // `°C`, `£bn` and `µmol`, but not `Łukasz`
+        0xb0 | 0xa3 => (false, 2),
+        0xb5 => (false, 3),
+        // All other symbols, with `×` and `÷`
+        0x81..=0xbf | 0xd7 | 0xf7 => (false, 0),
+        _ => return false,
+    };
+    // A no-break space often stands next to a symbol.
+    let is_plain = |byte: &u8| byte.is_ascii() || *byte == 0xa0;
+    before.last().is_none_or(|byte| is_plain(byte) && (may_follow_letter || !byte.is_ascii_alphabetic()))
+        && after.first().is_none_or(is_plain)
+        && after.iter().take_while(|byte| byte.is_ascii_alphabetic()).count() <= letters_max
 }
 
 /// In UTF-16, one byte of each digit, space and line break is zero.
@@ -71,13 +134,22 @@ fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
     memchr::memchr_iter(0, bytes).for_each(|at| zeros[at % 2] += 1);
     let [even, odd] = zeros;
     let (encoding, most, fewest) = if odd > even { (UTF_16LE, odd, even) } else { (UTF_16BE, even, odd) };
-    (most > 4 * fewest && most * BYTES_PER_ZERO_MAX >= bytes.len()).then_some(encoding)
+    // Zeros also separate the names in the output of `find -print0`.
+    let is_name =
+        |item: &[u8]| item.len() != 1 && str::from_utf8(item).is_ok_and(|it| !it.contains(is_control));
+    let is_list = || bytes.split(|byte| *byte == 0).all(is_name);
+    (most > 4 * fewest && most * BYTES_PER_ZERO_MAX >= bytes.len() && !is_list()).then_some(encoding)
 }
 
 fn is_text(text: &str) -> bool {
-    // Logs have escape sequences for colours.
-    let is_binary = |char: &char| char.is_control() && !char.is_whitespace() && *char != '\x1b';
-    text.chars().filter(is_binary).count() * CHARS_PER_CONTROL_MIN <= text.chars().count()
+    let controls = || text.chars().filter(|char| is_control(*char));
+    controls().count() * CHARS_PER_CONTROL_MIN <= text.chars().count()
+        || BTreeSet::from_iter(controls()).len() <= CONTROL_KINDS_MAX
+}
+
+/// Logs have escape sequences for colours.
+fn is_control(char: char) -> bool {
+    char.is_control() && !char.is_whitespace() && char != '\x1b'
 }
 
 #[cfg(test)]

@@ -55,6 +55,7 @@ fn reductions(note: &Note<'_>) -> Reductions {
         | Change::ForeignTool
         | Change::InterfacePart
         | Change::EmptyMessage
+        | Change::Unplanned
         | Change::Unpaired
         | Change::UnsignedReasoning
         | Change::ReboundReasoning

@@ -2,10 +2,15 @@
 
 use std::borrow::Cow;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::charset::{Decoded, decode};
 use crate::Format;
 use crate::fields::{inner, literal};
 use crate::tokens::base64::Base64;
+
+pub(crate) const EXCEL: &str = "application/vnd.ms-excel";
 
 /// File extensions with their media types. Where several have the same type, the first is Bedrock's name.
 const TYPES: [(&str, &str); 38] = [
@@ -23,7 +28,7 @@ const TYPES: [(&str, &str); 38] = [
     ("html", "text/html"),
     ("doc", "application/msword"),
     ("docx", "application/vnd.openxmlformats-officedocument.wordprocessingml.document"),
-    ("xls", "application/vnd.ms-excel"),
+    ("xls", EXCEL),
     ("xlsx", "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"),
     ("pptx", "application/vnd.openxmlformats-officedocument.presentationml.presentation"),
     ("json", "application/json"),
@@ -110,6 +115,15 @@ pub(crate) fn extension_of_type(media_type: &str) -> Option<&'static str> {
     TYPES.iter().find(|(_, mime)| *mime == media_type).map(|(extension, _)| *extension)
 }
 
+/// Whether a file that has the media type of Excel's workbooks is a CSV. Windows gives it that type if Excel
+/// is installed.
+pub(crate) fn is_csv_typed_as_excel(media_type: &str, name: Option<&str>, base64: &str) -> bool {
+    let is_csv = |name: &str| name.rsplit_once('.').is_some_and(|(_, end)| end.eq_ignore_ascii_case("csv"));
+    // The first bytes of `.xls` and `.xlsx`.
+    let is_workbook = || ["0M8R4", "UEsDB"].iter().any(|start| base64.starts_with(start));
+    media_type == EXCEL && name.is_none_or(is_csv) && !is_workbook()
+}
+
 pub(crate) fn is_text_type(media_type: &str) -> bool {
     media_type.starts_with("text/") || matches!(media_type, "application/json" | "application/xml")
 }
@@ -131,7 +145,7 @@ impl Media<'_> {
     }
 
     /// Whether it is a file of text, such as CSV, by its media type.
-    fn is_text(&self) -> bool {
+    pub(crate) fn is_text(&self) -> bool {
         is_text_type(&self.mime)
     }
 
@@ -146,14 +160,20 @@ impl Media<'_> {
     /// Decodes a file of text. `None` for other media.
     pub(crate) fn decoded(&self) -> Option<Result<Decoded, Undecodable>> {
         let Body::Base64(data) = &self.body else { return None };
-        let bytes = self.is_text().then(|| Base64::of(data))??.decoded();
+        // The usual alphabet is decoded several times faster.
+        let usual = self.is_text().then(|| STANDARD.decode(&**data))?;
+        let bytes = usual.ok().or_else(|| Some(Base64::of(data)?.decoded()))?;
         Some(decode(bytes, self.charset.as_deref()).ok_or(Undecodable))
     }
 
     /// The name and content of a file of text, as a JSON string.
     pub(crate) fn text(&self) -> Option<String> {
-        let content = self.content()?;
-        Some(format!("\"{}\\n{}\"", inner(&literal(&self.described())), inner(&content)))
+        Some(self.named(&self.content()?))
+    }
+
+    /// Puts the name of the file before its `content`. Both are JSON strings.
+    pub(crate) fn named(&self, content: &str) -> String {
+        format!("\"{}\\n{}\"", inner(&literal(&self.described())), inner(content))
     }
 
     /// Brings base64 into the standard alphabet, without line breaks: Google's Python SDK uses the alphabet

@@ -49,7 +49,7 @@ pub use summary_input::SummaryInput;
 pub(crate) use summary_input::ToolPart;
 
 use super::Format;
-use super::family::{Model, Roles};
+use super::family::{Model, Reasoning, Roles, Tools};
 
 /// A message of the window.
 #[derive(Clone, Copy, Debug)]
@@ -100,13 +100,27 @@ pub struct Target {
     pub roles: Roles,
     /// Whether those `roles` come from a step of the fallback. What they cost is then put into the text.
     pub is_fallback: bool,
-    /// Whether the call is known to define no tools.
-    pub has_no_tools: bool,
+    /// Whether the call defines any tools. `None` if that is not known.
+    pub has_tools: Option<bool>,
 }
 
 impl Target {
     pub(crate) fn roles(self) -> Roles {
         if self.strict { Roles::Alternating } else { self.model.roles().max(self.roles) }
+    }
+
+    /// Whether every reply must have `reasoning_content`, also one without calls.
+    pub(crate) fn needs_reasoning_in_all_replies(self) -> bool {
+        self.format == Format::OpenaiChat
+            && self.has_tools == Some(true)
+            && self.model.rules.reasoning == Reasoning::RequiredWithTools
+    }
+
+    /// Whether a system message may load tools, as Kimi allows from K3 on. A model of no known family may be
+    /// that one, unless it needs a strict request.
+    pub(crate) fn loads_tools(self) -> bool {
+        let may_be_kimi = self.model.family().is_none() && self.roles() < Roles::OneSystem;
+        self.format == Format::OpenaiChat && (self.model.rules.tools == Tools::Indexed || may_be_kimi)
     }
 }
 
@@ -120,7 +134,7 @@ impl From<Format> for Target {
             cache_ttl: None,
             roles: Roles::Any,
             is_fallback: false,
-            has_no_tools: false,
+            has_tools: None,
         }
     }
 }

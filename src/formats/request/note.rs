@@ -30,6 +30,7 @@ pub enum Change {
     // Repairs, which apply in the message's own format too.
     EmptyMessage,
     ContentAsText,
+    Unplanned,
     Arguments,
     CallId,
     Name,
@@ -74,6 +75,9 @@ impl Change {
             Change::SystemAsUser => "This system message is sent as a message of the user.",
             Change::EmptyMessage => "An empty message is left out.",
             Change::ContentAsText => "The `content` is neither a text nor a list: it is sent as JSON text.",
+            Change::Unplanned => {
+                "The field `{}` is left out: the policy removes such content, or the message's tokens do not include it."
+            }
             Change::Arguments => "The arguments for `{}` are not a JSON object: they are wrapped in one.",
             Change::CallId => "The call id `{}` is replaced: the provider would reject it.",
             Change::Name => "The name `{}` is replaced: the provider would reject it.",

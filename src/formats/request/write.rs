@@ -21,6 +21,8 @@ pub(crate) const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";
 pub(crate) const OPENING: &str = "\"(The assistant speaks first.)\"";
 /// The message of the assistant at a [`Seam::AfterReply`].
 pub(crate) const NO_REPLY: &str = "\"(The assistant did not reply.)\"";
+/// The field for a model that requires reasoning, in a reply that has none. An empty text counts as missing.
+pub(crate) const BLANK_REASONING: &str = r#","reasoning_content":" ""#;
 /// The text of a result that has no output, where a provider rejects an empty one.
 pub(crate) const NO_OUTPUT: &str = "\"(no output)\"";
 /// Gemini requires that the first call of each step is signed. Google documents this signature for calls that
@@ -118,9 +120,15 @@ pub(crate) fn needs_opening(turns: &[Turn<'_>]) -> bool {
 /// Begins the entry of a turn in the formats whose `content` may be a text.
 #[inline]
 pub(crate) fn start(out: &mut Out, turn: &Turn<'_>) {
+    start_with(out, turn, "");
+}
+
+/// The same, with these extra fields in the message of a [`Seam::AfterReply`].
+#[inline]
+pub(crate) fn start_with(out: &mut Out, turn: &Turn<'_>, fields: &str) {
     out.start(turn.at);
     if turn.seam == Seam::AfterReply {
-        entry(out, &[r#"{"role":"assistant","content":"#, NO_REPLY, "}"]);
+        entry(out, &[r#"{"role":"assistant","content":"#, NO_REPLY, fields, "}"]);
     }
 }
 

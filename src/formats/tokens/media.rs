@@ -7,6 +7,8 @@ use super::base64::Base64;
 use super::images::{self, Size};
 use super::models::{Detail, Model};
 use super::{encrypted, mp4, pdf};
+use crate::files::NAME;
+use crate::request::media::is_csv_typed_as_excel;
 
 /// Base64 text of at least this length counts as binary content wherever it appears.
 const BLOB_CHARS_MIN: usize = 512;
@@ -111,6 +113,9 @@ pub(super) fn part_tokens(part: &Map<String, Value>, model: &Model) -> Option<u3
     {
         content.class = Some(Class::Text);
     }
+    if content.file.is_some_and(|file| is_csv_typed_as_excel(content.media_type, content.name, file.0)) {
+        content.class = Some(Class::Text);
+    }
     let class = content.class.or_else(|| Class::of_content(content.file?)).unwrap_or(declared);
     Some(content.tokens(class, model))
 }
@@ -155,6 +160,8 @@ pub(super) fn string_tokens(text: &str, model: &Model) -> Option<u32> {
 #[derive(Default)]
 struct Content<'a> {
     class: Option<Class>,
+    media_type: &'a str,
+    name: Option<&'a str>,
     file: Option<Base64<'a>>,
     bytes: Option<u64>,
     text_bytes: u64,
@@ -181,10 +188,13 @@ impl<'a> Content<'a> {
     }
 
     fn look_at_text(&mut self, key: &str, text: &'a str) {
+        self.name = self.name.or(NAME.contains(&key).then_some(text));
         if let Some((media_type, file)) = Base64::of_data_url(text) {
+            self.media_type = media_type;
             self.class = self.class.or(Some(Class::of_media_type(media_type)));
             self.take(file);
         } else if MEDIA_TYPES.contains(&key) {
+            self.media_type = text;
             self.class = Some(Class::of_media_type(text));
         } else if key == "format" {
             self.class = self.class.or(Class::of_format(text));

@@ -47,10 +47,9 @@ use visible::Visible;
 use crate::family::ThinkTags;
 use crate::intake::Message;
 use crate::others::Reference;
-use crate::providers::ai_sdk::v4::{self, Outside};
+use crate::providers::ai_sdk::v4::Outside;
 use crate::reduce::{END_TAG, is_reasoning, is_silent, without_reasoning};
 use crate::stored::{Stored, extra_text};
-use fastpaca_conversation::Speaker;
 
 /// Longer texts should be counted on a thread that may block. Counting this much takes 0.1 ms for English
 /// prose, 0.5 ms for code or Chinese, and up to 5 ms for text made to be slow.
@@ -201,10 +200,10 @@ impl Estimator {
         let measured = self.measure(&stored.role, &stored.parts, None);
         let extra = extra_text(stored.extra_fields.iter().map(|field| field.text), stored.sent_as);
         let total = extra.map(|text| self.count(&text)).fold(measured.total, u32::saturating_add);
-        let is_one_text = || v4::is_one_text(&stored.parts);
-        let outside = Speaker::of(stored.role.as_bytes())
-            .and_then(|speaker| Outside::of(speaker, is_one_text, stored.extra_fields.iter().cloned()));
-        Some(Measured { total: total.saturating_add(self.count_outside(outside)), ..measured })
+        Some(Measured {
+            total: total.saturating_add(self.count_outside(Outside::of_stored(&stored))),
+            ..measured
+        })
     }
 
     /// Counts what a model is shown of the extra fields of a new message.

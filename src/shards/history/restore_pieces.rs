@@ -15,6 +15,7 @@ use crate::conversation::{
     inspect_part,
 };
 use crate::formats::hints::hints_of;
+use crate::formats::others::mark_references;
 
 /// About how many bytes one piece has, unless a single version is larger. With keys and metadata, its
 /// encoding must fit into the smallest segment that a journal can have (1 MiB).
@@ -261,6 +262,7 @@ fn facts(body: &Body<'_>, tokens: &[(u32, u32)]) -> Result<Vec<PartFacts>, Strin
         body.tool_call_id.map(RawValue::get),
         body.metadata.get(),
     );
+    mark_references(body.parts.iter().map(|part| part.get()).zip(&mut facts), &body.role);
     // A call always has a marker. If a call has no marker tokens, the node that appended it did not know this
     // provider's calls, and the cluster plans windows accordingly. So it must not become a call, nor its
     // result a result.

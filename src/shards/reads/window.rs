@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::recount::{CountCache, Counting, look_recounted};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
@@ -13,12 +15,15 @@ use crate::conversation::{
 };
 use crate::formats::family::{Model, Roles, Template, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
-use crate::formats::reduce::{with_shortened, without_reasoning};
+use crate::formats::reduce::{
+    Planned, may_have_outside, with_shortened, without_reasoning, without_unplanned,
+};
 use crate::formats::unread;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{Forecast, ReadError, SectionKey, Usage, Window, WindowMessage, WindowRead};
 use crate::store::{GroupStore, UnlockedRead};
+use crate::tokens::LARGE_TEXT_BYTES;
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
 /// is a message, a segment, a note or a range that was left out.
@@ -222,9 +227,12 @@ async fn fetch(
     let loses_reasoning = |message: &PlannedMessage| {
         message.to_seq.is_none() && plan.without_reasoning.binary_search(&message.seq).is_ok()
     };
+    let WindowPlan { removes_calls, removes_files, .. } = plan;
+    let of_policy = u64::from(removes_calls) + 2 * u64::from(removes_files);
     let fingerprint = |message: &_| {
-        let of_whole = fingerprint(message).filter(|_| reduced.body(message).is_none());
-        of_whole.map(|of_whole| if loses_reasoning(message) { !of_whole } else { of_whole })
+        let of_whole =
+            fingerprint(message).filter(|_| reduced.body(message).is_none())?.wrapping_add(of_policy);
+        Some(if loses_reasoning(message) { !of_whole } else { of_whole })
     };
     let reused = leave_gaps(&mut plan.messages, sections, fingerprint);
     let fingerprints = plan.messages.iter().map(fingerprint).collect();
@@ -239,6 +247,7 @@ async fn fetch(
     let mut calls = stored.split_off(stored_count).into_iter();
     let mut stored = stored.into_iter();
     let mut messages = Vec::with_capacity(plan.messages.len());
+    let last_seq = plan.messages.last().map(|message| message.seq);
     for message in plan.messages {
         let Some(body) = made(&message).or_else(|| stored.next()) else { break };
         let body = match Shortened::of_message(&plan.cleared, &message) {
@@ -258,6 +267,12 @@ async fn fetch(
             && let Some(shown) = without_reasoning(&String::from_utf8_lossy(&body), reduced.think_tags)
         {
             body = shown.into();
+        }
+        if query.for_request && may_have_outside(&body) {
+            // The model has yet to read the results in the last message.
+            let removes_calls = removes_calls && Some(message.seq) != last_seq;
+            let planned = Planned { tokens: message.token_count, removes_calls, removes_files };
+            body = Box::pin(as_planned(body, planned)).await?;
         }
         messages.push(WindowMessage {
             seq: message.seq,
@@ -300,6 +315,16 @@ async fn fetch(
         reused,
         fingerprints,
     })
+}
+
+/// See [`without_unplanned`]. That counts tokens, so a large body is handled on the blocking pool.
+async fn as_planned(body: Bytes, planned: Planned) -> Result<Bytes, ReadError> {
+    let is_large = body.len() > LARGE_TEXT_BYTES;
+    let reduce = move || {
+        let reduced = without_unplanned(&String::from_utf8_lossy(&body), planned);
+        Ok(reduced.map_or(body, Bytes::from))
+    };
+    if is_large { run_blocking(reduce).await } else { reduce() }
 }
 
 pub(super) async fn usage(

@@ -12,7 +12,10 @@ use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::head::{PartHead, Role, is_blank, scalar};
-use super::kinds::{ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, UNRESOLVED, is_of_interface, is_signed};
+use super::kinds::{
+    ALL_OR_NOTHING, ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, UNRESOLVED, is_indivisible, is_of_interface,
+    is_signed,
+};
 
 /// Most parts that the edge accepts in one message.
 pub const MAX_PARTS: usize = 1_024;
@@ -202,6 +205,18 @@ impl PartFacts {
     pub fn of_text(text: &str) -> PartFacts {
         let blank = is_blank(text).then(|| PartKind::new(BLANK_TEXT)).flatten();
         PartFacts { kind: blank.unwrap_or(PartKind::TEXT), tool: ToolRef::None, marker: None }
+    }
+
+    /// Marks a result that a window must show whole, or else replace with a placeholder.
+    pub fn mark_all_or_nothing(&mut self) {
+        if is_indivisible(self.kind.as_str()) {
+            return;
+        }
+        // With a suffix, the kind of the AI SDK's results would be that of a user interface's tool.
+        let kind = if self.kind.as_str() == "tool-result" { TOOL_TEXT } else { self.kind.as_str() };
+        if let Some(marked) = PartKind::new(&format!("{kind}{ALL_OR_NOTHING}")) {
+            self.kind = marked;
+        }
     }
 
     /// Marks the parts of a `tool` message as the result of a call, if none of them says so itself. Does

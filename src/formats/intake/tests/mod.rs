@@ -264,6 +264,11 @@ fn what_imitations_of_an_api_send_comes_back_as_it_was_sent() {
         (Format::OpenaiChat, r#"{"role":"Human","content":[{"text":"a"}],"id":"m1"}"#),
         (Format::OpenaiResponses, r#"{"type":"additional_tools","role":"developer","tools":[]}"#),
         (Format::OpenaiResponses, r#"{"id":"rs_1"}"#),
+        (Format::OpenaiChat, r#"{"role":"system","tools":[{"type":"function","function":{"name":"a"}}]}"#),
+        (
+            Format::AiSdk,
+            r#"{"id":"a","role":"user","content":"","parts":[],"experimental_attachments":[{}]}"#,
+        ),
         (Format::Anthropic, r#"{"role":"system","output_config":{"effort":"low"}}"#),
         (
             Format::Anthropic,

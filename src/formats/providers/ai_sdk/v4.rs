@@ -1,7 +1,13 @@
 //! Reads the content that a message of AI SDK 4 has outside its parts: the files of the user, and in messages
 //! from before version 4.2, the calls of the assistant. The message is stored as it was sent.
+//!
+//! The planner knows only parts. So a window [withholds](crate::reduce::without_unplanned) this content
+//! unless its plan covers it.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
 
 use crate::bare::with_type;
 use crate::fields::{Object, with_field};
@@ -9,10 +15,15 @@ use crate::json::{Field, get_field, items};
 use crate::request::block::{Block, MessagePart};
 use crate::request::media::Kind;
 use crate::request::read::{Content, Reader, Speaker, media};
-use crate::stored::text_alone;
+use crate::stored::{Stored, text_alone};
 
 const ATTACHMENTS: &str = "experimental_attachments";
 const INVOCATIONS: &str = "toolInvocations";
+/// The value that replaces withheld content.
+pub(crate) const WITHHELD: &str = r#""withheld by the window""#;
+/// The part that is stored for a message with files and without parts, which the planner would pass over. Its
+/// space tells it from a part that was sent.
+pub(crate) const ADDED_PART: &str = r#"{"type":"text","text":"" }"#;
 
 /// The content of one extra field.
 #[derive(Clone, Copy)]
@@ -41,6 +52,11 @@ impl<'a> Outside<'a> {
         // A message that was sent with parts has its calls there too, unless a policy has removed them.
         let is_repeated = matches!(found?, Outside::Invocations(_)) && (has_content || !is_one_text());
         found.filter(|outside| !is_repeated && objects(outside.json()).next().is_some())
+    }
+
+    pub(crate) fn of_stored(stored: &Stored<'a>) -> Option<Outside<'a>> {
+        let speaker = Speaker::of(stored.role.as_bytes())?;
+        Outside::of(speaker, || is_one_text(&stored.parts), stored.extra_fields.iter().cloned())
     }
 
     pub(crate) fn field(self) -> &'static str {
@@ -91,6 +107,12 @@ impl<'a> Reader<'a> {
         }
         pieces
     }
+}
+
+/// Whether a stored message may have such content. Far faster than reading the message.
+pub fn may_have_outside(body: &[u8]) -> bool {
+    static FIELDS: LazyLock<[Finder<'_>; 2]> = LazyLock::new(|| [ATTACHMENTS, INVOCATIONS].map(Finder::new));
+    FIELDS.iter().any(|field| field.find(body).is_some())
 }
 
 pub(crate) fn is_one_text(parts: &[&str]) -> bool {

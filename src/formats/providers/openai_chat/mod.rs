@@ -20,7 +20,7 @@ pub(super) static PROVIDER: Provider = Provider {
     },
     // Few gateways take a breakpoint in a tool.
     stored_breakpoints: Some(BreakpointLimits { in_messages: 3, ..BREAKPOINTS }),
-    write: |out, messages, arranged, target| write::write(out, messages, arranged, target.strict),
+    write: write::write,
     stream: stream::STREAM,
     #[cfg(any(test, feature = "rules"))]
     check: rules::check,

@@ -4,6 +4,8 @@
 //! A strict request also suits chat templates: user and assistant alternate, and texts are strings.
 
 use crate::fields::{json_as_text, literal};
+use crate::json::get_field;
+use crate::request::Target;
 use crate::request::arrange::{Arranged, Seam, Turn, TurnContent};
 use crate::request::block::{Block, Input, MessagePart, Output};
 use crate::request::media::{Kind, Media};
@@ -11,11 +13,14 @@ use crate::request::out::Out;
 use crate::request::read::{Message, Speaker};
 use crate::request::round::CallOutcome;
 use crate::request::write::{
-    INTERRUPTED, Join, OPENING, all_text, begin, call_values, end, entry, file_name, grouped, needs_opening,
-    output_text, pieces, plain_text, push, start, text_part, write_location, wrote_text,
+    BLANK_REASONING, INTERRUPTED, Join, OPENING, all_text, begin, call_values, end, entry, file_name,
+    grouped, needs_opening, output_text, pieces, plain_text, push, start_with, text_part, write_location,
+    wrote_text,
 };
 
-pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>, strict: bool) {
+pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>, target: Target) {
+    let strict = target.strict;
+    let of_made_reply = if target.needs_reasoning_in_all_replies() { BLANK_REASONING } else { "" };
     out.push_str("\"messages\":[");
     if !arranged.system.is_empty() {
         write_message(out, messages, &arranged.system, strict);
@@ -24,10 +29,15 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
         entry(out, &[r#"{"role":"user","content":"#, OPENING, "}"]);
     }
     for group in grouped(&arranged.turns, Join::OpenReplies) {
-        start(out, &group[0]);
+        start_with(out, &group[0], of_made_reply);
         match &group[0].content {
             TurnContent::Results(results) => {
                 results.iter().for_each(|outcome| write_result(out, messages, outcome, strict))
+            }
+            // Kimi rejects such a message if it has any `content`.
+            TurnContent::Pieces(pieces) if messages[group[0].at].loads_tools => {
+                let tools = pieces.first().and_then(|piece| get_field(&piece.raw, "tools"));
+                entry(out, &[r#"{"role":"system","tools":"#, tools.unwrap_or("[]"), "}"]);
             }
             _ => write_message(out, messages, group, strict),
         }

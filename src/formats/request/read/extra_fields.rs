@@ -12,6 +12,7 @@ use crate::Format;
 use crate::date::is_date;
 use crate::fields::{content, inner, is_empty, literal};
 use crate::json::{Field, fields_of, get_field};
+use crate::providers::ai_sdk::v4::WITHHELD;
 use crate::shape::{self, Purpose};
 use crate::stored::SentAs;
 
@@ -54,12 +55,14 @@ impl<'a> Reader<'a> {
             // These were read as parts. OpenAI rejects them without content, and keeps a recording only
             // briefly.
             "refusal" | "audio" | "function_call" => source.sent_as == Some(SentAs::Beside),
+            "tools" if speaker == Speaker::System => source.sent_as == Some(SentAs::Beside),
             _ => speaker == Speaker::Tool && RESULT_FIELDS.iter().any(|names| names.contains(&name)),
         };
         if is_part || name == "erased" || is_date(field) {
             return false;
         }
         let change = match shape::of_field(name, field.value) {
+            _ if field.value == WITHHELD => Change::Unplanned,
             Some((_, Purpose::Bookkeeping)) => return false,
             // OpenAI rejects ids that are not like its own, such as that of a `UIMessage`.
             Some((_, Purpose::Envelope)) if name == "id" => {

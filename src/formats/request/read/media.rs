@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::super::media::{Body, Kind, Media, type_of_extension};
+use super::super::media::{Body, Kind, Media, is_csv_typed_as_excel, type_of_extension};
 use crate::fields::Object;
 use crate::tokens::type_of_content;
 
@@ -63,7 +63,11 @@ pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Me
     };
     let declared = declared.filter(|mime| !mime.is_empty()).or_else(of_format);
     let (found, link) = match &body {
-        Body::Base64(data) if matches!(kind, Kind::Image | Kind::Document) => (type_of_content(data), None),
+        Body::Base64(data) if matches!(kind, Kind::Image | Kind::Document) => {
+            let is_csv =
+                declared.as_ref().is_some_and(|mime| is_csv_typed_as_excel(mime, name.as_deref(), data));
+            (type_of_content(data).or(is_csv.then_some("text/csv")), None)
+        }
         Body::Url(url) => (None, url.split(['?', '#']).next()),
         _ => (None, None),
     };

@@ -38,6 +38,8 @@ pub(crate) struct Message<'a> {
     pub(crate) developer: bool,
     /// Whether it is a system message that only works in that role, such as one that adds a tool.
     pub(crate) is_directive: bool,
+    /// Whether it is a system message that only loads tools, and the model accepts that.
+    pub(crate) loads_tools: bool,
     /// Whether it is from a summary.
     pub(crate) summary: bool,
     /// Whether the message with the previous seq is shown too. Also false if this message was redacted and
@@ -74,6 +76,7 @@ pub(crate) struct Source<'a> {
     /// Computed on first use, because few messages need it.
     shape: Option<Shape>,
     is_directive: bool,
+    loads_tools: bool,
 }
 
 /// Reads the messages of a window, one after the other.
@@ -116,6 +119,7 @@ impl<'a> Reader<'a> {
             speaker: Speaker::User,
             developer: false,
             is_directive: false,
+            loads_tools: false,
             summary: shown.to_seq.is_some(),
             follows: shown.seq == self.last_seq + 1,
             is_changed: false,
@@ -138,6 +142,7 @@ impl<'a> Reader<'a> {
         }
         message.listed = self.source.sent_as == Some(SentAs::Content);
         message.is_directive = self.source.is_directive && message.speaker == Speaker::System;
+        message.loads_tools = self.source.loads_tools && message.speaker == Speaker::System;
         Ok((message, content))
     }
 
@@ -275,7 +280,7 @@ impl<'a> Source<'a> {
     fn new(seq: u64, body: &'a str, end: &'a str) -> Source<'a> {
         let (end, sent_as) = last_field(end, r#","sent_as":"#, SentAs::parse);
         let (extra, sent_format) = last_field(end, r#","sent_format":"#, Format::parse);
-        Source { seq, body, extra, sent_as, sent_format, shape: None, is_directive: false }
+        Source { seq, body, extra, sent_as, sent_format, ..Source::default() }
     }
 
     /// The format of the message, if the client named it or the way its parts were sent shows it.

@@ -7,6 +7,7 @@ use super::Reader;
 use super::media::kind_of_part;
 use crate::bare::SENT_TYPE;
 use crate::fields::{Object, literal, with_field};
+use crate::intake::LOADED_TOOLS;
 use crate::json::get_field;
 use crate::stored::SentAs;
 use crate::{Format, shape};
@@ -19,6 +20,10 @@ impl<'a> Reader<'a> {
         // Version 4 of the AI SDK has `args` and `result`, which later ones reject.
         if kind == "tool-call" && !part.has("input") || kind == "tool-result" && !part.has("output") {
             return false;
+        }
+        if kind == LOADED_TOOLS {
+            source.loads_tools = source.sent_as == Some(SentAs::Beside) && self.target.loads_tools();
+            return source.loads_tools;
         }
         if let Some(sent) = source.format() {
             return sent == format;

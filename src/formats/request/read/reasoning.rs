@@ -89,7 +89,7 @@ impl<'a> Reader<'a> {
             || named_by(self.source.body).is_some_and(|name| !Model::named(&name).is_claude());
         match self.target.model.rules.reasoning {
             Reasoning::Unsigned | Reasoning::UnsignedWithCalls => true,
-            Reasoning::RequiredWithCalls => is_anthropic,
+            Reasoning::RequiredWithCalls | Reasoning::RequiredWithTools => is_anthropic,
             _ => is_anthropic && self.target.model.is_unknown() && is_of_other_model(),
         }
     }

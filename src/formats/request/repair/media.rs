@@ -13,12 +13,13 @@ use base64::engine::general_purpose::STANDARD;
 use super::super::arrange::{Arranged, Turn, TurnContent};
 use super::super::block::{Block, MessagePart, Output};
 use super::super::charset::Decoded;
-use super::super::media::{Body, Kind, Media, Undecodable};
+use super::super::media::{Body, EXCEL, Kind, Media, Undecodable};
 use super::super::note::{Change, Notes};
 use super::super::read::{Message, Speaker};
 use crate::Format;
 use crate::fields::literal;
-use crate::json::get_field;
+use crate::files::{MEDIA_TYPE, replaced};
+use crate::json::{Token, get_field, string, tokens};
 use crate::providers::FEW_IMAGES;
 use crate::stored::kind;
 use crate::tokens::image_size;
@@ -49,9 +50,12 @@ pub(super) fn fit<'a>(
     let mut attached = Vec::new();
     each_media(arranged, |at, speaker, piece| {
         let seq = messages[at].seq;
-        notes.dependencies.add_limited(seq);
-        let is_transcoded = transcode(piece, seq, notes);
-        let Block::Media(media) = &mut piece.block else { return is_transcoded };
+        let decoded = transcode(piece, seq, notes);
+        let Block::Media(media) = &mut piece.block else { return true };
+        // A file of text that nothing can displace is reused by the next request, and so decoded only once.
+        if !media.is_text() || limits.documents < usize::MAX {
+            notes.dependencies.add_limited(seq);
+        }
         let kind = media.kind;
         let bytes = media.bytes();
         let side = match &media.body {
@@ -68,14 +72,14 @@ pub(super) fn fit<'a>(
             Kind::Audio | Kind::Video => true,
         };
         if !(is_accepted(media, piece.is_native, speaker, format) && fits) {
-            match media.text() {
+            match decoded.map(|file| media.named(&literal(&file.text))).or_else(|| media.text()) {
                 Some(text) => *piece = MessagePart::made(Block::Text(Cow::Owned(text))),
                 None => replace(piece, seq, Change::UnsupportedMedia, notes),
             }
             return true;
         }
         attached.push(Attached { at, kind, is_large: side > SIDE_OF_MANY_MAX, is_displaced: false });
-        correct_type(piece, speaker, format, seq, notes) || is_transcoded
+        correct_type(piece, speaker, format, seq, notes) || decoded.is_some_and(|file| !file.is_utf8)
     });
     if attached.is_empty() {
         return 0;
@@ -126,22 +130,53 @@ fn each_media<'a>(
     }
 }
 
-/// Converts a file of text to UTF-8, which is all that providers read. Returns whether the part has changed.
-fn transcode<'a>(piece: &mut MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -> bool {
-    let Block::Media(media) = &mut piece.block else { return false };
-    match media.decoded() {
-        None | Some(Ok(Decoded { is_utf8: true, .. })) => return false,
-        Some(Ok(Decoded { text, guess, .. })) => {
-            media.body = Body::Base64(STANDARD.encode(text).into());
-            media.charset = None;
-            piece.is_native = false;
-            if let Some(encoding) = guess {
-                notes.about(seq, Change::GuessedEncoding, encoding);
-            }
+/// Converts a file of text to UTF-8, which is all that providers read, and returns it. `None` for other
+/// media, and if a placeholder has replaced the file.
+fn transcode<'a>(piece: &mut MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -> Option<Decoded> {
+    let Block::Media(media) = &mut piece.block else { return None };
+    let file = match media.decoded()? {
+        Ok(file) => file,
+        Err(Undecodable) => {
+            replace(piece, seq, Change::UndecodableText, notes);
+            return None;
         }
-        Some(Err(Undecodable)) => replace(piece, seq, Change::UndecodableText, notes),
+    };
+    if let Body::Base64(data) = &mut media.body
+        && !file.is_utf8
+    {
+        let in_utf8 = STANDARD.encode(&file.text);
+        if piece.is_native {
+            piece.raw = with_content(&piece.raw, data, &in_utf8, media.charset.as_deref()).into();
+        }
+        *data = in_utf8.into();
+        media.charset = None;
     }
-    true
+    if let Some(encoding) = file.guess {
+        notes.about(seq, Change::GuessedEncoding, encoding);
+    }
+    Some(file)
+}
+
+/// The JSON of a part with the base64 `in_utf8` in place of the `stored` one, and with UTF-8 in place of its
+/// declared `charset`.
+fn with_content(part: &str, stored: &str, in_utf8: &str, charset: Option<&str>) -> String {
+    let relabelled = |media_type: &str| match (media_type.split_once(';'), charset) {
+        (Some((name, parameters)), Some(charset)) => {
+            format!("{name};{}", parameters.replacen(charset, "utf-8", 1))
+        }
+        _ => media_type.to_owned(),
+    };
+    let edits = tokens(part).filter_map(|(name, token)| {
+        let Token::String(at) = token else { return None };
+        let text = string(&part[at.clone()])?;
+        let edited = match text.strip_suffix(stored) {
+            Some(head) if head.is_empty() || head.ends_with(";base64,") => relabelled(head) + in_utf8,
+            _ if MEDIA_TYPE.contains(&name) => relabelled(&text),
+            _ => return None,
+        };
+        Some((at, literal(&edited)))
+    });
+    replaced(part, edits).into_owned()
 }
 
 /// Whether the provider accepts such media from this speaker.
@@ -195,6 +230,9 @@ fn correct_type<'a>(
             if piece.is_native && media.bytes() > 0 && piece.raw.contains("application/octet-stream") =>
         {
             piece.is_native = !media.normalise();
+        }
+        Format::Gemini if piece.is_native && media.is_mislabelled && piece.raw.contains(EXCEL) => {
+            piece.raw = piece.raw.replacen(EXCEL, &mime, 1).into();
         }
         _ => return false,
     }

@@ -31,7 +31,7 @@ pub(super) fn one<'a>(
     notes: &mut Notes<'a>,
 ) {
     let pieces: &mut [MessagePart<'a>] = match content {
-        Content::Text(_) if message.fields.is_empty() => return,
+        Content::Text(_) if message.fields.is_empty() && !target.needs_reasoning_in_all_replies() => return,
         Content::Text(_) => &mut [],
         Content::Pieces(pieces) => pieces,
     };
@@ -71,7 +71,7 @@ fn parts<'a>(
     notes: &mut Notes<'a>,
 ) -> u64 {
     let format = target.format;
-    if format == Format::Bedrock && target.has_no_tools {
+    if format == Format::Bedrock && target.has_tools == Some(false) {
         without_tools::rounds_as_text(&mut arranged.turns, messages, notes);
     }
     if format == Format::Anthropic {

@@ -6,8 +6,8 @@ use std::mem;
 use super::super::Target;
 use super::super::block::{Block, MessagePart, Output};
 use super::super::note::{Change, Notes};
-use super::super::read::Message;
-use super::super::write::{NO_OUTPUT, UNSIGNED};
+use super::super::read::{Message, Speaker};
+use super::super::write::{BLANK_REASONING, NO_OUTPUT, UNSIGNED};
 use crate::Format;
 use crate::family::{Reasoning, Tools};
 use crate::fields::is_blank;
@@ -48,6 +48,7 @@ fn fit_chat<'a>(
         Reasoning::UnsignedWithCalls => &["reasoning_content", "reasoning", "reasoning_details"],
         _ => &["reasoning_content"],
     };
+    let is_required = message.speaker == Speaker::Assistant && target.needs_reasoning_in_all_replies();
     let lacks_reasoning = || own_fields.iter().all(|name| get_field(&message.fields, name).is_none());
     match rules.reasoning {
         Reasoning::Rejected => {
@@ -59,11 +60,10 @@ fn fit_chat<'a>(
                 notes.about(message.seq, Change::RejectedField, name);
             }
         }
-        Reasoning::RequiredWithCalls | Reasoning::UnsignedWithCalls
-            if pieces.iter().any(is_call) && lacks_reasoning() =>
+        Reasoning::RequiredWithCalls | Reasoning::RequiredWithTools | Reasoning::UnsignedWithCalls
+            if (is_required || pieces.iter().any(is_call)) && lacks_reasoning() =>
         {
-            // An empty text counts as missing.
-            message.fields.to_mut().push_str(r#","reasoning_content":" ""#);
+            message.fields.to_mut().push_str(BLANK_REASONING);
         }
         _ => {}
     }

@@ -72,6 +72,57 @@ fn a_text_file_is_sent_in_utf8_or_named() {
 }
 
 #[test]
+fn decoding_changes_nothing_else_of_a_part() {
+    let parts = |data: &str, charset: &str| {
+        let options = json!({"anthropic": {"citations": {"enabled": true}}});
+        let mime = format!("text/csv; charset={charset}");
+        let url = format!("data:text/csv;charset={charset};base64,{data}");
+        let citations = json!({"enabled": true});
+        [
+            (
+                Format::Bedrock,
+                json!({"document": {"format": "csv", "name": "a", "source": {"bytes": data}, "context": "Stock", "citations": citations}}),
+            ),
+            (
+                Format::AiSdk,
+                json!({"type": "file", "mediaType": mime, "data": data, "providerOptions": options}),
+            ),
+            (
+                Format::OpenaiResponses,
+                json!({"type": "input_file", "filename": "a.csv", "file_data": url, "detail": "high"}),
+            ),
+        ]
+    };
+    let stored = parts(&STANDARD.encode(SHIFT_JIS.encode(CSV).0), "Shift_JIS");
+    for ((format, stored), (_, expected)) in stored.into_iter().zip(parts(&STANDARD.encode(CSV), "utf-8")) {
+        let bodies = bodies_of(&[json!({"role": "user", "content": [stored]}).to_string()]);
+        let request = written(&shown(&bodies), format, false).unwrap();
+        assert_eq!(messages(&request)[0]["content"][0], expected);
+    }
+}
+
+#[test]
+fn a_csv_with_the_media_type_of_excel_is_read_and_counted_as_text() {
+    let csv = STANDARD.encode(CSV.repeat(100));
+    let file = |mime: &str, name: &str, data: &str| {
+        let part = json!({"type": "file", "mediaType": mime, "filename": name, "data": data});
+        [json!({"role": "user", "content": [part]}).to_string()]
+    };
+    let count = |file: &[String]| Estimator::parse("gpt-4o").unwrap().measure_stored(&bodies_of(file)[0]);
+    let excel = "application/vnd.ms-excel";
+    let (of_windows, usual) = (file(excel, "a.CSV", &csv), file("text/csv", "a.CSV", &csv));
+    assert_eq!(count(&of_windows), count(&usual));
+    for format in Format::ALL.into_iter().filter(|format| *format != Format::AiSdk) {
+        assert_eq!(sent(&of_windows, format), sent(&usual, format));
+    }
+    for workbook in [file(excel, "a.xls", &csv), file(excel, "a.csv", "0M8R4KGxGuE=")] {
+        assert_eq!(sent(&workbook, Format::OpenaiChat).1, [Change::UnsupportedMedia]);
+    }
+    let of_gemini = json!({"role": "user", "parts": [{"inlineData": {"mimeType": excel, "data": csv}}]});
+    assert!(sent(&[of_gemini.to_string()], Format::Gemini).0.contains(r#""mimeType":"text/csv""#));
+}
+
+#[test]
 fn files_and_calls_of_ai_sdk_4_are_sent_once_and_counted() {
     let attachments = json!([{"name": "a.gif", "contentType": "image/gif", "url": PICTURE}]);
     let asks =

@@ -2,6 +2,7 @@
 
 mod breakpoints;
 mod changed;
+mod encodings;
 mod fallback;
 mod letters;
 mod models;

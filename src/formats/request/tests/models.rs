@@ -19,7 +19,7 @@ pub(super) fn for_model(format: Format, name: &str) -> Target {
 pub(super) fn check_all(shown: &[Shown<'_>]) {
     let shared = [OpenaiChat, OpenaiResponses, Anthropic, AiSdk, Bedrock].map(|format| (format, "smart"));
     let known = [(OpenaiChat, "mistral"), (OpenaiChat, "qwen")];
-    if let Ok(request) = written(shown, Target { has_no_tools: true, ..Bedrock.into() }, false) {
+    if let Ok(request) = written(shown, Target { has_tools: Some(false), ..Bedrock.into() }, false) {
         assert_eq!(rules::broken(Bedrock, &request), [""; 0], "{request:#}");
         assert_eq!(
             rules::count(&request, "toolUse") + rules::count(&request, "toolResult"),
@@ -192,10 +192,42 @@ fn a_call_of_another_model_gets_the_fields_that_the_next_one_requires() {
 }
 
 #[test]
+fn deepseek_gets_reasoning_content_in_every_reply_if_the_call_has_tools() {
+    let thinking = json!({"role": "assistant", "content": "No.", "reasoning_content": "Hm."});
+    let sent = [user_message(), said("assistant", json!("Yes.")), user_message(), thinking, user_message()];
+    for (name, has_tools, blank) in [
+        ("deepseek-v4-pro", Some(true), json!(" ")),
+        ("deepseek-v4-pro", Some(false), Value::Null),
+        ("deepseek-v4-pro", None, Value::Null),
+        ("deepseek-r1:8b", Some(true), Value::Null),
+        ("deepseek-v3-0324", Some(true), Value::Null),
+        ("kimi-k3", Some(true), Value::Null),
+    ] {
+        let request = asked(&sent, Target { has_tools, ..for_model(OpenaiChat, name) });
+        let fields = Value::from_iter(request.iter().map(|message| message["reasoning_content"].clone()));
+        assert_eq!(fields, json!([null, blank, null, "Hm.", null]), "{name}");
+    }
+}
+
+#[test]
+fn a_system_message_that_only_loads_tools_goes_to_no_model_that_rejects_it() {
+    let loads = json!({"role": "system", "tools": [{"type": "function", "function": {"name": "see"}}]});
+    let sent = [said("system", json!("Be brief.")), loads.clone(), user_message(), loads];
+    for name in ["kimi-k3", "smart", ""] {
+        assert_eq!(asked(&sent, for_model(OpenaiChat, name)), sent, "{name}");
+    }
+    for (format, name) in [(OpenaiChat, "kimi-k2.6"), (OpenaiChat, "gpt-5.5"), (Anthropic, "kimi-k3")] {
+        let target = for_model(format, name);
+        assert_eq!(asked(&sent, target), asked(&[sent[0].clone(), user_message()], target), "{name}");
+        assert_eq!(changes(&shown(&bodies(&sent)), target), [2, 4].map(|seq| (seq, Change::ForeignPart)));
+    }
+}
+
+#[test]
 fn bedrock_gets_tool_rounds_as_text_if_the_call_has_no_tools() {
     let [call, result] = tool_round(json!({}));
     let sent = [user_message(), call, result, said("assistant", json!("So.")), user_message()];
-    let request = asked(&sent, Target { has_no_tools: true, ..Bedrock.into() });
+    let request = asked(&sent, Target { has_tools: Some(false), ..Bedrock.into() });
     let texts = ["Well?", "[tool call: see]\n{}", "[result of see]", "41"].map(|text| json!({"text": text}));
     assert_eq!(request[0], said("user", json!(texts)));
     assert_eq!(request.len(), 3);
