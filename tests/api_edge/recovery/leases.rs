@@ -5,7 +5,7 @@ use std::cell::Cell;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{CLAUDE, Chat, history, linked, long_history, text, thinking, user};
+use super::{CLAUDE, Chat, fresh, history, linked, long_history, text, thinking, user};
 
 const PROBING: &str = "format=anthropic&model=claude-opus-5-5&probe=true&probe_in_turn=true";
 
