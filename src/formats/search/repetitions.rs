@@ -22,28 +22,34 @@ const MARGIN_BYTES: usize = 6 * CHUNK_LETTERS;
 
 /// `passages` begins with the best.
 pub(super) fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[Text<'_>]) -> Vec<Passage> {
-    // Of the passages that keep their ranks: how many have each triple, and their words with the margins.
-    let mut counts = BTreeMap::<u64, usize>::new();
-    let mut better = Vec::<String>::new();
-    let (mut kept, repeated): (Vec<_>, Vec<_>) = passages.partition(|Passage { text, bytes }| {
-        let text = texts[*text].text;
-        let own = wording(text, bytes.clone());
+    let passages = Vec::from_iter(passages);
+    // For each triple, the positions of the passages that have it and keep their ranks.
+    let mut owners = BTreeMap::<u64, Vec<usize>>::new();
+    let mut is_new = |at: usize| {
+        let Passage { text, bytes } = &passages[at];
+        let own = wording(texts[*text].text, bytes.clone());
         let triples = triples(&own);
-        let resembles = |passages: usize| {
-            let shared =
-                triples.iter().filter(|triple| counts.get(triple).is_some_and(|count| *count >= passages));
-            3 * shared.count() > triples.len()
+        let shared = Vec::from_iter(triples.iter().filter_map(|triple| owners.get(triple)));
+        let resembles =
+            |count: usize| 3 * shared.iter().filter(|of| of.len() >= count).count() > triples.len();
+        let is_in_better = || {
+            let similar = BTreeSet::from_iter(shared.iter().copied().flatten());
+            similar.into_iter().any(|other| with_margins(&passages[*other], texts).contains(&own))
         };
-        if resembles(VARIANTS_MAX) || resembles(1) && better.iter().any(|other| other.contains(&own)) {
+        if resembles(VARIANTS_MAX) || resembles(1) && is_in_better() {
             return false;
         }
-        triples.into_iter().for_each(|triple| *counts.entry(triple).or_default() += 1);
-        let start = text.floor_char_boundary(bytes.start.saturating_sub(MARGIN_BYTES));
-        better.push(wording(text, start..text.floor_char_boundary(bytes.end + MARGIN_BYTES)));
+        triples.into_iter().for_each(|triple| owners.entry(triple).or_default().push(at));
         true
-    });
-    kept.extend(repeated);
-    kept
+    };
+    let (new, repeated): (Vec<_>, Vec<_>) = (0..passages.len()).partition(|at| is_new(*at));
+    new.into_iter().chain(repeated).map(|at| passages[at].clone()).collect()
+}
+
+fn with_margins(Passage { text, bytes }: &Passage, texts: &[Text<'_>]) -> String {
+    let text = texts[*text].text;
+    let start = text.floor_char_boundary(bytes.start.saturating_sub(MARGIN_BYTES));
+    wording(text, start..text.floor_char_boundary(bytes.end + MARGIN_BYTES))
 }
 
 /// A part of a text, with single spaces. Line breaks mark where the text begins and ends, so that a statement
