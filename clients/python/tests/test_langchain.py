@@ -46,6 +46,7 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command
+from pydantic import Field
 from support import assistant, until, user
 
 APPROVE = Command(resume={"decisions": [{"type": "approve"}]})
@@ -745,3 +746,29 @@ def test_each_run_checks_the_owner_once(fastpaca, proxy, streams):
         shop.will(calls("pay"))
         shop.reply("Pay.").wait() if streams else shop.ask("Pay.")
         assert [at for at, line in enumerate(requests) if line.split()[:2] == ["GET", "/v1/conversations/chat"]] == [0]
+
+
+def test_a_rejected_cache_breakpoint_is_left_out_from_then_on(fastpaca):
+    class RejectedError(Exception):
+        status_code = 400
+
+    class Claude(Scripted):
+        model: str = "claude-sonnet-5-5"
+        model_kwargs: dict = Field(default_factory=dict)
+        _llm_type = property(lambda self: "anthropic-chat")
+
+        def pieces(self, messages):
+            marks.append("cache_control" in self.model_kwargs)
+            if marks[-1]:
+                raise RejectedError("The field cache_control is not known here.")
+            return super().pieces(messages)
+
+    marks = []
+    agent = create_agent(
+        Claude(script=[], inputs=[]), middleware=[FastpacaMiddleware(fastpaca, context_tokens=100_000)]
+    )
+    for _ in range(4):
+        marks.clear()
+        agent.invoke({"messages": ["Hello."]}, {"configurable": {"thread_id": "chat"}})
+    # The turns before it were probes.
+    assert marks == [False]
