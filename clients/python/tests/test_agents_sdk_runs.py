@@ -500,3 +500,25 @@ async def test_a_reply_has_its_id_only_together_with_its_reasoning(session, chat
     await session.run(shop.agent, "Three?", run_config=config)
     sent = shop.model.last_call.input
     assert [item["id"] for item in sent if "id" in item] == expected and sum("role" in item for item in sent) == 5
+
+
+async def test_a_rejected_cache_breakpoint_is_left_out_from_then_on(async_fastpaca):
+    class RejectedError(Exception):
+        status_code = 400
+
+    def respond(call):
+        marks.append(bool(call.model_settings.extra_args["cache_control_injection_points"]))
+        if marks[-1]:
+            raise RejectedError("The field cache_control is not known here.")
+        return [assistant_message("Done.")]
+
+    class LitellmModel(ScriptedModel):
+        model = "anthropic/claude-sonnet-5-5"
+
+    marks = []
+    agent = Agent("shop", model=LitellmModel([ModelStep.respond(respond)] * 20))
+    for _ in range(4):
+        marks.clear()
+        await FastpacaSession("chat", async_fastpaca, context_tokens=100_000).run(agent, "Hello.")
+    # The turns before it were probes.
+    assert marks == [False]

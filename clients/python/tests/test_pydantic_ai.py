@@ -14,6 +14,7 @@ from fastpaca.pydantic_ai._run import Recorder
 from pydantic_ai import Agent, DeferredToolRequests, DeferredToolResults, ToolReturn, UsageLimitExceeded, UsageLimits
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import AbstractCapability, Hooks, ModelFallback, ProcessHistory
+from pydantic_ai.exceptions import ModelHTTPError
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 from pydantic_ai.ui.vercel_ai import VercelAIAdapter
 
@@ -615,3 +616,24 @@ async def test_what_a_hook_enqueues_in_a_further_call_stays_out_of_the_run(fastp
     assert len(steps) > len(shop.inputs)
     # Each model request before the reply has enqueued it once.
     assert str(shop.inputs[-1]).count("Be brief.") <= (await shop.log()).count("Be brief.") == 1 + len(script)
+
+
+def test_a_rejected_cache_setting_is_left_out_from_then_on(fastpaca):
+    async def note(ctx, request):
+        marks.append("cache" in (request.model_settings or {}))
+        return request
+
+    def respond(messages, info):
+        if marks[-1]:
+            raise ModelHTTPError(400, "claude", "The field cache_control is not known here.")
+        return m.ModelResponse([m.TextPart("Done.")])
+
+    marks = []
+    model = FunctionModel(respond, model_name="claude-sonnet-5-5")
+    history = FastpacaHistory(fastpaca, context_tokens=100_000)
+    agent = Agent(model, capabilities=[history, Hooks(prepare_model_request=note)])
+    for _ in range(4):
+        marks.clear()
+        agent.run_sync("Hello.", conversation_id="chat")
+    # The turns before it were probes.
+    assert marks == [False]
