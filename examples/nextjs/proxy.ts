@@ -1,4 +1,4 @@
-// Makes each browser a user. Replace this and `currentUser` with your own login.
+// Makes each browser a user. Replace this and `currentOwner` with your own login.
 
 import { type NextRequest, NextResponse } from "next/server";
 

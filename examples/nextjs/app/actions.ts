@@ -2,9 +2,10 @@
 
 import { refresh } from "next/cache";
 
-import { fp, storedId } from "@/lib/chats";
+import { currentOwner, fp } from "@/lib/chats";
 
 export async function eraseChat(id: string): Promise<void> {
-  await fp.erase(await storedId(id));
+  const owned_by = await currentOwner();
+  if (owned_by) await fp.conversation(id, { owned_by }).erase();
   refresh();
 }

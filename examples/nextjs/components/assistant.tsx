@@ -4,7 +4,11 @@
 
 import { useAISDKRuntime } from "@assistant-ui/ai-sdk";
 import { AssistantRuntimeProvider } from "@assistant-ui/react";
-import { isTextUIPart, lastAssistantMessageIsCompleteWithApprovalResponses, type UIMessage } from "ai";
+import {
+  lastAssistantMessageIsCompleteWithApprovalResponses,
+  lastAssistantMessageIsCompleteWithToolCalls,
+  type UIMessage,
+} from "ai";
 import type { Branches } from "fastpaca/ai-sdk";
 import { useStoredChat } from "fastpaca/react";
 import { useRouter } from "next/navigation";
@@ -12,8 +16,9 @@ import { type ReactNode, useEffect, useState } from "react";
 
 import { eraseChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
-import { inWords } from "@/lib/errors";
+import { locate } from "@/lib/locate";
 
+import { Problems } from "./problems";
 import { Sidebar } from "./sidebar";
 import { Thread } from "./thread";
 
@@ -31,7 +36,13 @@ export function Assistant({
   const chat = useStoredChat({
     id,
     stored,
-    sendAutomaticallyWhen: lastAssistantMessageIsCompleteWithApprovalResponses,
+    post: "new",
+    sendAutomaticallyWhen: (state) =>
+      lastAssistantMessageIsCompleteWithToolCalls(state) || lastAssistantMessageIsCompleteWithApprovalResponses(state),
+    onToolCall({ toolCall: { toolName, toolCallId } }): void {
+      if (toolName === "locate")
+        void locate().then((output) => chat.addToolOutput({ tool: toolName, toolCallId, output }));
+    },
     onLoad(tree, { isChanged }): void {
       // After a regenerate that failed, assistant-ui has dropped the earlier replies.
       if (!isChanged && runtime.thread.export().messages.length >= tree.messages.length) return;
@@ -56,8 +67,8 @@ export function Assistant({
   }, [isStreaming, router]);
 
   const runtime = useAISDKRuntime(
-    // assistant-ui would make a message of each error, and count that as a version.
-    { ...chat, messages, status, error: undefined },
+    // assistant-ui would make a message of each error, and count that as a version. A stop that fails is `pending`.
+    { ...chat, messages, status, error: undefined, stop: () => chat.stop().catch(() => {}) },
     {
       messageRepository: loaded,
       adapters: {
@@ -76,19 +87,10 @@ export function Assistant({
     },
   );
 
-  // The text of a rejected message returns to the composer.
-  const unsent = chat.unsent.flatMap(({ parts }) => parts.filter(isTextUIPart).map(({ text }) => text)).join("\n");
-  useEffect(() => {
-    if (unsent) runtime.thread.composer.setText(unsent);
-  }, [unsent, runtime]);
-
   return (
     <AssistantRuntimeProvider runtime={runtime}>
       <Sidebar />
-      <Thread
-        error={chat.error && inWords(chat.error)}
-        onRetry={chat.messages.at(-1)?.role === "user" ? () => void chat.regenerate() : undefined}
-      />
+      <Thread problems={<Problems chat={chat} />} />
     </AssistantRuntimeProvider>
   );
 }

@@ -1,5 +1,6 @@
 import {
   ActionBarPrimitive as Actions,
+  AttachmentPrimitive as Attachment,
   BranchPickerPrimitive as Branch,
   ComposerPrimitive as Composer,
   MessagePrimitive as Message,
@@ -11,12 +12,15 @@ import type { ReactNode } from "react";
 import { Icon } from "./icon";
 
 // An image would make the browser fetch whatever URL the model names.
-const Markdown = (): ReactNode => <MarkdownTextPrimitive className="text" disallowedElements={["img"]} />;
+const Markdown = (): ReactNode => (
+  <MarkdownTextPrimitive className="text" containerProps={{ dir: "auto" }} disallowedElements={["img"]} />
+);
 
 export function UserMessage(): ReactNode {
   return (
     <Message.Root className="message user">
-      <div className="text">
+      <Message.Attachments>{() => <Attached />}</Message.Attachments>
+      <div className="text" dir="auto">
         <Message.Parts />
       </div>
       <Actions.Root className="actions" hideWhenRunning>
@@ -26,6 +30,14 @@ export function UserMessage(): ReactNode {
         <Versions />
       </Actions.Root>
     </Message.Root>
+  );
+}
+
+export function Attached(): ReactNode {
+  return (
+    <Attachment.Root className="attached">
+      <Attachment.Name />
+    </Attachment.Root>
   );
 }
 

@@ -4,7 +4,7 @@ import type { ReactNode } from "react";
 import { useFallbackFocus } from "@/lib/focus";
 
 import { Icon } from "./icon";
-import { AssistantMessage, EditedMessage, UserMessage } from "./messages";
+import { AssistantMessage, Attached, EditedMessage, UserMessage } from "./messages";
 
 const SUGGESTIONS = [
   "Plan a day in Lisbon",
@@ -13,7 +13,7 @@ const SUGGESTIONS = [
   "Count, while I reload the page",
 ];
 
-export function Thread({ error, onRetry }: { error?: string; onRetry?: () => void }): ReactNode {
+export function Thread({ problems }: { problems: ReactNode }): ReactNode {
   const input = useFallbackFocus();
   return (
     <ThreadPrimitive.Viewport className="thread" role="main">
@@ -39,17 +39,12 @@ export function Thread({ error, onRetry }: { error?: string; onRetry?: () => voi
         }
       </ThreadPrimitive.Messages>
       <ThreadPrimitive.ViewportFooter className="footer">
-        {error && (
-          <div className="error" role="alert">
-            {error}
-            {onRetry && (
-              <button className="secondary" onClick={onRetry}>
-                Try again
-              </button>
-            )}
-          </div>
-        )}
+        {problems}
         <Composer.Root className="composer">
+          <Composer.AddAttachment className="icon round" aria-label="Attach">
+            <Icon name="add" />
+          </Composer.AddAttachment>
+          <Composer.Attachments>{() => <Attached />}</Composer.Attachments>
           <Composer.Input dir="auto" ref={input} aria-label="Message" placeholder="Ask about a trip" autoFocus />
           <AuiIf condition={({ thread }) => !thread.isRunning}>
             <Composer.Send className="primary round" aria-label="Send">

@@ -13,6 +13,12 @@ export const agent = new ToolLoopAgent({
       inputSchema: z.object({ city: z.string() }),
       execute: () => "Sunny, 24 °C",
     }),
+    // The page runs this one.
+    locate: tool({
+      description: "The user's latitude and longitude",
+      inputSchema: z.object({}),
+      outputSchema: z.string(),
+    }),
     book_hotel: tool({
       description: "Books a hotel room, and charges the user's card",
       inputSchema: z.object({ city: z.string(), nights: z.number() }),

@@ -1,28 +1,43 @@
-// A chat's ID in Fastpaca begins with that of its user, so no request can name another user's chat.
+// Each chat has its user in its metadata. `owned_by` checks that key, and the list of chats filters by it.
 
-import { Fastpaca } from "fastpaca";
+import { Fastpaca, Refused } from "fastpaca";
 import { cookies } from "next/headers";
-import { notFound } from "next/navigation";
 
 export const fp = new Fastpaca();
+
+const LISTED_MAX = 100;
+
+export type Owner = { user: string };
 
 export interface Listed {
   id: string;
   title: string;
 }
 
-async function currentUser(): Promise<string> {
-  const user = (await cookies()).get("user")?.value ?? "";
-  return /^[0-9a-f-]{36}$/.test(user) ? user : notFound();
+/** `undefined` if nobody is signed in. */
+export async function currentOwner(): Promise<Owner | undefined> {
+  const user = (await cookies()).get("user")?.value;
+  return user ? { user } : undefined;
 }
 
-export async function storedId(id: string): Promise<string> {
-  return `${await currentUser()}/${id}`;
+/** Runs a route for the signed-in user. Another user's chat is not found. */
+export async function asUser(route: (owned_by: Owner) => Promise<Response>): Promise<Response> {
+  const owner = await currentOwner();
+  if (owner === undefined) return new Response("signed_out", { status: 401 });
+  const response = await route(owner).catch((error) => {
+    if (error instanceof Refused) return new Response(error.code, { status: error.status });
+    throw error;
+  });
+  return response.status === 403 ? new Response("not_found", { status: 404 }) : response;
 }
 
-/** The user's newest chats. */
+/** The user's newest chats. With `FASTPACA_INDEXED_METADATA=user`, the server reads no others. */
 export async function listChats(): Promise<Listed[]> {
-  const prefix = await storedId("");
-  const { conversations } = await fp.conversationPage({ prefix, order: "updated" });
-  return conversations.map(({ id, metadata }) => ({ id: id.slice(prefix.length), title: metadata.title }));
+  const metadata = await currentOwner();
+  const chats: Listed[] = [];
+  if (metadata === undefined) return chats;
+  for await (const chat of fp.conversations({ metadata, order: "updated" })) {
+    if (chats.push({ id: chat.id, title: chat.metadata.title }) === LISTED_MAX) break;
+  }
+  return chats;
 }

@@ -1,7 +1,8 @@
 // Says in words why a request has failed. The route responds with the code of Fastpaca's error.
 
 const WORDS: Record<string, string> = {
-  moved_on: "This chat has changed in another tab. Please send your message again.",
+  signed_out: "You are signed out. Please reload the page.",
+  moved_on: "This chat has changed in another tab.",
   replying: "Another tab is still getting a reply. Please send your message again when it has ended.",
   over_budget: "This message is too long for the model.",
   too_large: "This message is too large to store.",

@@ -15,6 +15,13 @@ const PLANS = [
   "1. **Morning:** the old town, before the crowds\n2. **Noon:** lunch at the market\n3. **Evening:** sunset from the highest hill",
   "1. **Morning:** coffee by the river\n2. **Noon:** one museum, slowly\n3. **Evening:** dinner where the menu has no pictures",
 ];
+const AFTER_TOOL: Record<string, string> = {
+  weather: "Tomorrow is a good day to be outside.",
+  book_hotel: "Your room is booked.",
+  locate:
+    "Walk in any direction for ten minutes, take the first street that leads uphill, and stop at the second café.",
+};
+const BEFORE_LOCATE = "That depends on where you are. Your browser knows that better than I do, so I will ask it now.";
 let plans = 0;
 
 export const scripted = new MockLanguageModelV4({ modelId: "scripted" });
@@ -27,8 +34,7 @@ function replyTo(prompt: Call["prompt"]): Part[] {
   const last = prompt.at(-1);
   const result = last?.role === "tool" ? last.content.find((part) => part.type === "tool-result") : undefined;
   if (result?.output.type === "execution-denied") return say("All right, I have booked nothing.");
-  if (result)
-    return say(result.toolName === "weather" ? "Tomorrow is a good day to be outside." : "Your room is booked.");
+  if (result) return say(AFTER_TOOL[result.toolName]);
 
   const asked = prompt
     .filter((message) => message.role === "user")
@@ -37,6 +43,7 @@ function replyTo(prompt: Call["prompt"]): Part[] {
   const city = [...asked.join(" ").matchAll(/ in (\p{Lu}\p{L}+)/gu)].at(-1)?.[1] ?? "Lisbon";
   if (/weather/i.test(text)) return call("weather", { city });
   if (/book/i.test(text)) return call("book_hotel", { city, nights: 2 });
+  if (/nearby/i.test(text)) return [...say(BEFORE_LOCATE).slice(0, -1), ...call("locate", {})];
   if (/count/i.test(text)) return say(Array.from({ length: 5_000 }, (_, at) => at + 1).join(", "));
   return say(`Here is a day in ${city}:\n\n${PLANS[plans++ % PLANS.length]}`);
 }

@@ -1,5 +1,6 @@
 """What a user does on the page, in Chromium. After each step, a reload must show the same."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -8,14 +9,14 @@ from pathlib import Path
 
 import pytest
 from fastpaca import Fastpaca
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import Error, expect, sync_playwright
 
 expect.set_options(timeout=30_000)
 
 
 @pytest.fixture(scope="module")
 def server():
-    with Fastpaca.embedded() as server:
+    with Fastpaca.embedded(indexed_metadata="user") as server:
         yield server
 
 
@@ -98,8 +99,10 @@ def test_the_list_has_a_users_chats_and_erases_them(page, browser, server):
 
     with browser.new_context() as stranger:
         other = stranger.new_page()
-        load(other, lambda: other.goto(page.url))
-        expect(other.locator(".message, .chat")).to_have_count(0)
+        route = page.url.replace("/chat/", "/api/chat/")
+        assert stranger.request.get(route).status == 401
+        assert other.goto(page.url).status == 404
+        assert stranger.request.get(route).status == 404
 
     page.once("dialog", lambda dialog: dialog.dismiss())
     button(page, "Erase").last.click()
@@ -142,8 +145,8 @@ def test_a_second_tab_follows_and_a_stale_one_rewinds_nothing(page):
     expect(second.locator(".error")).to_contain_text("changed in another tab")
     second.unroute_all()
     shows(second, "Rome", "Evening", "Book", "is booked", "weather", "good day")
-    expect(second.get_by_label("Message", exact=True)).to_have_value("Never mind")
-    button(second, "Send").click()
+    expect(second.locator(".unsent")).to_contain_text("Never mind")
+    button(second, "Send again").click()
     shows(page, "Rome", "Evening", "Book", "is booked", "weather", "good day", "Never mind", "Evening")
 
 
@@ -204,6 +207,113 @@ def test_requests_that_fail_leave_no_versions_and_the_keyboard_keeps_its_focus(p
     fail_twice("Plan a day in Lisbon", "Lisbon", "Evening", versions=[])
     fail_twice("Regenerate", "Lisbon", "Evening", versions=["2 / 2"])
     press("Previous version")
+
+
+def test_a_photo_is_uploaded_once_and_each_paragraph_has_its_own_direction(page):
+    with page.expect_file_chooser() as choosing:
+        button(page, "Attach").click()
+    choosing.value.set_files(Path(__file__).parents[1] / "screenshot.png")
+    send(page, "A day in Cairo\nأريد فندق Hilton قرب النيل")
+    keeps(page, "screenshot.png.*Cairo", "Evening")
+    left_of = """(text, word) => {
+        const node = document.createTreeWalker(text, NodeFilter.SHOW_TEXT).nextNode();
+        const range = new Range(), at = node.data.indexOf(word);
+        range.setStart(node, at), range.setEnd(node, at + word.length);
+        return range.getBoundingClientRect().left;
+    }"""
+    text = page.locator(".user .text")
+    assert text.evaluate(left_of, "أريد") > text.evaluate(left_of, "Hilton") > text.evaluate(left_of, "النيل")
+    with page.expect_request(lambda it: it.method == "POST") as posted:
+        send(page, "And the weather?")
+    assert len(posted.value.post_data) < 1_000
+
+
+# The test sees each run of the page's tool, and says when it ends.
+GEOLOCATION = """navigator.geolocation.getCurrentPosition = async (found) => {
+    while (!(await mayLocate(window.run ??= Math.random()))) await new Promise((wake) => setTimeout(wake, 100));
+    window.run = undefined;
+    found({ coords: { latitude: 59.9, longitude: 10.7 } });
+}"""
+STAGES = ["upload", "reply", "tool", "result", "second reply"]
+ABSENCES = ["offline", "frozen", "another chat", "reload"]
+# Each stage meets one absence, unless `EVERY_ABSENCE` is set.
+INTERRUPTIONS = [
+    (stage, absence)
+    for at, stage in enumerate(STAGES)
+    for absence in (ABSENCES if "EVERY_ABSENCE" in os.environ else [ABSENCES[at % len(ABSENCES)]])
+]
+
+
+@pytest.mark.parametrize("stage, absence", INTERRUPTIONS)
+def test_a_tab_that_was_away_ends_with_the_transcript_and_runs_its_tool_once(page, stage, absence):
+    runs, held = set(), []
+    holds = {"tool": stage == "tool", "post": {"upload": 1, "result": 2}.get(stage, 0)}
+
+    def may_locate(source, run):
+        runs.add((source["page"], run))
+        return not holds["tool"]
+
+    def post(route):
+        holds["post"] -= 1
+        held.append(route) if holds["post"] == 0 else route.continue_()
+
+    def release():
+        holds["tool"] = False
+        for route in held:
+            with contextlib.suppress(Error):  # A reload has ended the request.
+                route.abort() if absence == "offline" else route.continue_()
+
+    page.context.expose_binding("mayLocate", may_locate)
+    page.context.add_init_script(GEOLOCATION)
+    send(page, "A day in Oslo")
+    keeps(page, "Oslo", "Evening")
+    second = page.context.new_page()
+    load(second, lambda: second.goto(page.url))
+    page.route("**/api/chat", post)
+    send(page, "What is nearby?")
+    if stage.endswith("reply"):
+        words = "That depends" if stage == "reply" else "Walk in"
+        page.wait_for_function("(words) => document.body.innerText.includes(words)", arg=words)
+    while not (stage.endswith("reply") or held or (stage == "tool" and runs)):
+        page.wait_for_timeout(50)
+
+    with away(page, absence):
+        release()
+        # The other tab shows how far the turn gets without this one.
+        if stage != "upload" or absence in ("frozen", "another chat"):
+            expect(second.locator(".message").last).to_contain_text("café" if stage == "second reply" else "locate")
+    if stage == "upload" and absence in ("offline", "reload"):
+        button(page, "Try again" if absence == "offline" else "Send again").click()
+
+    for tab in (page, second):
+        shows(tab, "Oslo", "Evening", "nearby", "ask it now.*59.9, 10.7.*second café")
+        expect(tab.locator(".error")).to_have_count(0)
+    # Only a reload ends a tool that is running, which then begins again.
+    assert [tab for tab, _ in runs] == [page] * (2 if (stage, absence) == ("tool", "reload") else 1)
+
+
+@contextlib.contextmanager
+def away(page, absence):
+    session = page.context.new_cdp_session(page)
+    network = {"latency": 0, "downloadThroughput": -1, "uploadThroughput": -1}
+    if absence == "offline":
+        session.send("Network.enable")
+        session.send("Network.emulateNetworkConditions", {"offline": True, **network})
+        yield
+        session.send("Network.emulateNetworkConditions", {"offline": False, **network})
+    elif absence == "frozen":
+        session.send("Page.setWebLifecycleState", {"state": "frozen"})
+        yield
+        session.send("Page.setWebLifecycleState", {"state": "active"})
+    elif absence == "another chat":
+        load(page, button(page, "New chat").click)
+        yield
+        button(page, "A day in Oslo").click()
+    else:
+        url = page.url
+        page.goto("about:blank")
+        yield
+        page.goto(url)
 
 
 @pytest.mark.skipif("SCREENSHOT" not in os.environ, reason="takes the README's picture")

@@ -1,31 +1,24 @@
-import { createUIMessageStreamResponse, toUIMessageStream } from "ai";
-import { Refused } from "fastpaca";
+import { createUIMessageStreamResponse, isTextUIPart, toUIMessageStream } from "ai";
 import { turn } from "fastpaca/ai-sdk";
 import { after } from "next/server";
 
 import { agent } from "@/lib/agent";
-import { fp, storedId } from "@/lib/chats";
+import { asUser, fp } from "@/lib/chats";
 
-export async function POST(req: Request): Promise<Response> {
-  const body = await req.json();
-  try {
-    const { request, save, done } = await turn(
-      fp,
-      { ...body, id: await storedId(body.id) },
-      {
-        agent,
-        context_tokens: 128_000,
-        // assistant-ui edits and changes branches by dropping messages. Those stay in the log, as a branch.
-        // The page's `seen` keeps a stale tab from doing the same.
-        rewind: true,
-        // A chat that has a title keeps it.
-        metadata: { title: String(body.messages?.[0]?.parts?.[0]?.text ?? "New chat").slice(0, 80) },
-      },
-    );
+export function POST(req: Request): Promise<Response> {
+  return asUser(async (owned_by) => {
+    const body = await req.json();
+    const { request, save, done } = await turn(fp, body, {
+      agent,
+      owned_by,
+      context_tokens: 128_000,
+      // assistant-ui edits and changes branches by dropping messages. Those stay in the log, as a branch.
+      // The page's `seen` keeps a stale tab from doing the same.
+      rewind: true,
+      // A chat that has a title keeps it.
+      metadata: { title: String(body.messages?.[0]?.parts?.find(isTextUIPart)?.text ?? "New chat").slice(0, 80) },
+    });
     after(done);
     return createUIMessageStreamResponse({ stream: save(async () => toUIMessageStream(await agent.stream(request))) });
-  } catch (error) {
-    if (error instanceof Refused) return new Response(error.code, { status: error.status });
-    throw error;
-  }
+  });
 }

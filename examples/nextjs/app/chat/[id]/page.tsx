@@ -1,12 +1,18 @@
 import type { UIMessage } from "ai";
+import { Refused } from "fastpaca";
 import { branches } from "fastpaca/ai-sdk";
+import { notFound } from "next/navigation";
 import type { ReactNode } from "react";
 
 import { Assistant } from "@/components/assistant";
-import { fp, listChats, storedId } from "@/lib/chats";
+import { currentOwner, fp, listChats } from "@/lib/chats";
 
 export default async function Chat({ params }: PageProps<"/chat/[id]">): Promise<ReactNode> {
   const { id } = await params;
-  const [stored, chats] = await Promise.all([branches<UIMessage>(fp, await storedId(id)), listChats()]);
+  const owned_by = (await currentOwner()) ?? notFound();
+  const [stored, chats] = await Promise.all([branches<UIMessage>(fp, id, { owned_by }), listChats()]).catch((error) => {
+    if (error instanceof Refused && error.code === "not_owner") notFound();
+    throw error;
+  });
   return <Assistant key={id} id={id} stored={stored} chats={chats} />;
 }

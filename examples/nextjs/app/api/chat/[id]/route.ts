@@ -1,10 +1,12 @@
 import { branches, serveChat } from "fastpaca/ai-sdk";
 
-import { fp, storedId } from "@/lib/chats";
+import { asUser, fp } from "@/lib/chats";
 
 /** Lets the page catch up with other tabs, and resume or stop the open reply. */
 async function serve(req: Request, { params }: RouteContext<"/api/chat/[id]">): Promise<Response> {
-  return serveChat(fp, await storedId((await params).id), req, { load: branches });
+  const { id } = await params;
+  // On a host that bills by duration, leave out `wait_seconds`. The page then polls.
+  return asUser((owned_by) => serveChat(fp, id, req, { owned_by, load: branches, wait_seconds: 25 }));
 }
 
 export { serve as DELETE, serve as GET };
