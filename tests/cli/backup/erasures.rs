@@ -121,8 +121,8 @@ async fn texts(server: &Process, id: &str) -> Vec<String> {
 /// The first cluster is lost. Its successor is restored without the list, and reuses an ID and seqs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_reaches_only_what_was_destroyed() {
-    let dirs = [(); 4].map(|()| test_dir());
-    let [first, second, third, fourth] = [0, 1, 2, 3].map(|at| small_node(&dirs[at]).start().unwrap());
+    let dirs = [(); 5].map(|()| test_dir());
+    let [first, second, third, fourth, fifth] = dirs.each_ref().map(|dir| small_node(dir).start().unwrap());
     let [monday, tuesday, list, old_list, inherited] =
         ["monday", "tuesday", "list", "old-list", "inherited"].map(|name| dirs[0].path().join(name));
     let client = Client::of(&first);
@@ -186,6 +186,11 @@ async fn a_list_reaches_only_what_was_destroyed() {
     assert!(said.contains("waiting: its 1 queued messages are withdrawn"), "{said}");
     restore_with(&fourth, &tuesday, &[]);
     assert_eq!(texts(&fourth, "visitor").await, ["a second visit"]);
+
+    // The versions of an ID in doubt continue, so the list does not reach its next conversation.
+    restore_with(&fifth, &monday, &[&old_list]);
+    let next = Client::of(&fifth).put("/v1/conversations/erased", &json!({})).await.expect(201);
+    assert_eq!(next.json["version"], 2);
 }
 
 /// Each generation of an ID has its own identity, so the newest erasure does not stand for the others.

@@ -81,6 +81,9 @@ pub(super) async fn run(
     let (is_empty, missing) = check_contents(&client, chain, &mut erased, &mut survey).await?;
     // Checked only now, because the survey says where a backup is damaged.
     let undone = erased.undone(&restored_from?);
+    for id in survey.expired.iter().chain(survey.rejected.keys()).chain(missing.conversations.keys()) {
+        erased.pass_over(&ConversationId::parse(id).map_err(|error| error.to_string())?);
+    }
     erased.bequeath(&client).await?;
     let target = Arc::new(Target { client, erased });
     let mut senders = Vec::new();

@@ -11,7 +11,7 @@ use super::reach::{Erased, Source};
 use crate::cli::client::Client;
 use crate::cli::operator::restoring::PATH;
 use crate::clock::now_ms;
-use crate::conversation::{MAX_RESTORED_ERASURES, RestoredErasure, RestoredErasures};
+use crate::conversation::{ConversationId, MAX_RESTORED_ERASURES, RestoredErasure, RestoredErasures};
 
 /// A backup fails if its cluster lacks erasures from after its beginning. It may be taken on a machine whose
 /// clock is behind by so much.
@@ -21,6 +21,17 @@ impl Erased {
     /// Notes that what was erased up to this time may be missing.
     pub(in crate::cli) fn lack_until(&mut self, at_ms: u64) {
         self.forgotten_ms = self.forgotten_ms.max(at_ms);
+    }
+
+    /// Notes that a conversation is not restored, although it was not erased. Its ID begins at version 0
+    /// again, so a redaction without an identity would reach the next conversation.
+    pub(in crate::cli) fn pass_over(&mut self, id: &ConversationId) {
+        for erasure in Vec::from_iter(self.after(id, 0).map(|(erasure, _)| *erasure)) {
+            if erasure.seq > 0 && erasure.identity.is_none() {
+                self.entries.remove(&erasure);
+                self.lack_until(erasure.at_ms);
+            }
+        }
     }
 
     /// Sends the erasures that the cluster lacks. Call it once all conversations are judged.

@@ -3,8 +3,8 @@
 //! An erasure can only reach a conversation of its ID that was created below its version. That is certain
 //! enough for the erasures that the conversation's own cluster remembers, since it continues the versions of
 //! their IDs. A list may be older, or of another cluster, so the identity decides. If that is missing or
-//! matches only in part, the erasure applies *in doubt*: the conversation is left out and named, and the
-//! restored cluster does not inherit the erasure, so that another run can restore the conversation.
+//! matches only in part, the erasure applies *in doubt*: the conversation is left out and named. The
+//! restored cluster inherits only the erasure's version, so that another run can restore the conversation.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -19,8 +19,12 @@ use super::{Applied, CONCURRENCY, Erasure, milliseconds, of_group};
 use crate::archive::ArchivedErasure;
 use crate::cli::client::{Client, ClientError};
 use crate::clock::now_ms;
-use crate::conversation::{ConversationId, ERASURES_KEPT_MS, Likeness, RestoredErasure, Saved};
+use crate::conversation::{ConversationId, ERASURES_KEPT_MS, Identity, Likeness, RestoredErasure, Saved};
 use crate::shards::placement::{GROUPS, group_of};
+
+/// No conversation has this identity. An erasure with it reaches none, but the versions of its ID continue
+/// above it, and imports leave the ID out.
+const NOBODY: Identity = Identity { created_ms: 1, first_event_ms: 1, event_ms: 1 };
 
 /// What a restore or an import leaves out.
 #[derive(Debug, Clone, Default)]
@@ -255,10 +259,13 @@ impl Erased {
                 continue;
             }
             // If the restored cluster remembered this erasure, its own backups would lose the conversation.
-            let source = slot.remove().source;
+            let Entry { group, source, .. } = slot.remove();
             self.lack_until(erasure.at_ms);
             match reach {
-                Reach::Doubt => doubted.extend(source.lists().map(str::to_owned)),
+                Reach::Doubt => {
+                    doubted.extend(source.lists().map(str::to_owned));
+                    self.insert(RestoredErasure { identity: Some(NOBODY), ..erasure }, group, source);
+                }
                 Reach::Forgotten => forgotten.extend(source.lists().map(str::to_owned)),
                 Reach::Not | Reach::Certain => {}
             }
@@ -271,6 +278,9 @@ impl Erased {
     }
 
     fn reach(&self, erasure: &RestoredErasure, entry: &Entry, saved: &Saved) -> Reach {
+        if erasure.identity == Some(NOBODY) {
+            return Reach::Not;
+        }
         match (erasure.identity.map(|identity| identity.likeness(&saved.identity)), &entry.source) {
             (Some(Likeness::Other), _) | (_, Source::Cleared) => Reach::Not,
             (Some(Likeness::Same), _) | (_, Source::Archive | Source::Backup | Source::Target) => {
@@ -291,7 +301,6 @@ impl Erased {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::conversation::Identity;
 
     const DAY_MS: u64 = 24 * 3_600_000;
     const ERASED: Identity = Identity { created_ms: 10, first_event_ms: 20, event_ms: 0 };
@@ -310,7 +319,7 @@ mod tests {
         erased.lists.insert("new".to_owned(), serde_json::from_str(taken_on_day_40).unwrap());
         let erasure = RestoredErasure { id: id.digest(), seq: 0, below_version: 5, at_ms: DAY_MS, identity };
         erased.insert(erasure, Some(0), source);
-        (erased.judge(&id, &Saved { first_version, identity: saved }), erased.has(&id, 0))
+        (erased.judge(&id, &Saved { first_version, identity: saved }), erased.entries.contains_key(&erasure))
     }
 
     fn begun_on(day: u64) -> Identity {
