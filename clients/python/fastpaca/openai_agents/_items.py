@@ -139,7 +139,7 @@ async def with_events(chat: Chat, events: list[Json]) -> Found:
 
 def ordinary_item(event: Json) -> Json | None:
     """The item of an event that needs neither the server nor other events to convert it."""
-    is_special = event.get("erased") or is_foreign(event) or is_rewritten(event)
+    is_special = event.get("erased") or is_foreign(event) or is_stray(event) or is_rewritten(event)
     return None if is_special else to_item(event, {})
 
 
@@ -174,6 +174,11 @@ def file_content(file: Json) -> Json:
     return {"type": "input_file", **({"file_url": url} if is_url(file) else {"file_data": url, "filename": "file"})}
 
 
+def is_stray(event: Json) -> bool:
+    """Whether a window has turned this result into text."""
+    return bool(event.get("sent_as") == "item" and event["parts"][0]["type"] == "text")
+
+
 def own_fingerprint(event: Json) -> str:
     return fingerprint(to_item(event, {}))
 
@@ -185,12 +190,48 @@ def fingerprints(found: Found) -> list[str]:
     ]
 
 
+async def rejoined(chat: Chat, messages: list[Json]) -> list[Json]:
+    """Restores the calls of a response that also has items of the provider's own, such as a tool search.
+
+    A window ends a round at those. It then leaves out the calls before them, and turns their results into text.
+    """
+    by_seq = {message["seq"]: message for message in messages if "to_seq" not in message}
+    for message in filter(is_stray, messages):
+        if events := await exchange_of(chat, message["seq"]):
+            if is_shortened(message) and events[-1]["parts"][0]["type"] == "function_call_output":
+                events[-1]["parts"][0]["output"] = text_of(message["parts"])
+            by_seq |= {event["seq"]: event for event in events if event is events[-1] or event["seq"] not in by_seq}
+    joined: list[Json] = []
+    restored = sorted(by_seq.keys() - {message["seq"] for message in messages}, reverse=True)
+    for message in messages:
+        while restored and restored[-1] < message["seq"]:
+            joined.append(by_seq[restored.pop()])
+        # The fallback may have made several messages of one seq.
+        joined.append(message if "to_seq" in message or is_rewritten(message) else by_seq[message["seq"]])
+    return joined
+
+
+async def exchange_of(chat: Chat, seq: int) -> list[Json]:
+    """The result at `seq`, its call, and the reasoning that leads to the call. Empty if the user spoke in between."""
+    found: list[Json] = []
+    async with aclosing(chat.events(to_seq=seq, order="desc", include_taken_back=False, limit=20)) as log:
+        async for event in log:
+            item = event["parts"][0] if event.get("sent_as") == "item" else {}
+            if len(found) == 2:
+                return [event, *found] if item.get("type") == "reasoning" else found
+            if event["role"] == "user" or (not found and (event["seq"] != seq or not call_id(item))):
+                break
+            if not found or call_id(item) == call_id(found[0]["parts"][0]):
+                found.insert(0, event)
+    return found if len(found) == 2 else []
+
+
 async def window_items(chat: Chat, window: Json) -> Found:
     messages = window["messages"]
     items = cast(list[Json], [derived(event, ordinary_item) for event in messages])
     if all(items) and all(is_models(b) for a, b in pairwise(items) if a.get("type") == "reasoning"):
         return without_stale_ids(list(zip(messages, items, strict=True)))
-    found = without_stale_ids(await with_events(chat, messages))
+    found = without_stale_ids(await with_events(chat, await rejoined(chat, messages)))
     # `omitted` does not count the old results that the policy `auto` cuts.
     if any(event is None for event, _ in found) and (window.get("omitted") or any(map(is_shortened, messages))):
         # The transcript has whole calls and results where the window has shortened them.
