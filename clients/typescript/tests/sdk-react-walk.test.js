@@ -14,6 +14,7 @@ import { history } from "fastpaca/ai-sdk";
 
 import { App, calls, says, use } from "./sdk-app.js";
 import { asReleased, FATES, Tab } from "./sdk-browser.js";
+import { isAtLeast } from "./sdk-version.js";
 import { all, fp, KEY, picker } from "./support.js";
 import { onVirtualTime, sleep, within } from "./virtual-time.js";
 
@@ -45,7 +46,8 @@ class Walk {
       wait_seconds: pick([undefined, 20]),
       rewind: pick([false, false, true]),
       hasOldRoutes: pick([false, false, false, true]),
-      repeatsCallIds: pick([false, false, true]),
+      // Early releases of the SDK show two calls with one ID as one.
+      repeatsCallIds: pick([false, false, true]) && isAtLeast("7.1"),
     };
     const { post, limit, wait_seconds, rewind, hasOldRoutes } = this.setup;
     this.fp = new Fastpaca(fp.url, KEY);
