@@ -20,7 +20,8 @@ const NAMED_MAX: usize = 5;
 /// Those of the retired cluster's conversations of which the successor lacks a version, an event or a
 /// summary, unless the retired cluster was erasing them. Each comes with the version of its creation.
 ///
-/// Creation times only ever move back. Events are compared by what a redaction leaves of them.
+/// Creation times only ever move back. Times alone do not tell two messages apart, since they stand still
+/// after a write with a fast clock. So digests are compared too, unless a redaction may have changed one.
 const LACKING: &str = "SELECT retired.id, (
         SELECT coalesce(min(version), 0) FROM fastpaca.changes WHERE cluster_id = $1 AND conversation_id = retired.id)
     FROM unnest($3::text[]) AS page (id)
@@ -38,7 +39,9 @@ const LACKING: &str = "SELECT retired.id, (
             WHERE old.cluster_id = $1 AND old.conversation_id = retired.id AND NOT EXISTS (
                 SELECT FROM fastpaca.events
                 WHERE cluster_id = $2 AND conversation_id = retired.id AND seq = old.seq
-                    AND version = old.version AND inserted_at = old.inserted_at AND token_count = old.token_count))
+                    AND version = old.version AND inserted_at = old.inserted_at AND token_count = old.token_count
+                    AND (digest = old.digest OR old.copy_of IS NOT NULL
+                        OR strpos(body, '\"data-erased\"') > 0 OR strpos(old.body, '\"data-erased\"') > 0)))
         OR EXISTS (
             SELECT FROM fastpaca.changes AS old
             WHERE old.cluster_id = $1 AND old.conversation_id = retired.id AND old.kind = 'compaction' AND NOT EXISTS (

@@ -26,7 +26,9 @@ use crate::conversation::{Action, ConversationId, Outcome, QueueRejection};
 use crate::formats::Format;
 use crate::formats::redacted::{is_redacted, placeholder};
 use crate::formats::view::View;
-use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent, erasure_number};
+use crate::shards::{
+    Consistency, EventPage, EventsQuery, ReadError, ReadOptions, StoredEvent, erasure_number,
+};
 
 /// The redaction of one message. Its erasure from the files has begun.
 #[derive(Serialize, ToSchema)]
@@ -91,7 +93,8 @@ pub(crate) async fn redact(
         EventName::Seq(_) => false,
     };
     // From now on `replace` adds no copy, so this finds all of them.
-    for seq in others(&scope, &id, &name, event.seq, version).await? {
+    let (others, searched) = others(&scope, &id, &name, event.seq, version).await?;
+    for seq in others {
         let copy = target(&scope, &id, EventName::Seq(seq), ReadOptions::default()).await?;
         if !copy.is_lost && is_redacted(&copy.event.body) {
             continue;
@@ -105,6 +108,7 @@ pub(crate) async fn redact(
             other => return Err(ApiError::unexpected(other)),
         }
     }
+    searched?;
     if is_still_queued {
         return Err(ApiError::Queue(QueueRejection::IdTaken));
     }
@@ -146,22 +150,30 @@ fn redaction(StoredEvent { seq, body, .. }: &StoredEvent, version: u64) -> Resul
     Ok(Action::Redact { seq: *seq, placeholder, at_version: Some(version) })
 }
 
-/// The other events that a redaction of `seq` under this name reaches, at `version` or later.
+/// The other events that a redaction of `seq` under this name reaches, at `version` or later. Also
+/// whether the whole log could be searched: if the archive is down, the texts that were found must still go.
 async fn others(
     scope: &Scope,
     id: &ConversationId,
     name: &EventName,
     seq: u64,
     version: u64,
-) -> Result<BTreeSet<u64>, ApiError> {
+) -> Result<(BTreeSet<u64>, Result<(), ReadError>), ApiError> {
     let query = EventsQuery { with_other_texts: true, as_placeholders: true, ..EventsQuery::only(seq) };
     let page = scope.events(id, query, at_least(version)).await?;
     let mut others = BTreeSet::from_iter(page.events.into_iter().flat_map(|event| event.other_texts));
+    let mut searched = Ok(());
     if let EventName::Id(event_id) = name {
-        others.extend(scope.app.shards.find_all_events(id, event_id).await?);
+        let shards = &scope.app.shards;
+        searched = shards.find_all_events(id, event_id).await.map(|all| others.extend(all));
+        if searched.is_err()
+            && let Some(found) = shards.find_event(id, event_id, at_least(version)).await?
+        {
+            others.extend(found.earlier.into_iter().chain(found.seq));
+        }
     }
     others.remove(&seq);
-    Ok(others)
+    Ok((others, searched))
 }
 
 /// Reads from any replica that has this version.

@@ -2,7 +2,7 @@
 //!
 //! Version numbers cannot: they begin at 0 again once an erasure is forgotten, and they recur after a
 //! restore. So an erasure records times that the server has set, and that backups and archives keep. They are
-//! only compared for equality, so a wrong clock does no harm. Nothing is derived from the text.
+//! compared for equality, so they need not be right. Nothing is derived from the text.
 
 use serde::{Deserialize, Serialize};
 

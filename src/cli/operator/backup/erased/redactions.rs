@@ -122,19 +122,23 @@ impl Erased {
 impl Plan {
     fn add_event(&mut self, seq: u64, event: &Value, redactions: &OfSeq<'_>, version: u64) {
         let is_later = redactions.iter().any(|(erasure, _)| erasure.below_version > version);
-        let is_certain = redactions.iter().any(|(erasure, entry)| match erasure.identity {
-            Some(identity) => identity.event_ms == inserted_ms(event),
+        let is_named =
+            |erasure: &RestoredErasure| erasure.identity.is_none_or(|it| it.event_ms == inserted_ms(event));
+        let reaching = Vec::from_iter(redactions.iter().filter(|(erasure, _)| is_named(erasure)));
+        let is_certain = reaching.iter().any(|(erasure, entry)| match erasure.identity {
+            // After a write with a fast clock, all messages get that time until it has come.
+            Some(identity) => identity.event_ms <= erasure.at_ms,
             None => entry.source == Source::Archive,
         });
         if event["erased"] == true {
             self.done += u64::from(is_later);
-        } else if is_certain {
+        } else if !reaching.is_empty() {
             self.seqs.push(seq);
-        } else if redactions.iter().any(|(erasure, _)| erasure.identity.is_none()) {
-            self.seqs.push(seq);
-            self.doubted.push(seq);
-            self.doubted_lists
-                .extend(redactions.iter().flat_map(|(_, it)| it.source.lists()).map(str::to_owned));
+            if !is_certain {
+                self.doubted.push(seq);
+                self.doubted_lists
+                    .extend(reaching.iter().flat_map(|(_, it)| it.source.lists()).map(str::to_owned));
+            }
         } else if is_later {
             self.unexpected.push(seq);
         }
