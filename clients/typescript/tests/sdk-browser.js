@@ -11,6 +11,7 @@ import { sleep, within } from "./virtual-time.js";
 const storage = new Map();
 globalThis.window = { HTMLIFrameElement: class {} };
 globalThis.sessionStorage = {
+  clear: () => storage.clear(),
   getItem: (key) => storage.get(key) ?? null,
   setItem: (key, value) => storage.set(key, value),
   removeItem: (key) => storage.delete(key),
@@ -150,6 +151,7 @@ export async function asReleased(request) {
   for (const name of Array.from(url.searchParams.keys()))
     if (!["version", "last", "unloaded"].includes(name)) url.searchParams.delete(name);
   const { method } = request;
-  const body = method === "POST" ? JSON.stringify({ ...(await request.json()), requester: undefined }) : undefined;
+  const body =
+    method === "POST" ? JSON.stringify({ ...(await request.json()), fastpaca_requester: undefined }) : undefined;
   return new Request(url, { method, body });
 }

@@ -181,6 +181,52 @@ timed("an idle page learns that its login has expired, and that it is valid agai
   assert.deepEqual(errors, [401]);
 });
 
+timed("a route that knows no chat before its first message causes no error until then", async () => {
+  const site = new Site([]);
+  const isKnown = ({ method }) => method === "POST";
+  site.routes = async (request) =>
+    isKnown(request) ? App.prototype.routes.call(site, request) : new Response("not_found", { status: 404 });
+  const tab = await site.open();
+  await sleep(5_000);
+  assert.equal(tab.chat.error, undefined);
+  await tab.chat.sendMessage({ text: "Hello" });
+  await soon(() => tab.chat.error?.message === "not_found");
+});
+
+timed("a stop that the route rejects is repeated only after a pause", async () => {
+  const site = new Site([says("One", new Pause())]);
+  const tab = await site.open();
+  void tab.chat.sendMessage({ text: "Count" });
+  await soon(() => tab.chat.status === "streaming");
+  tab.fates.write = Array(100).fill("signed out");
+  await assert.rejects(tab.chat.stop(), { statusCode: 401 });
+  await sleep(10_000);
+  assert.ok(tab.requests.filter(({ method }) => method === "DELETE").length <= 6);
+  tab.fates.write = [];
+  await soon(() => tab.chat.messages[1].metadata?.interrupted === "stopped", 10_000);
+});
+
+timed("a sign-out that clears the session storage leaves nothing for the next user", async () => {
+  const tab = await new Site([]).open();
+  tab.fates.write.push("signed out");
+  const sent = tab.chat.sendMessage({ text: "A secret" });
+  await sleep(5);
+  sessionStorage.clear();
+  await sent;
+  tab.leave();
+  await tab.open();
+  assert.deepEqual(tab.chat.unsent, []);
+  await tab.reload();
+  assert.deepEqual(tab.chat.unsent, []);
+});
+
+timed("the hook leaves the application's fields in the body", async () => {
+  const site = new Site([]);
+  const tab = await site.open("tab", { body: { requester: "alice" } });
+  await tab.chat.sendMessage({ text: "Hello" });
+  assert.equal(site.bodies[0].requester, "alice");
+});
+
 for (const [name, serve] of [
   ["all messages", {}],
   ["a limit", { limit: 50 }],

@@ -25,7 +25,7 @@ export interface TurnBody {
   /** The IDs of all messages that the page has ever shown. They tell a page that has dropped messages from a stale one. */
   seen?: string[];
   /** The hook's token for this request. The reply stores it, so that the tab knows which calls are its own to run. */
-  requester?: string;
+  fastpaca_requester?: string;
 }
 
 export interface StoreOptions {
@@ -375,7 +375,8 @@ export function messagesOf({ message, messages }: TurnBody): UIMessage[] {
 }
 
 /** The token to store with the reply. A continued message must not keep that of an earlier request. */
-export function requesterOf({ requester }: TurnBody, continued?: UIMessage): string | null | undefined {
+export function requesterOf(body: TurnBody, continued?: UIMessage): string | null | undefined {
+  const requester = body.fastpaca_requester;
   if (typeof requester === "string" && REQUESTER.test(requester)) return requester;
   return continued?.metadata?.window?.requester ? null : undefined;
 }

@@ -55,11 +55,13 @@ export class Ledger {
   /** The options of the newest request, for its repetitions. They may have credentials, so they are not saved. */
   options: ChatRequestOptions = {};
   private state: Owed;
+  private hasCopy: boolean;
 
   /** A second component for a chat that is on the page already counts as another tab. */
   static of(api: string, chatId: string): Ledger {
     const key = `fastpaca:owes:${api}/${chatId}`;
-    const ledger = ledgers.get(key) ?? new Ledger(key);
+    const known = ledgers.get(key);
+    const ledger = known === undefined || known.wasCleared() ? new Ledger(key) : known;
     if (ledger.holder) return new Ledger();
     ledgers.delete(key);
     ledgers.set(key, ledger);
@@ -67,8 +69,10 @@ export class Ledger {
     return ledger;
   }
 
-  private constructor(private readonly key?: string) {
-    this.state = { messages: [], answers: [], tokens: [], turn: [], ...(key && restore(key)) };
+  private constructor(private key?: string) {
+    const copy = key === undefined ? undefined : restore(key);
+    this.state = { messages: [], answers: [], tokens: [], turn: [], ...copy };
+    this.hasCopy = copy !== undefined;
   }
 
   get owed(): Readonly<Owed> {
@@ -79,7 +83,7 @@ export class Ledger {
     const entries = Object.entries(changes) as [keyof Owed, unknown][];
     if (entries.every(([name, value]) => isShallowEqual(value, this.state[name]))) return;
     this.state = { ...this.state, ...changes };
-    if (this.key) save(this.key, this.state);
+    if (!this.wasCleared()) this.hasCopy = save(this.key!, this.state);
     this.holder?.publish();
   }
 
@@ -102,6 +106,12 @@ export class Ledger {
   removeMessages(isRemoved: (outgoing: Outgoing) => boolean): void {
     this.record({ messages: this.state.messages.filter((outgoing) => !isRemoved(outgoing)) });
   }
+
+  /** An application clears the session storage at a sign-out. Nothing of this ledger may then reach the next user. */
+  private wasCleared(): boolean {
+    if (this.key && this.hasCopy && sessionStorage.getItem(this.key) === null) this.key = undefined;
+    return this.key === undefined;
+  }
 }
 
 export function isShallowEqual(one: unknown, other: unknown): boolean {
@@ -109,22 +119,25 @@ export function isShallowEqual(one: unknown, other: unknown): boolean {
   return one.length === other.length && one.every((item, at) => item === other[at]);
 }
 
-function restore(key: string): Partial<Owed> {
+function restore(key: string): Partial<Owed> | undefined {
   try {
-    return JSON.parse(sessionStorage.getItem(key) ?? "{}");
+    return JSON.parse(sessionStorage.getItem(key) ?? "null") ?? undefined;
   } catch {
-    return {};
+    return undefined;
   }
 }
 
-function save(key: string, owed: Owed): void {
+/** Returns whether there is a copy now. */
+function save(key: string, owed: Owed): boolean {
   const messages = owed.messages.map((outgoing) => ({ ...outgoing, message: withoutLargeFiles(outgoing.message) }));
   try {
     // If the storage is full, no copy is better than an outdated one.
     sessionStorage.removeItem(key);
     sessionStorage.setItem(key, JSON.stringify({ ...owed, messages }));
+    return true;
   } catch {
     // A sandboxed frame and React Native have no session storage.
+    return false;
   }
 }
 

@@ -82,8 +82,16 @@ export class Loop<Message extends UIMessage> {
       await this.actOn(reading);
     } else {
       this.lastStep = reading.wasInterrupted ? undefined : "outage";
-      if (!reading.wasInterrupted) this.report(reading.rejection);
+      if (!reading.wasInterrupted) this.report(this.mayBeNew(reading) ? undefined : reading.rejection);
     }
+  }
+
+  /** A route that looks up the owner itself knows no chat before its first message. */
+  private mayBeNew({ rejection }: Failure): boolean {
+    const { log, post } = this.context;
+    return (
+      [403, 404].includes(Object(rejection).statusCode) && log.stored.version === 0 && post?.outcome !== "accepted"
+    );
   }
 
   private async poll(): Promise<Reading<Message> | Failure> {

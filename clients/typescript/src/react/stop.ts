@@ -11,10 +11,13 @@ import { jsonWithin } from "./routes.js";
 const REQUEST_MAX_MS = 10_000;
 /** How often a stop looks for the reply to a request that it has overtaken. */
 const OVERTAKEN_POLL_MS = 200;
+/** The pause before a stop is repeated. Each failure wakes the tab, which would otherwise repeat it immediately. */
+const REPEAT_MS = 2_000;
 
 export class Stop<Message extends UIMessage> {
   /** The request that is under way. */
   request?: Promise<void>;
+  private endedAt = -Infinity;
 
   constructor(private readonly context: Context<Message>) {}
 
@@ -39,12 +42,13 @@ export class Stop<Message extends UIMessage> {
 
   /** A failure leaves the stop pending. */
   repeat(): void {
-    this.send().catch(() => {});
+    if (Date.now() - this.endedAt >= REPEAT_MS) this.send().catch(() => {});
   }
 
   private send(): Promise<void> {
     this.request ??= this.sendUntilInTime().finally(() => {
       this.request = undefined;
+      this.endedAt = Date.now();
       this.context.tab.wake();
     });
     return this.request;

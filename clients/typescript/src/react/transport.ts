@@ -36,7 +36,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const post = this.record(sent);
     const { trigger, messageId, message } = post;
     const requester = generateId();
-    const fields = { ...context.posted(sent.messages), trigger, messageId, requester };
+    const fields = { ...context.posted(sent.messages), trigger, messageId, fastpaca_requester: requester };
     const confirmAnswers = answers.post(message);
     const wasInTurn = ledger.owed.turn.includes(message.id);
     ledger.addRequest(requester, message.id);
