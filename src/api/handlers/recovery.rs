@@ -83,7 +83,8 @@ async fn announced(scope: &Scope, id: &ConversationId, report: RecoveryReport) -
     getrandom::fill(&mut nonce).map_err(|error| ApiError::Internal(error.to_string()))?;
     let write = Write {
         rewind_to: i64::try_from(last_seq).ok(),
-        idempotency: Some(report.announcement(last_seq, nonce)),
+        // By the log, not the transcript: a probe whose reply was rewound did get its verdict.
+        idempotency: Some(report.announcement(page.last_seq, nonce)),
         ..Write::default()
     };
     // The version keeps this write from rewinding a message that has arrived since the read.

@@ -67,7 +67,7 @@ fn unpadded(bytes: &[u8]) -> &[u8] {
     if padding > 1 { &bytes[..bytes.len() - padding] } else { bytes }
 }
 
-/// Whether a file has at least as many valid characters outside ASCII as errors, or twice as many if it
+/// Whether a file's valid characters outside ASCII outweigh its errors. That takes more of them if it
 /// `is_disputed`. A character that the end of the file has cut is no error.
 fn is_damaged_utf8(bytes: &[u8], is_disputed: bool) -> bool {
     let (mut letters, mut errors, mut letters_before_errors) = (0, 0, 0);
@@ -82,7 +82,11 @@ fn is_damaged_utf8(bytes: &[u8], is_disputed: bool) -> bool {
     errors -= usize::from(str::from_utf8(end).is_err_and(|error| error.error_len().is_none()));
     // In a word of another encoding, errors alternate with characters that are valid by chance.
     let by_chance = if errors > 1 { letters_before_errors } else { 0 };
-    letters > 0 && (letters >= 2 * errors || !is_disputed && letters - by_chance >= errors)
+    // Two bytes of another encoding most often pass for a character in this range.
+    let is_telling = |char: &char| !char.is_ascii() && !('\u{180}'..='\u{fff}').contains(char);
+    let telling = bytes.utf8_chunks().flat_map(|chunk| chunk.valid().chars()).filter(is_telling).count();
+    let (of_any, of_telling) = if is_disputed { (8, 2) } else { (2, 1) };
+    letters > 0 && (letters >= of_any * errors || telling.saturating_sub(by_chance) >= of_telling * errors)
 }
 
 /// The detector takes symbols for letters of other encodings, such as `£` for the Polish `Ł`. So a file is in

@@ -164,7 +164,7 @@ pub(crate) enum CallStage {
 }
 
 impl RecoveryReport {
-    /// Identifies the announcement of this probe, for a transcript that ends at `last_seq`. Another
+    /// Identifies the announcement of this probe, for a log that ends at `last_seq`. Another
     /// announcement of the same probe has the same key.
     pub(crate) fn announcement(&self, last_seq: u64, nonce: [u8; 16]) -> Idempotency {
         // Longer than the key of any client.
