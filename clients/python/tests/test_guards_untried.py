@@ -49,6 +49,26 @@ async def test_a_mask_edits_the_waiting_messages(fastpaca, chat, world, kind, gu
     assert "secret" not in log_of(chat) + world.requests.read_text()
 
 
+@pytest.mark.parametrize(
+    ("change", "is_kept"),
+    [
+        (lambda parts: parts[::-1], True),
+        (lambda parts: [parts[-1], m.UserPromptPart("Be brief.")], True),
+        (lambda parts: [m.UserPromptPart("A summary."), parts[-1]], False),
+    ],
+    ids=["reordered", "reminder", "summary"],
+)
+async def test_a_processor_that_moves_or_summarises_prompts_destroys_none(fastpaca, chat, world, change, is_kept):
+    class Changing(PydanticAI):
+        def capability(self):
+            return ProcessHistory(lambda messages: [*messages[:-1], m.ModelRequest(change(messages[-1].parts))])
+
+    chat.append(user("Hello."), assistant("Hi."), user("My order is 4711."), user("Where is it?"))
+    await Changing(world, "processor masks", fastpaca, **OPTIONS).run(None)
+    assert not any(event.get("erased") for event in chat.events())
+    assert (texts(chat)[2:4] == ["My order is 4711.", "Where is it?"]) == is_kept
+
+
 @pytest.mark.parametrize(("kind", "guard"), BLOCKING)
 @pytest.mark.parametrize("waiting", [["secret1"], ["Thanks.", "secret1"]])
 async def test_a_block_removes_a_waiting_message_only_if_that_is_alone(

@@ -59,6 +59,8 @@ class Screen:
         # Without trials, if messages wait: the newest prompts of that request, and by `form` those that hooks changed.
         self._given: list[m.UserPromptPart] = []
         self._masks: dict[str, m.UserPromptPart] = {}
+        # Whether the hooks have put a new prompt among the given ones. That may be a summary, rather than a mask.
+        self._has_added = False
 
     async def before_run(self, ctx: Context) -> None:
         """Tries the waiting messages on all hooks, including those around the run."""
@@ -123,6 +125,9 @@ class Screen:
             round = LastRound(window.as_read(), window.kept())
             is_tried = self._chat.has_trials
             doubted = await taken_for_repeats(trial, round, request.messages) if is_tried else set(round.results)
+        times = {prompt.timestamp for prompt in self._given}
+        left = newest_prompts(own if has_processors(ctx) else given) if times else []
+        self._has_added = {prompt.timestamp in times for prompt in left} == {True, False}
         self._masks = masks_of(self._given, given) | masks_of(self._given, own, is_end=not has_processors(ctx))
         self._tried |= set(whole)
         # A processor replaces the run's messages by what it has made of the window.
@@ -176,7 +181,8 @@ class Screen:
             for old in prompts_of(to_messages([event], None)):
                 left = masks.get(form(old), old)
                 if edit := trials.edit_of(event, prompt_parts(old), prompt_parts(left), "ai-sdk"):
-                    verdicts.append(guards.Verdict(event["seq"], trials.with_results(edit)))
+                    masked = trials.with_results(edit)
+                    verdicts.append(guards.Verdict(event["seq"], masked, is_certain=not self._has_added))
         if any(map(is_shortened, masks.values())):
             log.warning("A hook has changed a shortened message of %r. The transcript keeps all of it.", self._chat.id)
         await self._carry_out(ctx, turn, verdicts)
@@ -285,9 +291,12 @@ def masks_of(given: list[m.UserPromptPart], messages: Messages, *, is_end: bool 
     times = [prompt.timestamp for prompt in given]
     if is_end and [prompt.timestamp for prompt in left] == times[-1:]:
         given = given[-1:]
-    masks = {}
     # Only its position identifies a prompt: those of one append have one timestamp, and a hook may make a new one.
-    for old, new in zip(given, left, strict=True) if len(given) == len(left) else ():
+    pairs = list(zip(given, left, strict=True)) if len(given) == len(left) else []
+    changed = [(old.content, new.content) for old, new in pairs if old.content != new.content]
+    has_moved = any(new == old for _, new in changed for old, _ in changed)
+    masks = {}
+    for old, new in [] if has_moved else pairs:
         if new.timestamp == old.timestamp or new.timestamp not in times:
             new.timestamp = old.timestamp
             masks[form(old)] = new
