@@ -76,8 +76,8 @@ class Screen:
         if isinstance(error, OutputGuardrailTripwireTriggered):
             await self._replace(dict.fromkeys(self.unchecked, guards.WITHHELD))
         elif is_verdict and not self._chat.has_trials:
-            # A callback may have hidden a part of the message from the guardrails.
-            is_whole = not (self._callback or is_shortened(self._input.view.items[-1:]))
+            # A callback or a limit may have hidden the message, or a part of it, from the guardrails.
+            is_whole = not (self._callback or self._input.limit == 0 or is_shortened(self._input.view.items[-1:]))
             await self._do(
                 guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=self._has_input, is_whole=is_whole)
             )
