@@ -119,6 +119,11 @@ async fn a_restore_by_the_manual_keeps_the_living_and_brings_back_nothing_erased
     let secrets = || postgres.sql("SELECT count(*) FROM fastpaca.events WHERE body LIKE '%secret%'");
     until("the archive has erased all", async || secrets() == "0").await;
     caught_up(&client).await;
+    // A page stays open, and has read both messages.
+    let read = client.get("/v1/conversations/living/events").await;
+    let next_page =
+        format!("/v1/conversations/living/events?cursor=2&history={}", read.header("fastpaca-history"));
+    assert!(client.get(&next_page).await.expect(200).json["reset"].is_null());
 
     for node in 0..NODES {
         cluster.kill(node);
@@ -146,6 +151,7 @@ async fn a_restore_by_the_manual_keeps_the_living_and_brings_back_nothing_erased
 
     // The new cluster reuses the lost version, and erases an ID that the old one had reused.
     client.append("living", "lost").await.expect(201);
+    assert_eq!(client.get(&next_page).await.expect(200).json["reset"], true);
     begin(&client, "reborn", "third visit").await;
     delete(&client, "reborn?erase=true").await;
     caught_up(&client).await;
