@@ -95,9 +95,10 @@ def test_the_kept_windows_are_bounded_and_forgotten(fastpaca, monkeypatch):
             return [id.removeprefix("bounded-") for id in kept]
 
         assert [ask(thread) for thread in "abcde"][-1] == list("bcde")
-        assert ask("large", "stock " * 2 * OVERHEAD_BYTES) == list("bcde")
+        assert ask("large", "stock " * 2 * OVERHEAD_BYTES) == [*"bcde", "large"]
+        assert not kept["bounded-large"].messages, "only the version is kept"
         client.erase("bounded-b")
         client.conversation("bounded-c").redact(1)
-        assert list(kept) == ["bounded-d", "bounded-e"]
+        assert list(kept) == ["bounded-d", "bounded-e", "bounded-large"]
         monkeypatch.setattr("fastpaca._data.cache.IDLE_SECONDS", 0.001)
         assert ask("f") == ["f"]
