@@ -34,14 +34,17 @@ async fn an_upgrade_that_is_held_does_not_become_final() {
     let view = client.get("/v1/cluster").await.expect(200).json;
     assert_eq!(view["upgrade"], json!({"final_at": null, "waits_for": [], "held_by": ["only"]}));
     assert_eq!(view["nodes"][0]["protocol"][1], previous, "so nothing can require the new version");
-    // The last release would count a reference to other chats as its few characters.
-    client.put("/v1/conversations/chat", &json!({"metadata": {"user": 7}})).await.expect(201);
-    let search = async || client.get("/v1/conversations/chat/others?metadata.user=7").await;
-    search().await.fails(503, "unavailable");
+    // The last release cannot read an erasure with an identity.
+    let identities_after_erasing = async |id: &str| {
+        client.create(id).await;
+        succeeds(&mut asking(&server, &["erase", id, "--yes"]));
+        succeeds(&mut asking(&server, &["erasures", "--since", "2026-01-01"])).matches("identity").count()
+    };
+    assert_eq!(identities_after_erasing("held").await, 0);
 
     succeeds(&mut asking(&server, &["cluster", "finish-upgrade"]));
     assert!(!status(&server).contains("The upgrade"));
-    search().await.expect(200);
+    assert_eq!(identities_after_erasing("final").await, 1);
     assert!(fails(&mut asking(&server, &["cluster", "hold-upgrade"]), 1).contains("final already"));
 }
 

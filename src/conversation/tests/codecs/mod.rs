@@ -285,9 +285,9 @@ fn decoding_a_command_locates_its_bodies() {
 #[test]
 fn versions_and_ordinals_from_the_future_are_rejected() {
     let mut encoded = command(Action::Tombstone).encode().to_vec();
-    encoded[0] = 7;
+    encoded[0] = 8;
     let decoded = Command::decode(encoded.clone().into(), FrameLocation::default());
-    assert_eq!(decoded, Err(CodecError::UnknownVersion(7)));
+    assert_eq!(decoded, Err(CodecError::UnknownVersion(8)));
     encoded[0] = 1;
     *encoded.last_mut().unwrap() = 9;
     let decoded = Command::decode(encoded.into(), FrameLocation::default());
