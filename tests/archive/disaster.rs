@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use reqwest::Method;
 use serde_json::Value;
 use support::client::{Client, Response, text_of};
 use support::cluster::{Cluster, Shape};
 use support::postgres::Postgres;
+use support::process::program;
 use support::{small_node, test_dir, until};
 
 use crate::world::{archive_settings, lag, text};
@@ -37,7 +38,7 @@ impl Operator {
             .replace("/etc/fastpaca", ".")
             .replace("/var/backups", ".")
             .replace("/usr/local/bin", programs);
-        Command::new("sh").args(["-c", &script]).current_dir(self.dir.path()).output().unwrap()
+        program("sh").args(["-c", &script]).current_dir(self.dir.path()).output().unwrap()
     }
 
     /// Returns what the script has printed.
