@@ -284,6 +284,26 @@ timed("a page posts its whole list unless it opts in, and a short list never rew
   assert.equal((await site.stored()).length, 7);
 });
 
+for (const [post, limit, kept] of [
+  ["new", 4, 6],
+  ["all", 4, 6],
+  ["new", undefined, 0],
+]) {
+  timed(`a page that drops all it has loaded rewinds only that, with post ${post} and limit ${limit}`, async () => {
+    const site = new Site([], { options: { rewind: true }, serve: { limit } });
+    await site.fill(10);
+    const older = texts(await site.stored()).slice(0, kept);
+    const tab = await site.open("tab", { post });
+    tab.chat.setMessages([]);
+    await tab.chat.sendMessage({ text: "Instead" });
+    await endsWith(tab, "Fine.");
+    await sleep(3_000);
+    assert.deepEqual(texts(await site.stored()), [...older, "Instead", "Fine."]);
+    while (tab.chat.hasOlder) await tab.chat.loadOlder().then(() => sleep(100));
+    await shows(tab, [...older, "Instead", "Fine."]);
+  });
+}
+
 timed("older messages load on demand, and follow the log from then on", async () => {
   const site = new Site([], { serve: { limit: 4 } });
   await site.fill(10);

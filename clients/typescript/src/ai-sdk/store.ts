@@ -197,6 +197,8 @@ export class Store {
     }
     // The list omits older messages, which must not count as dropped.
     if (isMarker(sent[0])) throw movedOn("the page has a message that was redacted or erased");
+    const unloaded = rewind && sent.length <= LOOKUPS_MAX ? await this.newestUnseen() : undefined;
+    if (unloaded) return this.sync([unloaded.message, ...(await this.unshown(unloaded)), ...rest], { rewind });
     const base_version = this.conversation?.version;
     return this.sync(
       rest,
@@ -204,6 +206,17 @@ export class Store {
         ? { rewind }
         : { base_version, partial: true },
     );
+  }
+
+  /** A page that has dropped all its messages may have loaded only the end of the chat. What precedes that stays. */
+  private async newestUnseen(): Promise<Event | undefined> {
+    if (this.body.seen === undefined || this.conversation === undefined) return undefined;
+    const seen = new Set(this.body.seen);
+    const query = { format: "ai-sdk", include_taken_back: false, order: "desc", media: "link" } as const;
+    for await (const event of this.client.events<Event>(this.body.id, 1, undefined, query))
+      if (fitsList(event) && isOnEveryPage(event.message) && !seen.has(event.message.id))
+        return this.find(event.message);
+    return undefined;
   }
 
   /**
