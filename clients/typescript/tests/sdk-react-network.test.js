@@ -206,6 +206,30 @@ timed("a stop that the route rejects is repeated only after a pause", async () =
   await soon(() => tab.chat.messages[1].metadata?.interrupted === "stopped", 10_000);
 });
 
+for (const [fate, stored] of [
+  ["unreachable", ["Count", "One"]],
+  ["slow", ["Count", "One", "Next", "Two"]],
+  ["lost", ["Count", "One", "Next", "Two"]],
+]) {
+  timed(`a pending stop ends its own reply and no other, if the next message is ${fate}`, async () => {
+    const next = new Pause();
+    const site = new Site([says("One", new Pause()), says("Tw", next, "o")]);
+    const tab = await site.open();
+    void tab.chat.sendMessage({ text: "Count" });
+    await soon(() => texts(tab.chat.messages)[1] === "One");
+    tab.fates.write = ["bad gateway", fate];
+    await assert.rejects(tab.chat.stop(), { statusCode: 502 });
+    tab.breakStreams("cut");
+    await soon(() => !tab.isBusy);
+    void tab.chat.sendMessage({ text: "Next" });
+    await sleep(10_000);
+    assert.notEqual(tab.chat.pending, "stop");
+    next.release();
+    await sleep(3_000);
+    assert.deepEqual(texts(await site.stored()), stored);
+  });
+}
+
 timed("a sign-out that clears the session storage leaves nothing for the next user", async () => {
   const tab = await new Site([]).open();
   tab.fates.write.push("signed out");

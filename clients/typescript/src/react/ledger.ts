@@ -87,9 +87,9 @@ export class Ledger {
     this.holder?.publish();
   }
 
-  /** The tab awaits the reply to a new request, which supersedes a stop. */
+  /** The tab awaits the reply to a new request. */
   addRequest(token: string, messageId: string): void {
-    this.record({ tokens: [...this.state.tokens, token].slice(-RECENT_MAX), stop: undefined });
+    this.record({ tokens: [...this.state.tokens, token].slice(-RECENT_MAX) });
     this.addToTurn(messageId);
   }
 

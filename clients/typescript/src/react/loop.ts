@@ -67,8 +67,9 @@ export class Loop<Message extends UIMessage> {
   }
 
   private async checkLines(): Promise<void> {
-    const isStopped = [...this.context.lines].some(({ stoppedAt }) => stoppedAt !== undefined);
-    if (isStopped && this.stop.isPending) this.stop.repeat();
+    const { lines, tab } = this.context;
+    const isStopped = [...lines].some(({ stoppedAt }) => stoppedAt !== undefined);
+    if (isStopped && this.stop.isPending && this.stop.isFor(tab.chat.messages)) this.stop.repeat();
     await this.silence.check();
   }
 

@@ -40,6 +40,9 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const confirmAnswers = answers.post(message);
     const wasInTurn = ledger.owed.turn.includes(message.id);
     ledger.addRequest(requester, message.id);
+    // This request supersedes a stop of its own turn. An earlier reply ends only if the request arrives.
+    if (this.stop.isFor(sent.messages)) ledger.record({ stop: undefined });
+    const earlierStop = ledger.owed.stop;
     // A stream that is still to begin would put its reply after this request's message.
     for (const line of context.lines) if (!line.posted && line.state === "connecting") line.close();
     const line = this.addLine({ message, isEdit: outbox.find(message.id)?.isEdit ?? false });
@@ -57,6 +60,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     try {
       const chunks = await transport.sendMessages(sent);
       confirmAnswers();
+      if (ledger.owed.stop === earlierStop) ledger.record({ stop: undefined });
       if (trigger === FOR_QUEUE) ledger.record({ unanswered: undefined });
       else outbox.remove(message);
       return this.observed(chunks, line, { isResumed: false });
