@@ -1,5 +1,5 @@
 // The user's messages, from the moment they are sent until the log has them. Meanwhile, each is in one of three places:
-// among the page's messages, on its way to the queue, or in `unsent`. A message is never sent again by itself, because
+// among the page's messages, on its way to the queue, or in `unsent`. A message is never retried automatically, because
 // the user may no longer mean it.
 
 import type { UIMessage } from "ai";
