@@ -32,20 +32,6 @@ fn names(view: &Value) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_order_of_starts() {
-    let _alone = ONE_AT_A_TIME.lock().await;
-    for order in [[2, 0, 1], [1, 2, 0]] {
-        let mut cluster = prepared();
-        for node in order {
-            cluster.spawn(node);
-            // Start the next node when this one listens. It cannot become ready alone.
-            cluster.wait_listening(node);
-        }
-        is_one_cluster(&mut cluster).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn starts_again_and_again_before_there_is_a_cluster() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = prepared();

@@ -80,6 +80,14 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    /// How long clients work without rests from the beginning of the fault, so that it hits open requests.
+    pub(crate) fn full_load(self) -> Duration {
+        match self {
+            Fault::Starve(_) => LONG,
+            _ => Duration::from_millis(300),
+        }
+    }
+
     /// How long the fault must last to have an effect.
     pub(crate) fn holds(self) -> Duration {
         match self {

@@ -230,6 +230,7 @@ impl Replier {
         let body = Some(&body).filter(|body| !body.is_null());
         let deadline = Instant::now() + GIVE_UP;
         self.was_repeated = false;
+        self.run.rest().await;
         loop {
             let address = *self.rng.pick(&self.run.addresses.all());
             let client = self.clients.entry(address).or_insert_with(|| Client::at(address, SILENCE_MAX));

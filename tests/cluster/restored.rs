@@ -126,11 +126,12 @@ async fn a_node_that_was_removed_in_its_absence_stops() {
 
 /// What the node knows about the others is older than everything on their disks.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_returns_after_the_others_were_restarted() {
+async fn a_node_returns_after_the_others_were_restarted_but_only_with_its_journal() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
     cluster.client(0).create("kept").await;
     cluster.kill(2);
+    does_not_start_without_its_journal(&mut cluster).await;
     for start_count in 2..=4 {
         for node in [0, 1] {
             cluster.terminate(node);
@@ -148,11 +149,8 @@ async fn a_node_returns_after_the_others_were_restarted() {
     assert_eq!(log.expect(200).json["events"].as_array().unwrap().len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_member_without_its_journal_does_not_start() {
-    let _alone = ONE_AT_A_TIME.lock().await;
-    let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
-    cluster.kill(2);
+/// Tries to start the third node, which must be down, without its journal. Then puts the journal back.
+async fn does_not_start_without_its_journal(cluster: &mut Cluster) {
     let journal = cluster.members[2].node.data_dir().join("journal");
     let elsewhere = journal.with_extension("elsewhere");
     std::fs::rename(&journal, &elsewhere).unwrap();
@@ -164,8 +162,6 @@ async fn a_member_without_its_journal_does_not_start() {
     cluster.kill(2);
     std::fs::remove_dir_all(&journal).unwrap();
     std::fs::rename(&elsewhere, &journal).unwrap();
-    cluster.spawn(2);
-    cluster.wait_ready();
 }
 
 /// Waits until the largest lag of a replica, over all groups that these nodes lead, fulfils the condition.

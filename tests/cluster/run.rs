@@ -11,7 +11,7 @@ use crate::replier::Replier;
 use crate::worker::{Counts, Run, Worker, seq_and_text, settings};
 use serde_json::Value;
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 use support::client::Client;
@@ -79,6 +79,7 @@ pub(crate) async fn run(seed: u64, plan: Plan) {
     load.ended_more(share, PROGRESS_MAX, true).await;
     for fault in plan.faults {
         let began = Instant::now();
+        load.run.stay_busy(fault.full_load());
         let node = nemesis.apply(fault).await;
         let broken = load.run.history.now();
         let mut expiring = Vec::new();
@@ -91,9 +92,7 @@ pub(crate) async fn run(seed: u64, plan: Plan) {
             load.served_since(broken, fault).await;
         }
         tokio::time::sleep(fault.holds().saturating_sub(began.elapsed())).await;
-        load.run.may_rest.store(true, Ordering::Relaxed);
         nemesis.heal(fault, node).await;
-        load.run.may_rest.store(false, Ordering::Relaxed);
         eprintln!("  {fault:?} at node {}: ready again after {:?}", node + 1, began.elapsed());
         load.ended_more(share, PROGRESS_MAX, true).await;
         for path in expiring {
@@ -135,7 +134,7 @@ impl Load {
             history: History::default(),
             counts: Counts::default(),
             findings: Mutex::default(),
-            may_rest: false.into(),
+            busy_until: AtomicU64::new(0),
             stop: false.into(),
         });
         let replier =
@@ -163,6 +162,7 @@ impl Load {
         let goal = self.run.history.len() + more;
         let deadline = Instant::now() + limit;
         while self.run.history.len() < goal && Instant::now() < deadline {
+            self.run.stay_busy(Duration::from_millis(50));
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let ended = self.run.history.len();

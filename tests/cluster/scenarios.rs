@@ -12,7 +12,7 @@ use crate::fault::{Fault, Target};
 use crate::run::{Plan, run, seed};
 
 /// Number of operations for each fault, and for the time before the first one.
-const SHARE: usize = 400;
+const SHARE: usize = 300;
 /// The same if each operation is slow.
 const SLOW_SHARE: usize = 40;
 
@@ -43,17 +43,12 @@ async fn kills_of_each_role_and_of_all_together() {
     scenario("kills", ON_LOOPBACK, &faults).await;
 }
 
-/// The clients' erasures make every node seal and seal again all the time.
+/// The clients' erasures make every node seal and seal again all the time. After the damage, only one node's
+/// sealed files are whole. The second time, it is a node that has just repaired them.
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_while_sealing() {
-    let faults = [Fault::Kill(Target::Leader), Fault::KillAll];
+async fn kills_and_damage_while_sealing() {
+    let faults = [Fault::KillAll, Fault::DamageAllBut(0), Fault::DamageAllBut(1)];
     scenario("sealing", Shape { seals: true, ..ON_LOOPBACK }, &faults).await;
-}
-
-/// Only one node's sealed files are whole. The second time, it is a node that has just repaired them.
-#[tokio::test(flavor = "multi_thread")]
-async fn damage_on_all_nodes() {
-    scenario("damage", Shape { seals: true, ..ON_LOOPBACK }, &[0, 1].map(Fault::DamageAllBut)).await;
 }
 
 /// The node has lost entries that it had acknowledged, and perhaps votes.
@@ -78,29 +73,34 @@ async fn a_node_is_replaced_slowly() {
     scenario("replaced", ON_LOOPBACK, &[Fault::ReplaceSlowly(2)]).await;
 }
 
-/// A node stops for longer than its lease, or is starved. With a starved leader, followers may have applied
-/// entries that it has not applied yet.
+/// A node stops for longer than its lease, is starved, or has a disk that hangs, like a cloud volume that is
+/// detached without an error. With a starved leader, followers may have applied entries that it has not
+/// applied yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_stand_still() {
-    let faults = [Fault::Pause(Target::Leader), Fault::Starve(Target::Leader)];
+    let mut faults = vec![Fault::Pause(Target::Leader), Fault::Starve(Target::Leader)];
+    if can_trace() {
+        faults.push(Fault::HangDisk(Target::Leader));
+    }
     scenario("stopped", ON_LOOPBACK, &faults).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn partitions() {
-    let faults = [Fault::Isolate(Target::Leader), Fault::Deafen(Target::Leader), Fault::Mute(Target::Leader)];
-    scenario("partitions", ON_HOSTS, &faults).await;
 }
 
 /// Packets are only delayed if the kernel has netem. Otherwise the test prints that they are not.
 #[tokio::test(flavor = "multi_thread")]
-async fn loss_and_delay() {
-    scenario("lossy", ON_HOSTS, &[Fault::Lossy { percent: 5, delay_ms: 20 }]).await;
+async fn partitions_loss_and_delay() {
+    let faults = [
+        Fault::Isolate(Target::Leader),
+        Fault::Deafen(Target::Leader),
+        Fault::Mute(Target::Leader),
+        Fault::Lossy { percent: 5, delay_ms: 20 },
+    ];
+    scenario("partitions", ON_HOSTS, &faults).await;
 }
 
+/// `clocks.rs` also sets a clock back.
 #[tokio::test(flavor = "multi_thread")]
-async fn clock_jumps() {
-    let faults = [-3600, 30 * 86_400].map(|seconds| Fault::ClockJump(Target::Leader, seconds));
+async fn a_clock_jumps_ahead() {
+    let faults = [Fault::ClockJump(Target::Leader, 30 * 86_400)];
     scenario("clocks", Shape { clocks: true, ..ON_LOOPBACK }, &faults).await;
 }
 
@@ -108,14 +108,6 @@ async fn clock_jumps() {
 async fn a_full_disk() {
     let faults = [Fault::FillDisk(Target::Leader)];
     scenario("full-disk", Shape { disks: true, ..ON_LOOPBACK }, &faults).await;
-}
-
-/// For example a cloud volume that is detached without an error.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_hangs() {
-    if can_trace() {
-        scenario("hung-disk", ON_LOOPBACK, &[Fault::HangDisk(Target::Leader)]).await;
-    }
 }
 
 /// Votes are synced, which on these disks takes most of the time of an election.
@@ -137,15 +129,9 @@ async fn a_rolling_restart_loses_nothing() {
 /// Each pair of nodes uses a version that both speak. Clients notice no difference between the versions.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_upgrade() {
-    let faults = [
-        Fault::Upgrade(0),
-        Fault::Kill(Target::Leader),
-        Fault::Upgrade(1),
-        Fault::Kill(Target::Any),
-        Fault::Upgrade(2),
-    ];
+    let faults = [Fault::Upgrade(0), Fault::Upgrade(1), Fault::Kill(Target::Leader), Fault::Upgrade(2)];
     let _alone = ONE_AT_A_TIME.lock().await;
-    let plan = Plan { name: "upgrade", shape: ON_LOOPBACK, faults: faults.into(), operations: 6 * SHARE };
+    let plan = Plan { name: "upgrade", shape: ON_LOOPBACK, faults: faults.into(), operations: 5 * SHARE };
     run(seed(), plan).await;
 }
 

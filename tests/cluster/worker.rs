@@ -9,7 +9,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use support::client::{Client, Response, message, text_of};
@@ -30,8 +30,8 @@ const GIVE_UP: Duration = Duration::from_secs(90);
 /// Delay before the next attempt. It is multiplied by a random number from one to four.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// While nodes recover from a fault, all clients rest for the second half of each such period. That leaves
-/// CPU for the recovery. They rest together, so that their operations overlap as much as without rests.
+/// While a run waits for timers or for a recovery, all clients work only for the first quarter of each such
+/// period, which saves CPU. They rest together, so that their operations overlap as much as without rests.
 const PERIOD: Duration = Duration::from_millis(200);
 
 const BATCH_MAX: usize = 5;
@@ -83,16 +83,22 @@ pub(crate) struct Run {
     pub(crate) counts: Counts,
     /// Responses that the API does not allow.
     pub(crate) findings: Mutex<Vec<String>>,
-    /// See [`PERIOD`].
-    pub(crate) may_rest: AtomicBool,
+    /// The time of the history before which no client rests. See [`PERIOD`].
+    pub(crate) busy_until: AtomicU64,
     pub(crate) stop: AtomicBool,
 }
 
 impl Run {
+    /// Keeps the clients from resting for this long.
+    pub(crate) fn stay_busy(&self, duration: Duration) {
+        self.busy_until.store(self.history.now() + duration.as_nanos() as Time, Ordering::Relaxed);
+    }
+
     /// Waits for the end of a rest, if there is one.
-    async fn rest(&self) {
-        let into = Duration::from_nanos(self.history.now() % PERIOD.as_nanos() as Time);
-        if into >= PERIOD / 2 && self.may_rest.load(Ordering::Relaxed) {
+    pub(crate) async fn rest(&self) {
+        let now = self.history.now();
+        let into = Duration::from_nanos(now % PERIOD.as_nanos() as Time);
+        if into >= PERIOD / 4 && now >= self.busy_until.load(Ordering::Relaxed) {
             tokio::time::sleep(PERIOD - into).await;
         }
     }

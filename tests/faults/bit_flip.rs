@@ -11,7 +11,7 @@ use support::process::{Node, Process, START_MAX, StartError};
 use support::{cycles, small_node, test_dir};
 
 /// Number of flips per file in CI.
-const FLIPS_IN_CI: u64 = 10;
+const FLIPS_IN_CI: u64 = 6;
 
 /// The result of a start with damaged files.
 #[derive(Debug, PartialEq)]

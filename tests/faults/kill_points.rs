@@ -44,14 +44,10 @@ async fn killed_at(calls: &str, points_in_ci: u64) -> Option<Kills> {
         let fault = format!("signal=SIGKILL:when={point}");
         kills.starting += usize::from(killed_starting(&node, calls, &fault));
         kills.serving += usize::from(killed_serving(&node, &ledger, &conversations, calls, &fault).await);
-        let process = node.start().unwrap();
-        ledger.check_logs(&Client::of(&process)).await;
-        // Dropping the process kills it, so the next start is a recovery too.
     }
     let process = node.start().unwrap();
     let client = Client::of(&process);
-    ledger.replay_keys(&client, 1).await;
-    ledger.check_logs(&client).await;
+    ledger.check(&client).await;
     eprintln!("{calls}: {kills:?}, {:?}", ledger.counts());
     Some(kills)
 }
@@ -65,9 +61,12 @@ fn killed_starting(node: &Node, calls: &str, fault: &str) -> bool {
     }
 }
 
+/// Also checks what the earlier kills have left.
 async fn killed_serving(node: &Node, ledger: &Ledger, ids: &[String], calls: &str, fault: &str) -> bool {
     let mut process = node.start().unwrap();
-    let writers = ledger.write(&Client::of(&process), ids, 4);
+    let client = Client::of(&process);
+    ledger.check_logs(&client).await;
+    let writers = ledger.write(&client, ids, 4);
     let _injected = Injected::into(&process, calls, fault);
     ledger.acknowledged_more(&writers, APPENDS_MAX).await;
     let killed = writers.all_ended();

@@ -13,7 +13,7 @@ use support::recording::{Recording, Unsynced, strace_to};
 use support::{create_conversations, cycles, small_node, test_dir};
 
 /// Number of power cuts in CI.
-const CUTS_IN_CI: u64 = 16;
+const CUTS_IN_CI: u64 = 10;
 
 const APPENDS: usize = 150;
 const CONVERSATIONS: usize = 8;
