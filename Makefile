@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test test-all simulate soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-litellm test-provider site drill fuzz-api
+.PHONY: help run check lint fix test test-all chaos soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-litellm test-provider site drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -42,11 +42,11 @@ dist: ## Build a release in target/artifacts: archives, wheels, npm packages, SB
 test-dist: ## Install what `make dist` built for this platform, and run the README's examples with it.
 	python3 .ci/release/install.py
 
-simulate: ## Simulate a cluster under faults, with new seeds for ten minutes. SEED=N runs one. SERVER=PATH skips the build.
+chaos: ## Run clients and operators under overlapping faults, with new seeds for ten minutes. SEED=N runs one. SERVER=PATH skips the build.
 	$(if $(SERVER),,.ci/check/tests --no-run --test=cli)
-	python3 tests/simulation $(or $(SERVER),target/debug/fastpaca) $(or $(SEED),--search 600)
+	python3 tests/chaos $(or $(SERVER),target/debug/fastpaca) $(or $(SEED),--search 600)
 
-soak: tools ## The long fault suite: 30 cycles of every fault, half an hour of simulation, and an upgrade of the last release and back.
+soak: tools ## The long fault suite: 30 cycles of every fault, half an hour of chaos tests, and an upgrade of the last release and back.
 	.ci/check/soak
 
 tools: ## As root on Debian, install the programs that the tests call, such as Postgres and Chromium.

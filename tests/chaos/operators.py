@@ -5,14 +5,14 @@ import json
 import shutil
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from random import Random
 from typing import NamedTuple
 
 from cluster import Cluster, until
 from plan import some_of
-from timeline import Violation
-from world import now
+from timeline import Violation, now
 
-Task = Callable[[], Awaitable[None]]
+Task = Callable[[], Awaitable[object]]
 
 
 class Backup(NamedTuple):
@@ -37,7 +37,7 @@ class Operators:
         self.backups: list[Backup] = []
         self.lists: list[ErasureList] = []
         self._cluster = cluster
-        self._random = cluster.random
+        self._random = cluster.plan.random_for("operators")
         self._timeline = cluster.timeline
         self._files = 0
         tasks: list[Task] = [self._scrub, self._rebuild_index]
@@ -47,14 +47,18 @@ class Operators:
 
     async def run(self, end: float) -> None:
         """One operator saves the data, while another maintains the nodes."""
-        await asyncio.gather(self._work([self.back_up, self.list_erasures], end), self._work(self.features, end))
+        plan = self._cluster.plan
+        await self._cluster.concurrently(
+            self._work([self.back_up, self.list_erasures], plan.random_for("backups"), end),
+            self._work(self.features, plan.random_for("maintenance"), end),
+        )
 
-    async def _work(self, tasks: list[Task], end: float) -> None:
-        while tasks and now() + (pause := self._random.uniform(0, 30)) < end:
+    async def _work(self, tasks: list[Task], random: Random, end: float) -> None:
+        while tasks and now() + (pause := random.uniform(0, 15)) < end:
             await asyncio.sleep(pause)
-            await self._random.choice(tasks)()
+            await random.choice(tasks)()
 
-    async def back_up(self) -> None:
+    async def back_up(self) -> bool:
         self._files += 1
         file, began = f"{self._files}.backup", now()
         chain = self.backups[-1].files if self.backups and self._random.random() < 0.5 else []
@@ -62,17 +66,19 @@ class Operators:
         with self._timeline.during("a backup"):
             code, _ = await self._cluster.command(self._cluster.any_node(), "backup", *since, file)
         if code != 0:
-            return
+            return False
         code, report = await self._cluster.command(None, "backup", "verify", "--json", *chain, file)
         if code != 0:
             raise Violation(f"{file} was written with exit code 0, but does not pass `backup verify`")
         self.backups.append(Backup([*chain, file], began, json.loads(report.read_text())["begun_at"]))
+        return True
 
-    async def list_erasures(self) -> None:
+    async def list_erasures(self) -> bool:
         backup, began = self._random.choice(self.backups), now()
         code, file = await self._cluster.command(self._cluster.any_node(), "erasures", "--since", backup.begun_at)
         if code == 0:
             self.lists.append(ErasureList(backup, file, began, now()))
+        return code == 0
 
     async def _scrub(self) -> None:
         with self._timeline.during("a scrub"):
@@ -80,14 +86,13 @@ class Operators:
 
     async def _rebuild_index(self) -> None:
         node = self._cluster.any_node()
-        # The manual forbids this while a segment may be damaged.
-        if node.has_failing_disk:
-            return
         async with node.down(gracefully=self._random.random() < 0.5):
+            # The manual forbids this while a segment may be damaged.
+            if node.is_damaged:
+                return
             self._timeline.note("operator", f"stops {node.name}, and deletes its index")
             for index in ("index", "index.2"):
                 shutil.rmtree(node.disk.data / index, ignore_errors=True)
-            node.disk.reboot()
 
     async def _replace(self) -> None:
         node = self._cluster.fragile
@@ -107,5 +112,5 @@ class Operators:
 
         with self._timeline.during("a drain"):
             await self._cluster.command(self._cluster.any_node(), "cluster", "drain", name)
-            await asyncio.sleep(self._random.uniform(0, 15))
+            await asyncio.sleep(self._random.uniform(0, 8))
             await until(f"{name} is undrained", undrain, pause=3)

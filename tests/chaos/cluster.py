@@ -1,31 +1,29 @@
 """Nodes as an operator and a client see them: processes, logs, requests and commands."""
 
 import asyncio
-import hashlib
 import json
+import os
 import signal
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
-from random import Random
+from subprocess import DEVNULL, PIPE, Popen
 from typing import Any
 
-import network
-import world
+from clock import Clock, remove_shared_memory
 from disk import Disk
+from network import HOST, Network
 from plan import Plan
-from timeline import Timeline, Violation
-from world import MILLISECOND, Process, in_background, now
+from timeline import Timeline, Violation, now
 
-# The host of the driver and of all commands. Nodes are numbered from 1.
-OPERATOR = 0
-# How long anything may take once the faults have ended, in seconds.
-RECOVERY_MAX = 180
+# How long anything that must happen may take, in seconds. This allows for faults, and for an overloaded machine.
+WAIT_MAX = 180
+LOG_LINE_BYTES_MAX = 1 << 20
 
 SETTINGS = {
-    "cluster_secret": "simulation",
+    "cluster_secret": "shared-by-the-nodes-of-a-test",
     "pin_workers": "false",
     "token_estimator": "chars:4",
     "batch_body_max_bytes": "256KiB",
@@ -33,12 +31,10 @@ SETTINGS = {
     "checkpoint_bytes": "1MiB",
     "disk_reserve_bytes": "1MiB",
 }
-STALL_MAX = MILLISECOND // 10
-SYNC_MAX = 3 * MILLISECOND
 
-# Events in a node's log that no fault excuses, and those that only a failing disk does.
+# Events in a node's log that no fault excuses, and those that only damage does.
 FORBIDDEN_EVENTS = {"panic", "replicas_differ", "journal_thread_panicked", "peer_service_panicked"}
-EVENTS_OF_FAILING_DISKS = {"group_halted", "start_failed", "stopped_by_failure", "journal_damaged", "message_damaged"}
+EVENTS_OF_DAMAGE = {"group_halted", "start_failed", "stopped_by_failure", "journal_damaged", "message_damaged"}
 # Events that begin and end a condition of the timeline.
 BEGINNINGS = {"wipe_started": "a wipe", "index_rebuild_started": "a rebuild", "journal_damaged": "healing"}
 ENDS = {"wipe_finished": "a wipe", "index_rebuild_finished": "a rebuild", "healing_finished": "healing"}
@@ -62,20 +58,21 @@ class Response:
 
 
 class Node:
-    def __init__(self, cluster: "Cluster", number: int, settings: dict[str, object]) -> None:
+    def __init__(self, cluster: "Cluster", number: int) -> None:
         self.number = number
         self.name = f"node-{number}"
-        self.address = f"127.0.0.1:{network.port_of(number)}"
-        self.disk = Disk(Path(self.name), cluster.random)
-        self.host = world.host(number)
-        self.host.stall_max, self.host.sync_max = STALL_MAX, SYNC_MAX
-        self.settings = {**settings, "node_name": self.name, "listen": self.address, "data_dir": self.disk.data}
-        # Whether its disk has had errors or damage, so that it may fail.
-        self.has_failing_disk = False
+        self.port = cluster.network.port_of(number)
+        self.address = f"{HOST}:{self.port}"
+        self.disk = Disk(Path(self.name))
+        self.settings = SETTINGS | cluster.plan.settings
+        self.settings |= {"node_name": self.name, "listen": self.address, "data_dir": self.disk.data}
+        # Whether its disk was ever damaged, so that it may fail.
+        self.is_damaged = False
         self._cluster = cluster
         self._timeline = cluster.timeline
-        self._process: Process | None = None
+        self._process: Popen[bytes] | None = None
         self._outages = 0
+        self._pauses = 0
 
     @property
     def is_up(self) -> bool:
@@ -87,39 +84,59 @@ class Node:
         self._timeline.note(self.name, "starts")
         self._timeline.count("a start")
         environment = {f"FASTPACA_{name.upper()}": str(value) for name, value in self.settings.items()}
-        self._process = Process(self.number, ["serve"], {**environment, "SIMULATION_DISK": str(self.disk.root)})
-        in_background(self._supervise(self._process))
+        if self._cluster.plan.clock_error and self._cluster.plan.wrong_clock == self.number:
+            environment |= self._cluster.wrong_clock.environment()
+        self._process = self._cluster.spawn(["serve"], environment)
+        self._cluster.tasks.create_task(self._supervise(self._process))
+        if self._pauses:
+            self._signal(signal.SIGSTOP)
+
+    def kill(self) -> None:
+        if self._process:
+            _kill(self._process)
+            self._process = None
 
     @asynccontextmanager
     async def down(self, gracefully: bool = False) -> AsyncIterator[None]:
         """Stops the node. It starts again when the last of several overlapping outages ends."""
         self._outages += 1
-        if (process := self._process) and gracefully:
-            process.signal(signal.SIGTERM)
-            await until(f"{self.name} stops", lambda: _is_dead(process), pause=0.1)
-        self._kill()
+        if gracefully:
+            self._signal(signal.SIGTERM)
+            await until(f"{self.name} stops", self._has_exited, pause=0.1)
+        self.kill()
         with self._timeline.during("an outage"):
             yield
         self._outages -= 1
         self.start()
 
-    def _kill(self) -> None:
-        if self._process:
-            self._process.kill()
-            self._process = None
-        for condition in ENDS.values():
-            self._timeline.end(condition, self)
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        self._pauses += 1
+        self._signal(signal.SIGSTOP)
+        yield
+        self._pauses -= 1
+        if not self._pauses:
+            self._signal(signal.SIGCONT)
 
-    async def _supervise(self, process: Process) -> None:
+    def _signal(self, number: int) -> None:
+        if self._process:
+            self._process.send_signal(number)
+
+    async def _has_exited(self) -> bool:
+        return not self._process or self._process.poll() is not None
+
+    async def _supervise(self, process: Popen[bytes]) -> None:
         with open(f"{self.name}.log", "a", buffering=1) as copy:
-            async for line in process.log():
+            async for line in _log_of(process):
                 print(f"{now():.3f} {line}", file=copy)
                 self._read_log(line)
-        code = process.exit_code()
+        for condition in ENDS.values():
+            self._timeline.end(condition, self)
+        code = process.wait()
         # A stop ends with 1 if it times out.
         if process is not self._process or (self._outages and code in (0, 1, -signal.SIGTERM)):
             return
-        if code not in (1, 2) or not self.has_failing_disk:
+        if code not in (1, 2) or not self.is_damaged:
             raise Violation(f"{self.name} has exited with {code}")
         self._timeline.note(self.name, f"exits with {code}")
         async with self.down():
@@ -128,7 +145,7 @@ class Node:
     def _read_log(self, line: str) -> None:
         entry: dict[str, Any] = json.loads(line) if line.startswith("{") else {"level": "ERROR"}
         event = entry.get("event")
-        if event in FORBIDDEN_EVENTS or (event in EVENTS_OF_FAILING_DISKS and not self.has_failing_disk):
+        if event in FORBIDDEN_EVENTS or (event in EVENTS_OF_DAMAGE and not self.is_damaged):
             raise Violation(f"{self.name} logs {line}", entry.get("conversation_id"))
         if event in NOTED_EVENTS:
             self._timeline.note(self.name, f"logs {event}")
@@ -139,16 +156,14 @@ class Node:
         elif event in ENDS:
             self._timeline.end(ENDS[event], self)
         elif event == "snapshot_begins":
-            self._cluster.transfer_begins(self, entry["group"])
-        elif event == "snapshot_sent":
-            self._timeline.end("a transfer", entry["group"])
+            self._cluster.transfer_begins(self)
 
     async def request(self, method: str, path: str, body: object = None, timeout: float = 40) -> Response:
         content = b"" if body is None else json.dumps(body).encode()
         # HTTP/1.0 has no chunks, and the response ends with the connection.
         head = f"{method} {path} HTTP/1.0\r\nhost: {self.address}\r\ncontent-type: application/json\r\n"
         try:
-            reader, writer = await network.connect(self.number)
+            reader, writer = await asyncio.open_connection(HOST, self.port)
         except OSError:
             return Response(0, {"error": "unavailable"})
         try:
@@ -157,38 +172,55 @@ class Node:
                 received = await reader.read()
         except OSError:
             received = b""
-        writer.close()
-        self._cluster.responses.update(received)
+        finally:
+            writer.close()
         return _parse(received)
 
     async def is_ready(self) -> bool:
-        return (await self.request("GET", "/health/ready", timeout=5)).is_ok
+        return (await self.request("GET", "/health/ready")).is_ok
 
 
 class Cluster:
-    def __init__(self, plan: Plan, random: Random, timeline: Timeline) -> None:
+    def __init__(self, binary: Path, plan: Plan, timeline: Timeline, tasks: asyncio.TaskGroup) -> None:
         self.plan = plan
-        self.random = random
         self.timeline = timeline
-        # A hash of all responses.
-        self.responses = hashlib.blake2b(digest_size=8)
-        # One more host than nodes is for the restore.
-        self.network = network.Network(random, hosts=plan.nodes + 2)
+        # If one of these fails, the seed ends.
+        self.tasks = tasks
         numbers = range(1, plan.nodes + 1)
-        settings = SETTINGS | plan.settings
+        self.network = Network(numbers, plan.random_for("network"), tasks)
+        self.wrong_clock = Clock(Path("clock"))
+        self.nodes = [Node(self, number) for number in numbers]
         if plan.nodes > 1:
-            settings["cluster_seed"] = ",".join(f"127.0.0.1:{network.port_of(number)}" for number in numbers)
-        self.nodes = [Node(self, number, settings) for number in numbers]
+            relays = {node: f"{HOST}:{self.network.relay_port_of(node.number)}" for node in self.nodes}
+            for node, relay in relays.items():
+                node.settings |= {"advertise_addr": relay, "cluster_seed": ",".join(relays.values())}
         self.fragile = self.nodes[plan.fragile_disk - 1]
         # The nodes that have received a snapshot since the replicas were last compared.
         self.filled: list[Node] = []
+        self._binary = binary
+        self._random = plan.random_for("nodes")
+        self._processes: list[Popen[bytes]] = []
         self._outputs = count(1)
 
-    def any_node(self) -> Node:
-        return self.random.choice(self.nodes)
+    def close(self) -> None:
+        self.network.close()
+        for process in self._processes:
+            _kill(process)
 
-    def transfer_begins(self, receiver: Node, group: int) -> None:
-        self.timeline.begin("a transfer", group)
+    def spawn(self, arguments: list[str], environment: dict[str, str], output: Path | str = os.devnull) -> Popen[bytes]:
+        with open(output, "wb") as file:
+            process = Popen([self._binary, *arguments], env=environment, stdin=DEVNULL, stdout=file, stderr=PIPE)
+        self._processes.append(process)
+        return process
+
+    async def concurrently(self, *work: Coroutine[None, None, None]) -> None:
+        await asyncio.gather(*map(self.tasks.create_task, work))
+
+    def any_node(self) -> Node:
+        return self._random.choice(self.nodes)
+
+    def transfer_begins(self, receiver: Node) -> None:
+        self.timeline.count("a transfer")
         if receiver not in self.filled:
             self.filled.append(receiver)
             self.timeline.note(receiver.name, "receives snapshots")
@@ -198,9 +230,9 @@ class Cluster:
         output = Path(f"output-{next(self._outputs)}")
         shown = " ".join(["fastpaca", *arguments, *([f"(at {node.name})"] if node else []), f"> {output}"])
         self.timeline.note("operator", shown)
-        process = Process(OPERATOR, list(arguments), {"FASTPACA_URL": node.address} if node else {}, str(output))
-        errors = [line async for line in process.log()]
-        code = process.exit_code()
+        process = self.spawn(list(arguments), {"FASTPACA_URL": node.address} if node else {}, output)
+        errors = [line async for line in _log_of(process)]
+        code = process.wait()
         self.timeline.note("operator", " ".join([f"{output}: exit code {code}", *(errors[-2:] if code else [])]))
         if code not in (0, 1, 3):
             raise Violation(f"`{shown}` has exited with {code}: {errors}")
@@ -208,16 +240,29 @@ class Cluster:
 
 
 async def until(what: str, is_so: Callable[[], Awaitable[bool]], pause: float = 0.5, chat: str | None = None) -> None:
-    """Waits for something that must happen. The limit allows for the faults that are still going on."""
-    deadline = now() + RECOVERY_MAX
+    """Waits for something that must happen."""
+    deadline = now() + WAIT_MAX
     while not await is_so():
         if now() > deadline:
-            raise Violation(f"waited {RECOVERY_MAX} s in vain until {what}", chat)
+            raise Violation(f"waited {WAIT_MAX} s in vain until {what}", chat)
         await asyncio.sleep(pause)
 
 
-async def _is_dead(process: Process) -> bool:
-    return not process.is_alive
+def _kill(process: Popen[bytes]) -> None:
+    if process.poll() is None:
+        process.kill()
+        process.wait()
+        remove_shared_memory(process.pid)
+
+
+async def _log_of(process: Popen[bytes]) -> AsyncIterator[str]:
+    """The lines of a process's standard error, until it ends."""
+    reader = asyncio.StreamReader(limit=LOG_LINE_BYTES_MAX)
+    protocol = asyncio.StreamReaderProtocol(reader)
+    pipe, _ = await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, process.stderr)
+    with closing(pipe):
+        async for line in reader:
+            yield line.decode(errors="replace").rstrip()
 
 
 def _parse(received: bytes) -> Response:

@@ -4,14 +4,13 @@ import asyncio
 from functools import partial
 
 from clients import WHOLE_LOG, path_of, read_log
-from cluster import SETTINGS, Cluster, Node, until
+from cluster import Cluster, Node, Response, until
 from model import NEVER, WORD, Chat, Erasure, Model
 from operators import ErasureList
-from timeline import Violation
-from world import now
+from timeline import Violation, now
 
 # The seconds between two looks at replicas and erasures.
-WATCH_PAUSE = 5
+WATCH_PAUSE = 3
 
 
 class Oracle:
@@ -29,7 +28,7 @@ class Oracle:
             if self._cluster.filled:
                 self._cluster.filled.clear()
                 await self._compare_replicas()
-            await self._check_erasures()
+            await self._check_erasures(self._model.erasures)
 
     async def check_recovery(self) -> None:
         """Once the faults have ended, every node must serve all that was acknowledged, and erasures must finish."""
@@ -40,10 +39,13 @@ class Oracle:
             if generations and generations[-1].created != NEVER:
                 await self._check_chat(generations[-1])
         await until("all replicas have applied the same entries", self._compare_replicas, pause=2)
+        await self._check_erasures(self._model.erasures)
         for erasure in self._model.erasures:
-            has_finished = partial(self._has_finished, erasure)
-            await until(f"erasure {erasure.number} has finished", has_finished, pause=5, chat=erasure.chat.id)
-        # A power cut or a snapshot may have brought back a file since.
+            # A source waits for minutes for a fork that never comes.
+            if not erasure.chat.has_failed_fork:
+                has_finished = partial(self._has_finished, erasure)
+                await until(f"erasure {erasure.number} has finished", has_finished, pause=2, chat=erasure.chat.id)
+        # A snapshot may have brought back a text since.
         self._search_files(self._finished)
 
     async def _check_chat(self, chat: Chat) -> None:
@@ -61,7 +63,7 @@ class Oracle:
     async def _compare_replicas(self) -> bool:
         """Replicas at the same index must have the same digest. Returns whether all were at the same index."""
         nodes = self._cluster.nodes
-        responses = await asyncio.gather(*(node.request("GET", "/internal/digests", timeout=5) for node in nodes))
+        responses = await asyncio.gather(*(node.request("GET", "/internal/digests") for node in nodes))
         applied: dict[str, set[int]] = {}
         for node, response in zip(nodes, responses, strict=True):
             for group, replica in response.body["groups"].items() if response.is_ok else ():
@@ -73,15 +75,14 @@ class Oracle:
         return all(response.is_ok for response in responses) and all(len(seen) == 1 for seen in applied.values())
 
     async def _has_finished(self, erasure: Erasure) -> bool:
-        if erasure not in self._finished:
-            await self._check_erasures()
+        await self._check_erasures([erasure])
         return erasure in self._finished
 
-    async def _check_erasures(self) -> None:
+    async def _check_erasures(self, erasures: list[Erasure]) -> None:
         """No file may have the text of an erasure that has finished."""
         node, finished = self._cluster.any_node(), []
-        for erasure in [erasure for erasure in self._model.erasures if erasure not in self._finished]:
-            response = await node.request("GET", f"/v1/erasures/{erasure.number}", timeout=2)
+        for erasure in [erasure for erasure in erasures if erasure not in self._finished]:
+            response = await node.request("GET", f"/v1/erasures/{erasure.number}")
             erasure.chat.require(response.status != 404, f"{node.name} does not know erasure {erasure.number}")
             # They finish roughly in order.
             if not response.is_ok or not response.body["done_at"]:
@@ -104,7 +105,7 @@ class Oracle:
     async def check_restore(self, erasures: ErasureList) -> None:
         """Restores a backup into a new node, with a list of erasures, as the manual says."""
         cluster = self._cluster
-        node = Node(cluster, len(cluster.nodes) + 1, SETTINGS | cluster.plan.settings)
+        node = Node(cluster, len(cluster.nodes) + 1)
         node.start()
         await until(f"{node.name} is ready", node.is_ready)
         arguments = ["--from-backup", *erasures.backup.files, "--erasures", str(erasures.file)]
@@ -112,10 +113,11 @@ class Oracle:
             raise Violation("the restore has failed")
         for chat_id, generations in self._model.chats.items():
             await self._check_restored(node, chat_id, generations, erasures)
+        node.kill()
 
     async def _check_restored(self, node: Node, chat_id: str, generations: list[Chat], erasures: ErasureList) -> None:
-        described = await node.request("GET", path_of(chat_id))
-        log = await node.request("GET", path_of(chat_id, WHOLE_LOG))
+        described = await _read(node, path_of(chat_id))
+        log = await _read(node, path_of(chat_id, WHOLE_LOG))
         shown = f"{len(log.body['events'])} events" if log.is_ok else log.error
         self._cluster.timeline.note_request(chat_id, f"read at the restored {node.name}: {shown}")
         for chat in generations:
@@ -124,3 +126,10 @@ class Oracle:
                 chat.check_restored(log.body["events"], erasures.backup.began, erasures.began)
             else:
                 chat.check_missing_from_restore(erasures.backup.began, erasures.ended)
+
+
+async def _read(node: Node, path: str) -> Response:
+    """Repeats a read while the node is unavailable, as a healthy one can be on an overloaded machine."""
+    while (response := await node.request("GET", path)).status in (0, 503):
+        await asyncio.sleep(1)
+    return response

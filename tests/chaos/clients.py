@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 from cluster import Cluster, Node, Response
 from model import NEVER, Chat, Erasure, Message, Model
 from plan import some_of
-from world import in_background, now
+from timeline import now
 
-CLIENTS = 3
+CLIENTS = 5
 CHATS = 8
 # A chat is read in one page of 1,000 events.
 EVENTS_MAX = 700
@@ -60,7 +60,7 @@ class Clients:
     def __init__(self, cluster: Cluster, model: Model) -> None:
         self._cluster = cluster
         self._model = model
-        self._random = random = cluster.random
+        self._random = random = cluster.plan.random_for("clients")
         self._timeline = cluster.timeline
         self._chats: list[Chat] = []
         self._replies: list[asyncio.Task[None]] = []
@@ -70,17 +70,20 @@ class Clients:
         self.features = [*some_of(random, optional, 0.6), *some_of(random, [self._redact, self._erase], 0.8)]
         self._actions = [self._append, self._append, self._read, self._read, self._read_window, *self.features]
         # A single node has no other clock to correct its own.
-        self._expiries = [NEVER] if cluster.plan.nodes == 1 else random.choice([[NEVER], [NEVER, NEVER, 20, 3600]])
+        self._expiries = [NEVER] if cluster.plan.nodes == 1 else random.choice([[NEVER], [NEVER, NEVER, 15, 3600]])
+        self._has_long_chat = random.random() < 0.5
 
     async def prepare(self) -> None:
         while len(self._chats) < CHATS:
             await self._create()
-            await self._append(self._chats[-1])
-        for _ in range(self._random.choice([0, LONG_CHAT // 50])):
-            await self._append_all(self._chats[0], [self._new_message(self._chats[0]) for _ in range(50)])
+        for chat in self._chats:
+            await self._append(chat)
+        oldest = self._chats[0]
+        while self._has_long_chat and oldest.erased == NEVER and oldest.length_at(now()) < LONG_CHAT:
+            await self._append_all(oldest, [self._new_message(oldest) for _ in range(50)])
 
     async def run(self, end: float) -> None:
-        await asyncio.gather(*(self._work(end) for _ in range(CLIENTS)))
+        await self._cluster.concurrently(*(self._work(end) for _ in range(CLIENTS)))
         await asyncio.gather(*self._replies)
 
     async def _work(self, end: float) -> None:
@@ -113,7 +116,7 @@ class Clients:
             request = " ".join([method, rest or "/", *(message.word for message in messages[:3])])
             result = f"{response.status} {response.error or json.dumps(response.body)[:100]}"
             self._timeline.note_request(chat.id, f"{request} at {node.name} since {sent:.3f}: {result}")
-            chat.require(response.status != 500 or self._cluster.fragile.has_failing_disk, f"{request}: {response}")
+            chat.require(response.status != 500 or self._cluster.fragile.is_damaged, f"{request}: {response}")
             has_unknown_attempt |= response.error in UNKNOWN
             if response.error not in NOT_APPLIED + UNKNOWN:
                 break
@@ -190,6 +193,8 @@ class Clients:
             source.saw_success(fork.creation_began, None)
             fork.inherit(source, at_seq)
             self._timeline.count("a fork")
+        else:
+            source.has_failed_fork = True
 
     async def _append(self, chat: Chat) -> None:
         await self._append_all(chat, [self._new_message(chat) for _ in range(self._random.choice([1, 1, 1, 4]))])
@@ -221,18 +226,20 @@ class Clients:
 
     async def _call_tool(self, chat: Chat) -> None:
         call = self._new_message(chat, "assistant")
+        call.result = self._new_message(chat, "tool")
         call_id = f"call-{next(self._numbers)}"
         calls = [{"id": call_id, "type": "function", "function": {"name": "look_up", "arguments": "{}"}}]
         if await self._append_all(chat, [call], tool_calls=calls):
             await asyncio.sleep(self._random.uniform(0, 0.5))
-            await self._append_all(chat, [self._new_message(chat, "tool")], tool_call_id=call_id)
+            await self._append_all(chat, [call.result], tool_call_id=call_id)
 
     async def _reply(self, chat: Chat) -> None:
         path = f"/replies/reply-{next(self._numbers)}"
         response, _, _ = await self._change("a reply", chat, "PUT", path, {"format": "text", "idle_seconds": 5})
         if response.status == 201:
             chat.open_requests += 1
-            self._replies.append(in_background(self._write_reply(chat, path, response.body["writer"])))
+            writing = self._write_reply(chat, path, response.body["writer"])
+            self._replies.append(self._cluster.tasks.create_task(writing))
 
     async def _write_reply(self, chat: Chat, path: str, writer: str) -> None:
         message = self._model.new_message(chat, "assistant", "in four chunks")
@@ -261,7 +268,7 @@ class Clients:
         if seq > len(chat.log) - 8 and self._random.random() < 0.7:
             new = self._new_message(chat, old.role)
             new.replaces, new.can_be_edited = old, True
-            chat.rewinds_from = min(chat.rewinds_from, seq)
+            chat.rewinds_from = min(chat.rewinds_from, chat.first_rewound_by_edit(seq))
         body = {"event": event_of(new), "idempotency_key": f"edit-{next(self._numbers)}"}
         response, began, has_unknown_attempt = await self._change("an edit", chat, "PUT", f"/events/{seq}", body, [new])
         if new is old:

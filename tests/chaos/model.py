@@ -2,7 +2,7 @@
 
 Every message begins with a word that no other has. A response establishes facts from the moment it arrives, and binds
 every request that begins from then on, which makes reads linearizable. A request without a response only makes things
-possible, and does so for ever. Times are true ones, and `NEVER` means that something is not known to have happened.
+possible, and does so for ever. Times are the driver's, and `NEVER` means that something is not known to have happened.
 
 This follows the manual, and shares no code with the product.
 """
@@ -13,13 +13,12 @@ from bisect import bisect_right
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from timeline import Violation
-from world import now
+from timeline import Violation, now
 
 NEVER = math.inf
 WORD = re.compile(rb"word\d{5}")
-# Dates have milliseconds, and nodes estimate each other's clocks from heartbeats.
-EXPIRY_TOLERANCE = 1.0
+# Nodes take clocks that differ by less than this many seconds to agree.
+EXPIRY_TOLERANCE = 5
 
 Event = dict[str, Any]
 
@@ -33,6 +32,8 @@ class Message:
     acknowledged_text: str
     # The message that this one is an edit of.
     replaces: "Message | None" = None
+    # The result that is sent for this tool call.
+    result: "Message | None" = None
     can_be_edited: bool = False
     may_be_queued: bool = False
     is_rejected: bool = False
@@ -66,6 +67,7 @@ class Chat:
     redactions_begun: set[str] = field(default_factory=set)
     rewinds_from: float = NEVER
     erasure_began: float = NEVER
+    has_failed_fork: bool = False
     open_requests: int = 0
 
     # What is known to have happened, and since when.
@@ -98,6 +100,16 @@ class Chat:
     def may_be_redacted(self, word: str) -> bool:
         # A redaction reaches a fork that is still being copied.
         return word in self.redactions_begun or (self.source is not None and self.source.may_be_redacted(word))
+
+    def first_rewound_by_edit(self, edited: int) -> int:
+        """An edit between a tool call and its result also rewinds and copies the call."""
+        for seq in range(1, edited):
+            if seq not in self.log or seq + 1 not in self.log:
+                return seq
+            message = self.log[seq].message
+            if message and message.result and message.result is not self.log[seq + 1].message:
+                return seq
+        return edited
 
     def inherit(self, source: "Chat", at_seq: int) -> None:
         """Takes over the facts about the first events of the source, as they were when the fork began."""

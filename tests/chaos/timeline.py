@@ -1,15 +1,27 @@
 """What happened when, and which things overlapped."""
 
 import asyncio
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from world import now
-
-# Clients and faults aim at these conditions, which are too short to be hit by chance.
+# Clients and faults aim at these, which are too short to be hit by chance.
 TARGETS = ("a transfer", "a wipe", "a backup", "a rebuild")
+
+
+_began = time.monotonic()
+
+
+def now() -> float:
+    """The seconds since the current seed began."""
+    return time.monotonic() - _began
+
+
+def reset_time() -> None:
+    global _began
+    _began = time.monotonic()
 
 
 class Violation(Exception):
@@ -26,6 +38,9 @@ class Entry(NamedTuple):
     text: str
     is_of_chat: bool
 
+    def __str__(self) -> str:
+        return f"{self.time:8.3f}  {self.subject:9} {self.text}"
+
 
 class Timeline:
     def __init__(self) -> None:
@@ -40,22 +55,24 @@ class Timeline:
     def note_request(self, chat: str, text: str) -> None:
         self._entries.append(Entry(now(), chat, text, is_of_chat=True))
 
-    def lines(self, chat: str | None) -> list[str]:
+    def whole(self) -> str:
+        return "\n".join(map(str, self._entries))
+
+    def about(self, chat: str | None) -> str:
         """Faults, commands and the nodes' own events, with the requests about one chat."""
-        shown = (entry for entry in self._entries if not entry.is_of_chat or entry.subject == chat)
-        return [f"{entry.time:8.3f}  {entry.subject:9} {entry.text}" for entry in shown]
+        return "\n".join(str(entry) for entry in self._entries if not entry.is_of_chat or entry.subject == chat)
 
     def count(self, action: str) -> None:
-        """Counts an action once for each condition that holds, such as "a redaction during a transfer"."""
+        """Counts an action once for each condition that holds, such as "a redaction during a wipe"."""
         self.overlaps.update({f"{action} during {condition}" for condition, _ in self._conditions})
+        if action in TARGETS:
+            self._target_began.set()
+            self._target_began.clear()
 
     def begin(self, condition: str, owner: object) -> None:
         self.end(condition, owner)
         self.count(condition)
         self._conditions.append((condition, owner))
-        if condition in TARGETS:
-            self._target_began.set()
-            self._target_began.clear()
 
     def end(self, condition: str, owner: object) -> None:
         with suppress(ValueError):
@@ -71,6 +88,7 @@ class Timeline:
     async def await_target(self, seconds: float) -> bool:
         """Waits up to this long for one of the `TARGETS` to begin. Returns whether one did."""
         try:
-            return await asyncio.wait_for(self._target_began.wait(), seconds)
+            async with asyncio.timeout(seconds):
+                return await self._target_began.wait()
         except TimeoutError:
             return False

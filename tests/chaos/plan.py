@@ -17,6 +17,7 @@ DAY = 24 * HOUR
 
 @dataclass(frozen=True)
 class Plan:
+    seed: int
     nodes: int
     settings: dict[str, object]
     # How long clients, operators and faults go on.
@@ -24,30 +25,36 @@ class Plan:
     # The mean pauses of a client and between two faults, in seconds.
     client_pause: float
     fault_pause: float
-    # Only this node's clock is ever wrong, and by this many seconds. So most clocks of a cluster are right.
+    # Only this node's clock is ever wrong, by this many seconds, which may be 0. So most clocks of a cluster are right.
     wrong_clock: int
     clock_error: int
-    # Only this node's disk fails, is damaged or is replaced. So every acknowledged write keeps a good copy.
+    # Only this node's disk is damaged or replaced. So every acknowledged write keeps a good copy.
     fragile_disk: int
 
+    def random_for(self, purpose: str) -> Random:
+        """Each purpose has its own generator, so that the timing of one does not change the choices of another."""
+        return Random(f"{self.seed} {purpose}")
 
-def draw_plan(random: Random) -> Plan:
+
+def draw_plan(seed: int) -> Plan:
+    random = Random(seed)
     [nodes] = random.choices([1, 3, 4], weights=[5, 14, 1])
     return Plan(
+        seed=seed,
         nodes=nodes,
         settings={
             "worker_threads": random.choice([1, 2]),
             "checkpoint_interval_ms": random.choice([500, 5_000, 3_000_000]),
             "reclaim_interval_ms": random.choice([2_000, 60_000]),
             "seal_after_ms": random.choice([0, 5_000, 1000 * DAY]),
-            "erase_within_ms": random.choice([10_000, 30_000, 60_000]),
+            "erase_within_ms": random.choice([4_000, 10_000, 20_000]),
             "message_cache_bytes": random.choice(["1MiB", "48MiB"]),
         },
-        seconds=random.choice([20, 40, 60]),
-        client_pause=random.choice([0.3, 1]),
-        fault_pause=random.choice([4, 10]),
+        seconds=random.choice([15, 30]),
+        client_pause=random.choice([0.2, 0.5]),
+        fault_pause=random.choice([3, 6]),
         wrong_clock=random.randint(1, nodes),
-        clock_error=random.choice([-1, 1]) * random.choice([90, 2 * HOUR, 2 * DAY]),
+        clock_error=random.choice([-1, 0, 1]) * random.choice([90, 2 * HOUR, 2 * DAY]),
         fragile_disk=random.randint(1, nodes),
     )
 
