@@ -147,9 +147,7 @@ class Fastpaca(Client):
     @functools.cached_property
     def _inner(self) -> AsyncFastpaca:
         # It shares this client's state, so its coroutines block instead of suspending.
-        inner = object.__new__(AsyncFastpaca)
-        vars(inner).update(vars(self))
-        return inner
+        return self._twin(AsyncFastpaca, self._http)
 
     @overload
     def conversation(

@@ -15,7 +15,7 @@ from . import _reply
 from ._data.formats import encode, read_response, sdk_arguments
 from ._data.history import History
 from ._data.ids import Id, conversation_id
-from ._data.messages import annotated, as_list, is_note, start_of_last_response, with_window
+from ._data.messages import annotated, as_list, is_note, messages_of, start_of_last_response, with_window
 from ._endpoints import Endpoints
 from ._http import ATTEMPTS_MAX, Http, Refused, Unreachable, log, path, present
 from ._http.outage import Outage
@@ -121,7 +121,7 @@ class AsyncConversation(Generic[Request]):
         given = {name: value for name, value in given.items() if name not in OwnerOption.__optional_keys__}
         if owner := other_chats.required_owner(options):
             self._owned = OwnedHttp(client._http, self.id, owner)
-            self._client = client._with_http(cast(Http, self._owned))
+            self._client = client._twin(type(client), cast(Http, self._owned))
             given = with_owner(given, owner)
         self._http = self._client._http
         self._others = other_chats.Others(self._http, self.id, options)
@@ -420,7 +420,7 @@ class AsyncConversation(Generic[Request]):
 
     def recall_tool(self, format: Format | None = None) -> Any:
         """The definition of the tool `recall_conversation`, for your list of tools. `recall` runs its calls."""
-        return this_chat.definition(format or self.format, this_chat.NAME, this_chat.DESCRIPTION, this_chat.schema())
+        return this_chat.definition(format or self.format, this_chat.TOOL)
 
     async def recall(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
         """The result of a call of the recall tool, given its arguments as an object or as JSON."""
@@ -432,9 +432,7 @@ class AsyncConversation(Generic[Request]):
 
     def recall_others_tool(self, format: Format | None = None) -> Any:
         """The definition of the tool `recall_other_chats`, for your list of tools. `recall_others` runs its calls."""
-        return this_chat.definition(
-            format or self.format, other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema()
-        )
+        return this_chat.definition(format or self.format, other_chats.TOOL)
 
     async def recall_others(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
         """The result of a call of that tool. Append it unchanged: it is a reference, which each `request` expands."""
@@ -456,7 +454,7 @@ class AsyncConversation(Generic[Request]):
         # Some were appended in another format. A translation has its files inline.
         query = {"format": self.format, "from_seq": from_seq, "to_seq": events[-1]["seq"]}
         request = (await self._http.json("GET", path(self.id, "transcript"), **query))["request"]
-        return cast(list[Json], next(request[name] for name in ("messages", "input", "contents") if name in request))
+        return messages_of(request)
 
     async def events(
         self, /, from_seq: int = 1, to_seq: int | None = None, **query: Unpack[EventsQuery]

@@ -188,6 +188,12 @@ class Client:
         """The absolute URL of a link from `media="link"`. Any other URL, such as a `data:` URL, stays as it is."""
         return self.url + link if link.startswith("/v1/") else link
 
+    def _twin(self, kind: type[Self], http: Http) -> Self:
+        """A client that shares all other state with this one."""
+        client = object.__new__(kind)
+        vars(client).update(vars(self), _http=http)
+        return client
+
 
 class Endpoints(Client):
     """The methods of `AsyncFastpaca` that a conversation's handle uses too."""
@@ -410,12 +416,6 @@ class Endpoints(Client):
         await self._http.runtime.close()
         if self._server is not None:
             await self._http.runtime.call(self._server.release, self._http)
-
-    def _with_http(self, http: Http) -> Endpoints:
-        """A client that shares all other state with this one."""
-        client = object.__new__(type(self))
-        vars(client).update(vars(self), _http=http)
-        return client
 
 
 def is_news(frame: Json, delivered: dict[str, int]) -> bool:

@@ -358,8 +358,8 @@ class AsyncReply:
 
     async def _begin(self, **options: Any) -> None:
         body = present(format=self._format, **{**self._options, **options})
-        begun, *_, attempts = await self._http.exchange("PUT", self._path(), body, {})
-        if "writer" not in begun and attempts > 1 and begun.get("next") == 0:
+        begun, *_, was_resent = await self._http.exchange("PUT", self._path(), body, {})
+        if "writer" not in begun and was_resent and begun.get("next") == 0:
             # The response to an earlier attempt was lost.
             begun = await self._http.json("PUT", self._path(), body | {"take_over": True})
         if "writer" not in begun:

@@ -15,10 +15,10 @@ import os
 import ssl
 import threading
 import time
-from collections.abc import AsyncGenerator, Callable, Coroutine
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future, wait
-from contextlib import AsyncExitStack, ExitStack, suppress
-from typing import Any, Protocol, TypeVar
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from typing import Any, TypeVar, cast
 
 import httpx2
 
@@ -30,6 +30,7 @@ OnEnd = Callable[[bool], None]
 LOOP_CHECK_SECONDS = 0.1
 # Long enough for a user to type the next message, and below the 60 seconds after which most balancers close.
 KEEP_ALIVE_SECONDS = 50
+IDLE_CONNECTIONS_MAX = 32
 
 log = logging.getLogger("fastpaca")
 
@@ -52,7 +53,9 @@ class LazyCertificates:
 
 def pool_options(trust_env: bool, first: httpx2.Request) -> dict[str, Any]:
     # Every stream holds a connection, so a bounded pool would let followers block appends.
-    limits = httpx2.Limits(max_connections=None, max_keepalive_connections=32, keepalive_expiry=KEEP_ALIVE_SECONDS)
+    limits = httpx2.Limits(
+        max_connections=None, max_keepalive_connections=IDLE_CONNECTIONS_MAX, keepalive_expiry=KEEP_ALIVE_SECONDS
+    )
     verify = certificates(trust_env) if first.url.scheme == "https" else LazyCertificates(trust_env)
     return {"limits": limits, "trust_env": trust_env, "verify": verify}
 
@@ -68,43 +71,23 @@ def finish(work: Work[T]) -> T:
     raise RuntimeError("the blocking client cannot await: use AsyncFastpaca")
 
 
-class Signal(Protocol):
-    """Wakes those who wait for a condition."""
-
-    def notify(self) -> None: ...
-
-    async def until(self, condition: Callable[[], object], seconds: float | None = None) -> None: ...
+async def resolved(value: T | Awaitable[T]) -> T:
+    """The result of a function of the application, which may be asynchronous."""
+    return cast(T, await value if inspect.isawaitable(value) else value)
 
 
-class Runtime(Protocol):
-    async def send(self, request: httpx2.Request) -> httpx2.Response:
-        """Returns the response as soon as its headers are there."""
-
-    def body(self, response: httpx2.Response) -> AsyncGenerator[bytes, None]:
-        """Reads the body, and closes the response."""
-
-    async def sleep(self, seconds: float) -> None: ...
-
-    def signal(self) -> Signal: ...
-
-    async def wait(self, future: Future[T]) -> T: ...
-
-    def spawn(self, work: Work[None], *, awaited: bool = True, on_end: OnEnd | None = None) -> Callable[[], object]:
-        """Starts background work, which `close` waits for if `awaited`. The result cancels it, where possible."""
-
-    async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        """Calls a function of the application, which may block or be asynchronous."""
-
-    async def consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
-        """Passes the items of a provider's stream to `take` until that returns false, and closes the stream."""
-
-    async def discard(self, stream: Any) -> None:
-        """Closes a provider's stream."""
-
-    async def close(self) -> None: ...
+@contextmanager
+def setting(variable: contextvars.ContextVar[T], value: T) -> Iterator[None]:
+    token = variable.set(value)
+    try:
+        yield
+    finally:
+        variable.reset(token)
 
 
 class Threads:
+    """The blocking runtime. `Tasks` has the same methods."""
+
     def __init__(self, trust_env: bool) -> None:
         self._trust_env = trust_env
         # A forked worker must not read the responses on its parent's connections.
@@ -113,12 +96,15 @@ class Threads:
         # An adapter's asynchronous replies are tasks of the application's event loops.
         self.tasks = Tasks(trust_env)
 
-    async def send(self, request: httpx2.Request) -> httpx2.Response:
+    async def send(self, request: httpx2.Request, steps: list[str]) -> httpx2.Response:
+        """Returns the response as soon as its headers are there. Adds the names of httpx2's steps to `steps`."""
+        request.extensions["trace"] = lambda step, _: steps.append(step)
         if (pool := self._pools.get(os.getpid())) is None:
             pool = self._pools.setdefault(os.getpid(), httpx2.Client(**pool_options(self._trust_env, request)))
         return pool.send(request, stream=True, follow_redirects=request.method == "GET")
 
     async def body(self, response: httpx2.Response) -> AsyncGenerator[bytes, None]:
+        """Reads the body, and closes the response."""
         try:
             for piece in response.iter_bytes():
                 yield piece
@@ -135,6 +121,8 @@ class Threads:
         return future.result()
 
     def spawn(self, work: Work[None], *, awaited: bool = True, on_end: OnEnd | None = None) -> Callable[[], object]:
+        """Starts background work, which `close` waits for if `awaited`. The result cancels it, where possible."""
+
         def run() -> None:
             try:
                 finish(work)
@@ -151,10 +139,12 @@ class Threads:
         return lambda: None
 
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Calls a function of the application, which may block or be asynchronous."""
         result = function(*arguments)
         return asyncio.run(result) if inspect.iscoroutine(result) else result
 
     async def consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
+        """Passes the items of a provider's stream to `take` until that returns false, and closes the stream."""
         if hasattr(stream, "__aiter__") and not hasattr(stream, "__iter__"):
             return asyncio.run(Tasks(self._trust_env).consume(stream, take))
         with ExitStack() as stack:
@@ -167,6 +157,7 @@ class Threads:
                     break
 
     async def discard(self, stream: Any) -> None:
+        """Closes a provider's stream."""
         if hasattr(stream, "close"):
             stream.close()
 
@@ -198,7 +189,11 @@ class Tasks:
         self._pools: dict[asyncio.AbstractEventLoop, httpx2.AsyncClient] = {}
         self._jobs: dict[asyncio.Task[None], bool] = {}
 
-    async def send(self, request: httpx2.Request) -> httpx2.Response:
+    async def send(self, request: httpx2.Request, steps: list[str]) -> httpx2.Response:
+        async def trace(step: str, _: object) -> None:
+            steps.append(step)
+
+        request.extensions["trace"] = trace
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
             pool = httpx2.AsyncClient(**pool_options(self._trust_env, request))
@@ -232,13 +227,11 @@ class Tasks:
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
         if inspect.iscoroutinefunction(function):
             return await function(*arguments)
-        result = await asyncio.to_thread(function, *arguments)
-        return await result if inspect.isawaitable(result) else result
+        return await resolved(await asyncio.to_thread(function, *arguments))
 
     async def consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
         async with AsyncExitStack() as stack:
-            if inspect.isawaitable(stream):
-                stream = await stream
+            stream = await resolved(stream)
             if hasattr(stream, "__aenter__"):
                 stream = await stack.enter_async_context(stream)
             else:
@@ -308,3 +301,8 @@ class TaskSignal:
                 await asyncio.wait([waiter], timeout=None if deadline is None else deadline - loop.time())
             finally:
                 self._waiters.discard(waiter)
+
+
+Runtime = Threads | Tasks
+# Wakes those who wait for a condition.
+Signal = ThreadSignal | TaskSignal

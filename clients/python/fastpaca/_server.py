@@ -18,8 +18,11 @@ from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import Any, cast
 
 import httpx2
+
+from ._runtime import LazyCertificates
 
 KEY_NAME = "embedded"
 START_SECONDS_MAX = 120
@@ -140,7 +143,7 @@ class Server:
 
     def _wait_until_ready(self) -> None:
         deadline = time.monotonic() + START_SECONDS_MAX
-        with httpx2.Client(trust_env=False) as http:
+        with httpx2.Client(trust_env=False, verify=cast(Any, LazyCertificates(False))) as http:
             while self._reader.is_alive() and time.monotonic() < deadline:
                 with suppress(httpx2.TransportError):
                     if self.url and http.get(f"{self.url}/health/ready").is_success:

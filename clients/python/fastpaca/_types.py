@@ -61,7 +61,8 @@ class ChatOptions(Settings, ModelLimits, total=False):
 class OwnerOption(TypedDict, total=False):
     # Metadata that a new conversation gets, and that an existing one must have.
     owned_by: Mapping[str, Any]
-    # The metadata of the chats that the model may search. It implies `owned_by`. Beside that, `None` turns recall off.
+    # The metadata of the chats that the model may search. It implies `owned_by`.
+    # `None` turns recall off, and needs an `owned_by` beside it that names the user.
     others: Mapping[str, Any] | None
     # Chats with this metadata are not searched. A list excludes each of its values.
     others_except: Mapping[str, Any] | None

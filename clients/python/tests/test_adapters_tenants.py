@@ -140,8 +140,39 @@ def test_pydantic_ai_warns_if_messages_cannot_know_the_owner(fastpaca, caplog, o
     assert history.messages_sync("chat") and "messages(id, owned_by=" in caplog.text
 
 
-@pytest.mark.parametrize("others", [None, lambda ctx: None])
-@pytest.mark.parametrize("owned_by", [{"user": "ana"}, lambda ctx: {"user": "ana"}])
+@pytest.mark.parametrize("prompt", [None, "Hello"])
+def test_a_reply_of_pydantic_ai_reads_nothing_of_another_users_chat(fastpaca, proxy, prompt):
+    history = FastpacaHistory(fastpaca, owned_by=lambda ctx: {"user": ctx.deps})
+    agent = Agent(TestModel(), capabilities=[history])
+    fastpaca.conversation("chat", owned_by={"user": "ana"}).append(user("Code 5150"))
+    history.reply_sync(agent, conversation_id="chat", deps="ana").wait()
+    with pytest.raises(Refused, match="moved_on"):
+        history.reply_sync(agent, conversation_id="chat", deps="ana")
+    requests = []
+    proxy.fault = requests.append
+    fastpaca.url = proxy.url
+    with pytest.raises(Refused, match="403 not_owner"):
+        history.reply_sync(agent, prompt, conversation_id="chat", deps="ben")
+    assert set(requests) == {"GET /v1/conversations/chat"}
+
+
+def test_a_run_cannot_turn_recall_off_if_only_the_adapter_names_an_owner(fastpaca):
+    history = FastpacaHistory(fastpaca, owned_by={"tenant": "acme"}, others=lambda ctx: ctx.deps)
+    agent = Agent(TestModel(), capabilities=[history])
+    agent.run_sync("Code 5150", conversation_id="chat", deps={"user": "ana"})
+    with pytest.raises(ValueError, match="names the user"):
+        agent.run_sync("Hello", conversation_id="chat", deps=None)
+    middleware = FastpacaMiddleware(fastpaca, owned_by={"tenant": "acme"})
+    graph = create_agent(FakeListChatModel(responses=[]), [middleware.recall_others_tool()], middleware=[middleware])
+    with pytest.raises(ValueError, match="names the user"):
+        graph.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": "chat", "others": None}})
+    assert fastpaca.get("chat")["last_seq"] == 2
+
+
+@pytest.mark.parametrize(
+    ("owned_by", "others"),
+    [({"user": "ana"}, None), (lambda ctx: {"user": "ana"}, None), (lambda ctx: {"user": "ana"}, lambda ctx: None)],
+)
 def test_pydantic_ai_offers_no_recall_of_other_chats_if_that_is_off(fastpaca, caplog, owned_by, others):
     history = FastpacaHistory(fastpaca, owned_by=owned_by, others=others)
     agent = Agent(model := TestModel(), tools=[history.recall_others_tool()], capabilities=[history])

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+import agents
 import pytest
 import test_guards
 from fastpaca._adapters.guards import WITHHELD
@@ -89,6 +90,26 @@ async def test_a_blocked_input_takes_no_waiting_message_with_it(fastpaca, chat, 
     with pytest.raises(kind.ERRORS):
         await kind(world, guard, fastpaca, **OPTIONS).run("secret1")
     assert "Thanks." in texts(chat)
+
+
+async def test_the_tripwire_of_another_agent_takes_no_waiting_message(fastpaca, chat, world):
+    async def instructions(context, agent):
+        await agents.Runner.run(AgentsSdk(world, "input blocks").agent, "secret1")
+
+    chat.append(user("Hello."), assistant("Hi."), user("Thanks."))
+    app = AgentsSdk(world, "input blocks", fastpaca, **OPTIONS)
+    app.agent.instructions = instructions
+    with pytest.raises(agents.InputGuardrailTripwireTriggered):
+        await app.run(None)
+    assert texts(chat) == ["Hello.", "Hi.", "Thanks."]
+
+
+async def test_a_tripwire_destroys_no_message_that_has_arrived_since_the_guardrail_got_its_input(fastpaca, chat, world):
+    chat.append(user("Hello."), assistant("secret1"))
+    world.on_guard = lambda: chat.append(user("Thanks."), if_replying="proceed")
+    with pytest.raises(agents.InputGuardrailTripwireTriggered):
+        await AgentsSdk(world, "input blocks", fastpaca, **OPTIONS).run(None)
+    assert "Thanks." in log_of(chat)
 
 
 @pytest.mark.parametrize(

@@ -12,13 +12,29 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from fastpaca import AsyncFastpaca, Fastpaca, Refused
+from fastpaca import ATTEMPTS_MAX, AsyncFastpaca, Fastpaca, Refused
 from support import assistant, once, until, user
 
 
 def page(status):
     head = f"HTTP/1.1 {status} Oops\r\nretry-after: Fri, 31 Dec 1999 23:59:59 GMT\r\nconnection: close\r\n"
     return f"{head}content-length: 13\r\n\r\n<html></html>".encode()
+
+
+def test_idle_connections_that_a_proxy_has_dropped_cost_no_attempt(proxied, proxy):
+    def hold(request):
+        # The proxy has a thread for each connection.
+        dropped.add(threading.current_thread())
+        all_are_open.wait(30)
+
+    count = 2 * ATTEMPTS_MAX
+    dropped = set()
+    all_are_open = threading.Barrier(count)
+    proxy.fault = hold
+    with ThreadPoolExecutor(count) as threads:
+        list(threads.map(proxied.put, ["chat"] * count))
+    proxy.fault = lambda request: b"" if threading.current_thread() in dropped else None
+    assert proxied.append("chat", user("Hello"))["seq"] == 1
 
 
 def test_a_program_for_the_released_client_survives_a_lossy_network(fastpaca, proxy):

@@ -15,7 +15,7 @@ from .._types import Json, ReplyOptions
 from .chat import Chat
 from .events import text_of
 from .guards import is_response, last_turn, nothing_left, unguarded
-from .run import TO_QUEUE
+from .run import TO_QUEUE, Run
 from .store import NamedReply
 from .tool_parts import has_calls, has_results
 
@@ -109,9 +109,12 @@ def is_user_message(event: Json, following: Json | None) -> bool:
     return bool(event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))))
 
 
-async def claim(chat: Chat, framework: str, options: ReplyOptions) -> NamedReply:
-    """The options of a reply without input. Raises `moved_on` if another request has replied already."""
-    due = await Due.read(chat, framework, options)
+async def claim(run: Run, framework: str) -> None:
+    """Sets the options of a reply without input before it begins. Raises `moved_on` if another request has replied."""
+    if (reply := run.reply) is None or run.has_begun:
+        return
+    due = await Due.read(run.chat, framework, reply._options)
     if await due.is_late():
-        raise nothing_left(chat)
-    return due.claim()
+        raise nothing_left(run.chat)
+    reply._options = options = due.claim()
+    reply.id = options.pop("id", reply.id)

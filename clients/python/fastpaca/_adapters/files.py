@@ -6,8 +6,8 @@ import base64
 import mimetypes
 import re
 
+from .._data.formats import field
 from .._types import Json
-from .tool_parts import first
 
 # The types of the parts that have a file. The group is its kind, as far as the type tells.
 TYPES = re.compile(r"(?:input_)?(?:(image|audio|video)|file|document|media|inline)(?:[-_]url|[-_]data|Data)?")
@@ -39,11 +39,11 @@ def file_of(part: Json) -> Json | None:
     for name in (part["type"], "source"):
         fields = fields | fields[name] if isinstance(fields.get(name), dict) else fields
     if fields["type"] == "text" or "text" in fields:
-        words = first(fields, "data", "text")
+        words = field(fields, "data", "text")
         return file(base64.b64encode(words.encode()).decode(), "text/plain") if isinstance(words, str) else None
     if (data := next((fields[name] for name in CONTENT if isinstance(fields.get(name), str)), None)) is None:
         return None
-    media_type = first(fields, *MEDIA_TYPES)
+    media_type = field(fields, *MEDIA_TYPES)
     if data.startswith("data:"):
         head, _, data = data.partition(",")
         media_type = head.removeprefix("data:").partition(";")[0] or media_type

@@ -98,15 +98,15 @@ def is_from_model(event: Json) -> bool:
     return is_response(event) and not (is_by_hook or kept_by("pydantic_ai", event).get(CONTINUES))
 
 
-async def last_turn(chat: Chat, is_start: Callable[[Json], bool] = is_from_model) -> list[Json]:
+async def last_turn(chat: Chat, is_start: Callable[[Json], bool] = is_from_model, page: int = 8) -> list[Json]:
     """The end of the transcript, by default from the last response of a model. A window may have shortened it."""
     turn: list[Json] = []
-    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=8)) as events:
+    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=page)) as events:
         async for event in events:
-            turn.insert(0, event)
+            turn.append(event)
             if is_start(event):
                 break
-    return turn
+    return turn[::-1]
 
 
 def is_notice(result: Json, *others: str) -> bool:

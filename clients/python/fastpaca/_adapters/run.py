@@ -16,6 +16,7 @@ from .._data.messages import has_result, is_models, is_note, with_window
 from .._http import ATTEMPTS_MAX, Probe, Refused, path, patient, present, probe
 from .._http.errors import ignoring
 from .._http.outage import saving_results
+from .._runtime import setting
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
 from .chat import Chat
@@ -157,11 +158,8 @@ class Run:
         Pass the result to a `check` that follows, unless code of the application has run in between.
         """
         asking = Probe(path(self.chat.id), self.reply.id if self.reply and self.has_begun else None)
-        token = probe.set(asking)
-        try:
+        with setting(probe, asking):
             yield asking
-        finally:
-            probe.reset(token)
 
     async def check(self, probed: Probe | None = None) -> None:
         """Raises if the reply was stopped. Call it right before a tool starts."""

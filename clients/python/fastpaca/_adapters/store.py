@@ -100,7 +100,7 @@ class Store:
 
     def owner(self, of_run: Mapping[str, Any] | None) -> Json:
         """What `owned_by` and `others` require, in the adapter's options and in those `of_run`. It may be empty."""
-        given = required_owner(of_run or {}, "owned_by" in self._options)
+        given = required_owner(of_run or {})
         owner = given | self._owner
         if not has_owner(owner, given):
             raise Refused(403, {"error": "not_owner", "message": "the run's owner contradicts the adapter's"})
@@ -153,27 +153,26 @@ class Store:
             raise TypeError(NEEDS_BLOCKING)
         return asyncio.run_coroutine_threadsafe(for_adapter(work), self._loop).result()
 
-    async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
+    async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions | None) -> AsyncReply:
         """Starts an agent's `run`, which returns a stream of its text, as a task of the current event loop.
 
         Returns once its `Run` has saved the input and begun the reply, or raises what it has raised until then.
         """
-        return await start_reply(self._asynchronous, id, run, options)
+        return await start_reply(self._asynchronous, id, run, options or {})
 
-    def reply_blocking(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> Reply:
+    def reply_blocking(self, id: str, run: Callable[[], Any], options: ReplyOptions | None) -> Reply:
         """The same on a thread. An asynchronous stream gets its own event loop there."""
         if not self._blocks:
             raise TypeError(NEEDS_BLOCKING)
-        return Reply(self.run_blocking(start_reply(self.client, id, run, options)))
+        return Reply(self.run_blocking(start_reply(self.client, id, run, options or {})))
 
     @functools.cached_property
     def _asynchronous(self) -> AsyncFastpaca:
         if not self._blocks:
             return self.client
-        client = object.__new__(AsyncFastpaca)
-        vars(client).update(vars(self.client), _http=copy.copy(self.client._http))
-        client._http.runtime = cast(Threads, self.client._http.runtime).tasks
-        return client
+        http = copy.copy(self.client._http)
+        http.runtime = cast(Threads, http.runtime).tasks
+        return self.client._twin(AsyncFastpaca, http)
 
 
 def store_of(adapter: object) -> Store | None:

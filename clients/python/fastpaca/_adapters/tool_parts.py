@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+from .._data.formats import field
 from .._types import Json
 
 CALLS = ("tool-call", "tool_use", "toolUse", "function", "function_call", "functionCall", "custom", "custom_tool_call")
@@ -91,19 +92,19 @@ def parts_of(event: Json) -> Iterator[Json]:
     parts: list[Json] = event["parts"]
     if event["role"] == "tool" and not any(part["type"] in RESULTS for part in parts):
         # The whole message is the result, as in OpenAI's chat format.
-        id = first(event, *IDS) or first(event["metadata"], *IDS)
+        id = field(event, *IDS) or field(event["metadata"], *IDS)
         if id or any(part["type"] in TEXTS for part in parts):
-            yield result(id, first(event, *NAMES), words(parts), has_failed(event))
+            yield result(id, field(event, *NAMES), words(parts), has_failed(event))
         return
     for at, part in enumerate(parts):
         kind = part["type"]
         fields = part | part[kind] if isinstance(part.get(kind), dict) else part
-        id = first(fields, *IDS, "id")
-        name = first(fields, *NAMES)
+        id = field(fields, *IDS, "id")
+        name = field(fields, *NAMES)
         if is_use(part):
             yield from finished_use(part, id, name)
         elif kind in CALLS and kind != "tool-call":
-            yield call(id or f"call_{event['seq']}_{at}", name, first(fields, "arguments", "input", "args"))
+            yield call(id or f"call_{event['seq']}_{at}", name, field(fields, "arguments", "input", "args"))
         elif kind in RESULTS:
             yield result(id, name, *outcome(kind, fields))
         else:
@@ -147,7 +148,7 @@ def with_text(result: Json, text: str, is_mask: bool) -> Json:
     fields = result[kind] if is_nested else result
     if not is_mask:
         fields = {name: value for name, value in fields.items() if name in ("type", "id", *IDS, *NAMES)}
-    files = files_in(first(fields, *CONTENTS))
+    files = files_in(field(fields, *CONTENTS))
     failed = outcome(kind, fields)[1]
     blocks = [{"type": "text", "text": text}, *files]
     output = {"type": "error-text" if failed else "text", "value": text}
@@ -174,17 +175,17 @@ def files_in(content: Any) -> list[Json]:
     blocks = content.get("value") if isinstance(content, dict) and content.get("type") == "content" else content
     if not (isinstance(blocks, list) and all(isinstance(block, dict) for block in blocks)):
         return []
-    return [block for block in blocks if first(block, "text", "json") is None]
+    return [block for block in blocks if field(block, "text", "json") is None]
 
 
 def outcome(kind: str, fields: Json) -> tuple[Any, bool]:
-    value = first(fields, *CONTENTS)
+    value = field(fields, *CONTENTS)
     if kind == "tool-result" and isinstance(value, dict) and "type" in value:
         failed = value["type"] in ("error-text", "error-json", "execution-denied")
         given: Any = value.get("value", value.get("reason", DENIED))
         return words(given) if value["type"] == "content" else given, failed
     if kind == "functionResponse" and isinstance(value, dict):
-        text = first(value, "result", "output", "error") if len(value) == 1 else None
+        text = field(value, "result", "output", "error") if len(value) == 1 else None
         return text if isinstance(text, str) else value, "error" in value
     if isinstance(value, list) and all(isinstance(item, dict) for item in value):
         value = words(value)
@@ -197,7 +198,7 @@ def has_failed(fields: Json) -> bool:
 
 def words(content: list[Json]) -> str:
     """The text of a result's blocks, without its files."""
-    return "\n".join(as_text(found) for block in content if (found := first(block, "text", "json")) is not None)
+    return "\n".join(as_text(found) for block in content if (found := field(block, "text", "json")) is not None)
 
 
 def call(id: str, name: str | None, input: Any) -> Json:
@@ -215,7 +216,3 @@ def result(id: str | None, name: str | None, value: Any, failed: bool) -> Json:
 
 def as_text(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-
-
-def first(fields: Json, *names: str) -> Any:
-    return next((fields[name] for name in names if fields.get(name) is not None), None)

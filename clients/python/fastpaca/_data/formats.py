@@ -136,8 +136,10 @@ def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
 
 def field(value: Any, *names: str) -> Any:
     """The first of these keys or attributes that has a value."""
-    found = (value.get(name) if isinstance(value, Mapping) else getattr(value, name, None) for name in names)
-    return next((item for item in found if item is not None), None)
+    for name in names:
+        if (item := value.get(name) if isinstance(value, (dict, Mapping)) else getattr(value, name, None)) is not None:
+            return item
+    return None
 
 
 def decode_bytes(value: Any) -> None:

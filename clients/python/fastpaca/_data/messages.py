@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from .._types import Json
-from .formats import plain
+from .formats import field, plain
 
 # The items of OpenAI Responses that only an application writes, although they may have an ID.
 APPLICATIONS_ITEMS = (
@@ -78,17 +78,13 @@ def has_result(message: Any) -> bool:
     """Whether a message of any format, or an SDK's object for one, has the result of a tool."""
 
     def is_result(part: Any) -> bool:
-        is_typed = member(part, "type") in ("tool-result", "tool_result")
-        is_named = any(member(part, name) for name in ("toolResult", "functionResponse", "function_response"))
-        return is_typed or is_named or str(member(part, "state")).startswith("output-")
+        is_typed = field(part, "type") in ("tool-result", "tool_result")
+        is_named = bool(field(part, "toolResult", "functionResponse", "function_response"))
+        return is_typed or is_named or str(field(part, "state")).startswith("output-")
 
-    parts = member(message, "parts") or member(message, "content")
-    is_whole = member(message, "role") == "tool" or str(member(message, "type")).endswith("_output")
+    parts = field(message, "parts") or field(message, "content")
+    is_whole = field(message, "role") == "tool" or str(field(message, "type")).endswith("_output")
     return is_whole or (isinstance(parts, list) and any(map(is_result, parts)))
-
-
-def member(value: Any, name: str) -> Any:
-    return value.get(name) if isinstance(value, dict) else getattr(value, name, None)
 
 
 def messages_of(request: Json) -> list[Any]:

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
+
+from .._runtime import setting
 
 ATTEMPTS_MAX = 6
 # How long an attempt waits for a silent server after the results' deadline.
@@ -34,13 +36,8 @@ class Outage:
     @contextmanager
     def shared(self) -> Iterator[None]:
         """The requests inside are the run's."""
-        tokens = current.set(self), result_wait.set(None)
-        try:
-            with noting_cancellation():
-                yield
-        finally:
-            current.reset(tokens[0])
-            result_wait.reset(tokens[1])
+        with setting(current, self), setting(result_wait, None), noting_cancellation():
+            yield
 
 
 current: ContextVar[Outage | None] = ContextVar("fastpaca_outage", default=None)
@@ -48,14 +45,9 @@ current: ContextVar[Outage | None] = ContextVar("fastpaca_outage", default=None)
 result_wait: ContextVar[tuple[float, float] | None] = ContextVar("fastpaca_result", default=None)
 
 
-@contextmanager
-def saving_results(seconds: float) -> Iterator[None]:
+def saving_results(seconds: float) -> AbstractContextManager[None]:
     """The requests inside store work that must not be done twice, so they outlast an outage of this length."""
-    token = result_wait.set(result_wait.get() or (time.monotonic(), seconds))
-    try:
-        yield
-    finally:
-        result_wait.reset(token)
+    return setting(result_wait, result_wait.get() or (time.monotonic(), seconds))
 
 
 @contextmanager

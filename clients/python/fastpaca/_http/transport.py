@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextvars
+import functools
 import json
-import logging
 import random
 import re
-from collections.abc import AsyncGenerator, Iterator, Sequence
-from contextlib import aclosing, contextmanager
+import time
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import AbstractContextManager, aclosing
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
@@ -18,7 +19,7 @@ import httpx2
 
 from .._data.formats import encode
 from .._data.ids import Id, conversation_id
-from .._runtime import Runtime
+from .._runtime import IDLE_CONNECTIONS_MAX, Runtime, log, setting
 from .._types import Json
 from .errors import Refused, Unreachable
 from .leaders import Leaders
@@ -37,8 +38,6 @@ WARNINGS_MAX = 100
 # The response to a write has one of these numbers, unless `is_confirmed` says otherwise.
 CONFIRMATIONS = ("version", "next", "erasure")
 
-log = logging.getLogger("fastpaca")
-
 
 class Received(NamedTuple):
     """A successful response. The `body` of a file is empty."""
@@ -46,7 +45,7 @@ class Received(NamedTuple):
     body: Json
     content: bytes
     media_type: str
-    attempts: int
+    was_resent: bool
 
 
 @dataclass
@@ -68,14 +67,9 @@ def probe_header(path: str) -> dict[str, str]:
     return {"fastpaca-reply": asking.reply} if asking and asking.reply and path.startswith(f"{asking.path}/") else {}
 
 
-@contextmanager
-def patient(seconds: float) -> Iterator[None]:
+def patient(seconds: float) -> AbstractContextManager[None]:
     """Each request inside is retried for at least this long."""
-    token = least_patience.set(max(seconds, least_patience.get()))
-    try:
-        yield
-    finally:
-        least_patience.reset(token)
+    return setting(least_patience, max(seconds, least_patience.get()))
 
 
 def pause(attempt: int) -> float:
@@ -99,6 +93,12 @@ def query_string(query: Json) -> str:
         for value in (values if isinstance(values, list | tuple) else [values])
     ]
     return f"?{urlencode(pairs)}" if pairs else ""
+
+
+@functools.lru_cache
+def parsed_url(url: str) -> httpx2.URL:
+    """The writes of a turn have the same URL, and parsing it is a tenth of a request's CPU."""
+    return httpx2.URL(url)
 
 
 def conversation_in(path: str) -> str:
@@ -181,7 +181,7 @@ class Http:
                 self._learn(url, conversation, response.headers)
                 received, media_type = await self._file(response)
                 fields = {} if is_file else self._confirmed(method, path, response, received)
-                return Received(fields, received, media_type, attempt)
+                return Received(fields, received, media_type, attempt > 1 or "resent" in response.request.extensions)
             except (Refused, httpx2.TransportError) as error:
                 await self._await_retry(error, url, conversation, attempt, retries)
             attempt += 1
@@ -264,12 +264,12 @@ class Http:
         connect = min(timeout, CONNECT_SECONDS) if len(self.urls) > 1 else timeout
         request = httpx2.Request(
             method,
-            url + query_string(query),
+            url + parameters if (parameters := query_string(query)) else parsed_url(url),
             content=content,
             headers=self.headers | headers,
             extensions={"timeout": httpx2.Timeout(timeout, connect=connect).as_dict()},
         )
-        response = await self.runtime.send(request)
+        response = await self._send(request)
         self.history = response.headers.get("fastpaca-history", self.history)
         names = (name.strip() for name in response.headers.get("fastpaca-ignored", "").split(","))
         # The package sends these names itself, and older servers work without them.
@@ -283,6 +283,20 @@ class Http:
             wait = response.headers.get("retry-after", "")
             raise Refused(response.status_code, body, float(wait) if wait.isdecimal() else 0)
         return response
+
+    async def _send(self, request: httpx2.Request) -> httpx2.Response:
+        """A proxy may have dropped all idle connections, and resets each at its next use. That costs no attempt."""
+        deadline = time.monotonic() + CONNECT_SECONDS
+        for _ in range(IDLE_CONNECTIONS_MAX):
+            steps: list[str] = []
+            try:
+                return await self.runtime.send(request, steps)
+            except (httpx2.NetworkError, httpx2.RemoteProtocolError):
+                was_reused = steps and not any("connect_tcp" in step for step in steps)
+                if not was_reused or time.monotonic() > deadline:
+                    raise
+                request.extensions["resent"] = True
+        return await self.runtime.send(request, [])
 
     async def _file(self, response: httpx2.Response) -> tuple[bytes, str]:
         """The body and its media type."""

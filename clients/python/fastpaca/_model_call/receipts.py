@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 from .._data.messages import is_models, is_note, with_window
 from .._http import present
+from .._runtime import running_loop
 from .._types import Json
 from .tool_runs import GivenRequest
 
@@ -111,7 +112,4 @@ def response_at(messages: Sequence[Json], start: int) -> list[int]:
 
 
 def caller() -> object:
-    try:
-        return asyncio.current_task() or threading.current_thread()
-    except RuntimeError:
-        return threading.current_thread()
+    return (running_loop() and asyncio.current_task()) or threading.current_thread()

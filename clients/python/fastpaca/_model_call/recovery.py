@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Protocol
 
-from .._data.formats import encode
+from .._data.formats import encode, field
 from .._http import Http, Refused, Unreachable, log, path, present
 from .._recall.other_chats import Others
 from .._recall.quotes import summary
@@ -312,4 +312,4 @@ def body_of(error: BaseException) -> object:
 
 
 def is_output(chunk: Any) -> bool:
-    return (chunk.get("type") if isinstance(chunk, dict) else getattr(chunk, "type", None)) not in PRELUDE
+    return field(chunk, "type") not in PRELUDE

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from itertools import islice
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
@@ -16,6 +16,7 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 from .._data.cache import clone
 from .._data.messages import messages_of
 from .._http import log
+from .._runtime import setting
 from .._types import Json
 from .other_chats import NAME, OFF, Others
 
@@ -214,13 +215,8 @@ def id_of(call: Mapping[str, Any]) -> object:
     return next(filter(None, map(call.get, IDS)), None)
 
 
-@contextmanager
-def bypassing(bypasses: bool) -> Iterator[None]:
-    token = bypasses_expansion.set(bypasses)
-    try:
-        yield
-    finally:
-        bypasses_expansion.reset(token)
+def bypassing(bypasses: bool) -> AbstractContextManager[None]:
+    return setting(bypasses_expansion, bypasses)
 
 
 async def search(others: Others, arguments: Mapping[str, Any] | str | None, max_tokens: int | None) -> str:

@@ -32,15 +32,12 @@ ARGUMENTS = {
     "at": ("string", "Read on from here, as a heading or the last result says."),
     "older": ("string", "Search older chats, as the last result says."),
 }
+TOOL = this_chat.Tool(NAME, DESCRIPTION, ARGUMENTS)
 CANNOT_SEARCH = "The other chats cannot be searched at the moment."
 OFF = "Recall of other chats is off for this conversation."
 # Longer than the server lets a search wait and run.
 SEARCH_SECONDS = 15
 EXPANSION_SECONDS = 5
-
-
-def schema() -> Json:
-    return this_chat.schema(ARGUMENTS)
 
 
 def values_of(options: Mapping[str, Any], name: str) -> Json:
@@ -72,10 +69,14 @@ def is_off(options: Mapping[str, Any]) -> bool:
     return options.get("others", {}) is None
 
 
-def required_owner(options: Mapping[str, Any], has_owned_by: bool = False) -> Json:
+def required_owner(options: Mapping[str, Any]) -> Json:
     """`owned_by`, with the values of `others`. So a wrong ID opens nobody's history."""
-    if is_off(options) and not (has_owned_by or "owned_by" in options):
-        raise ValueError("`others=None` needs `owned_by`, since it would also lift the check of the owner")
+    if is_off(options) and "owned_by" not in options:
+        # An adapter's `owned_by` is the same for all users, so it may name only their tenant.
+        raise ValueError(
+            "`others=None` needs an `owned_by` beside it that names the user, since it lifts the check that `others` "
+            "implies. An adapter's fixed `owned_by` does not count for a run"
+        )
     owner = owner_of(options["owned_by"]) if "owned_by" in options else {}
     scope = values_of(options, "others")
     if not has_owner(scope | owner, scope):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from .._types import Format, Json
 
@@ -25,16 +25,26 @@ ARGUMENTS = {
 QUERY_CHARACTERS_MAX = 1_000
 
 
-def schema(arguments: Mapping[str, tuple[str, str]] = ARGUMENTS) -> Json:
-    properties = {name: {"type": type, "description": text} for name, (type, text) in arguments.items()}
-    return {"type": "object", "properties": properties}
+class Tool(NamedTuple):
+    name: str
+    description: str
+    # The type and the description of each.
+    arguments: Mapping[str, tuple[str, str]]
+
+    def schema(self) -> Json:
+        properties = {name: {"type": type, "description": text} for name, (type, text) in self.arguments.items()}
+        return {"type": "object", "properties": properties}
 
 
-def definition(format: Format | None, name: str, description: str, schema: Json) -> Json:
+TOOL = Tool(NAME, DESCRIPTION, ARGUMENTS)
+
+
+def definition(format: Format | None, tool: Tool) -> Json:
     """An entry for the provider's list of tools."""
     if format is None:
         raise ValueError("a tool needs a format, as in conversation(id, format='anthropic')")
-    named = {"name": name, "description": description}
+    schema = tool.schema()
+    named = {"name": tool.name, "description": tool.description}
     function = named | {"parameters": schema}
     definitions: dict[Format, Json] = {
         "anthropic": named | {"input_schema": schema},

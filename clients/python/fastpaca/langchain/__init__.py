@@ -179,8 +179,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches and reads the run's own thread, including what has left the window."""
-        recall = functools.partial(Chat.recall, max_tokens=max_tokens)
-        return self._tool(this_chat.NAME, this_chat.DESCRIPTION, this_chat.schema(), recall)
+        return self._tool(this_chat.TOOL, functools.partial(Chat.recall, max_tokens=max_tokens))
 
     def recall_others_tool(self, max_tokens: int | None = None) -> BaseTool:
         """A tool with which the model searches the chats that the run's `others` names."""
@@ -193,9 +192,9 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 chat.warn_of_references([sent], OWN_GRAPH)
             return result
 
-        return self._tool(other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), recall)
+        return self._tool(other_chats.TOOL, recall)
 
-    def _tool(self, name: str, description: str, schema: Json, call: Callable[[Chat, Json], Work[str]]) -> BaseTool:
+    def _tool(self, tool: this_chat.Tool, call: Callable[[Chat, Json], Work[str]]) -> BaseTool:
         def work(arguments: Json) -> Work[str]:
             return call(self._chat_of(_framework.config()), arguments)
 
@@ -203,9 +202,9 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             return await self._store.run(work(arguments))
 
         return StructuredTool(
-            name=name,
-            description=description,
-            args_schema=schema,
+            name=tool.name,
+            description=tool.description,
+            args_schema=tool.schema(),
             func=lambda **arguments: self._store.run_blocking(work(arguments)),
             coroutine=coroutine,
         )

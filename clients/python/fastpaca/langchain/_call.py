@@ -33,11 +33,12 @@ from .._http import Refused, present
 from .._model_call.receipts import changed, receipt_of
 from .._recall import other_chats, quotes
 from .._recall.excerpts import Place
+from .._runtime import setting
 from .._types import CacheTtl, Json, ModelCall
 from . import _framework, _trials
 from ._graph import Graph, Mark, is_stored
 from ._hook import Hook
-from ._output import Output
+from ._output import Output, watcher
 from ._roles import Messages
 
 BREAKPOINTS_MAX = 4
@@ -82,7 +83,7 @@ class Call:
             attempt: ModelRequest[Any] | None = await run(self._with(window))
             while attempt is not None:
                 try:
-                    with self._output.watching():
+                    with setting(watcher, self._output):
                         response = await handler(attempt)
                 except Exception as error:
                     attempt = await run(self._retry(error))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
@@ -33,14 +31,6 @@ class Output(BaseCallbackHandler):
 
     def on_stream_event(self, event: Any, **details: Any) -> None:
         self.has_begun |= event.get("event") == "content-block-delta"
-
-    @contextmanager
-    def watching(self) -> Iterator[None]:
-        token = watcher.set(self)
-        try:
-            yield
-        finally:
-            watcher.reset(token)
 
 
 # LangChain adds its value to the callbacks of any model or tool, including one that later middleware chooses.

@@ -26,12 +26,12 @@ from .._http import Refused, log, present
 from .._http.outage import noting_cancellation
 from .._recall import other_chats
 from .._recall.excerpts import bypassing
-from .._runtime import Work
+from .._runtime import Work, setting
 from .._types import Json
 from ._framework import is_blocking
 from ._graph import Graph
 from ._hook import Hook
-from ._output import Output
+from ._output import Output, watcher
 from ._step import Step
 
 T = TypeVar("T")
@@ -84,17 +84,14 @@ class ToolCall:
         return await (self._hook.run(work) if self._hook.blocks else to_the_end(self._hook.run(work)))
 
     async def _call_tool(self, handler: Handler) -> ToolResult:
-        token = calling.set(self._step.chat.id)
-        try:
-            with self._output.watching(), noting_cancellation(), bypassing(self._call["name"] != other_chats.NAME):
-                try:
+        with setting(calling, self._step.chat.id), setting(watcher, self._output), noting_cancellation():
+            try:
+                with bypassing(self._call["name"] != other_chats.NAME):
                     result = await handler(self._request)
-                except Exception as error:
-                    await self._surely(self._save_blocked(error))
-                    raise
-                return await self._surely(self._save(result))
-        finally:
-            calling.reset(token)
+            except Exception as error:
+                await self._surely(self._save_blocked(error))
+                raise
+            return await self._surely(self._save(result))
 
     async def _begin(self) -> ToolResult | None:
         """Returns the result if the tool has run before. Raises if it must not run."""

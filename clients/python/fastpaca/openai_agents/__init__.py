@@ -7,8 +7,9 @@ result = await session.run(agent, "Hello")
 from __future__ import annotations
 
 import asyncio
+import functools
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
@@ -30,8 +31,7 @@ from agents import (
 from agents.memory import SessionABC
 from agents.tool_context import ToolContext
 
-from .._adapters import Store
-from .._adapters.due import claim
+from .._adapters import Chat, Store
 from .._blocking import Fastpaca, Reply
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
@@ -40,6 +40,7 @@ from .._data.ids import Id, conversation_id
 from .._data.messages import is_models
 from .._recall import other_chats, this_chat
 from .._reply import AsyncReply
+from .._runtime import Work
 from .._types import ConversationOptions, Json, ReplyOptions
 from . import _framework
 from . import _items as convert
@@ -71,32 +72,23 @@ class RunOptions(TypedDict, total=False):
 
 def recall_tool(max_tokens: int | None = None) -> FunctionTool:
     """A tool with which the model searches and reads its run's session, including what has left the window."""
-
-    async def recall(context: ToolContext[Any], arguments: str) -> str:
-        log = log_of(context)
-        return await log.store.run(log.chat.recall(arguments, max_tokens=max_tokens))
-
-    return FunctionTool(this_chat.NAME, this_chat.DESCRIPTION, this_chat.schema(), recall, strict_json_schema=False)
+    return function_tool(this_chat.TOOL, functools.partial(Chat.recall, max_tokens=max_tokens))
 
 
 def recall_others_tool(max_tokens: int | None = None) -> FunctionTool:
     """A tool with which the model searches the chats that the `others` of its run's session names."""
+    return function_tool(other_chats.TOOL, functools.partial(Chat.recall_others, max_tokens=max_tokens))
 
+
+def function_tool(tool: this_chat.Tool, call: Callable[[Chat, str], Work[str]]) -> FunctionTool:
     async def recall(context: ToolContext[Any], arguments: str) -> str:
-        log = log_of(context)
-        return await log.store.run(log.chat.recall_others(arguments, max_tokens=max_tokens))
+        # Agents outlive sessions, so a tool must not be bound to one.
+        owner = getattr(context.run_config and context.run_config.call_model_input_filter, "__self__", None)
+        if not isinstance(owner, Input):
+            raise UserError("the recall tool needs the `run`, `reply` or `run_config` of a FastpacaSession")
+        return await owner.log.store.run(call(owner.log.chat, arguments))
 
-    return FunctionTool(
-        other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), recall, strict_json_schema=False
-    )
-
-
-def log_of(context: ToolContext[Any]) -> SessionLog:
-    """Agents outlive sessions, so a tool must not be bound to one."""
-    owner = getattr(context.run_config and context.run_config.call_model_input_filter, "__self__", None)
-    if not isinstance(owner, Input):
-        raise UserError("the recall tool needs the `run`, `reply` or `run_config` of a FastpacaSession")
-    return owner.log
+    return FunctionTool(tool.name, tool.description, tool.schema(), recall, strict_json_schema=False)
 
 
 class FastpacaSession(SessionABC):
@@ -160,8 +152,7 @@ class FastpacaSession(SessionABC):
         `on_result` gets the SDK's result, such as its approval requests, before the reply ends. It may be asynchronous.
         """
         run = AgentRun(self, self._log, agent, options)
-        claimed = await self._store.run(self._claim(input, reply_options or {}))
-        reply = await self._store.reply(self.session_id, lambda: run.text(agent, input, on_result), claimed)
+        reply = await self._store.reply(self.session_id, lambda: run.text(agent, input, on_result), reply_options)
         if not await asyncio.wrap_future(run.started):
             await reply.wait()
         return reply
@@ -177,14 +168,10 @@ class FastpacaSession(SessionABC):
     ) -> Reply:
         """The same on a thread, for a `Fastpaca` client."""
         run = AgentRun(self, self._log, agent, options)
-        claimed = self._store.run_blocking(self._claim(input, reply_options or {}))
-        reply = self._store.reply_blocking(self.session_id, lambda: run.text(agent, input, on_result), claimed)
+        reply = self._store.reply_blocking(self.session_id, lambda: run.text(agent, input, on_result), reply_options)
         if not run.started.result():
             reply.wait()
         return reply
-
-    async def _claim(self, input: RunInput, options: ReplyOptions) -> ReplyOptions:
-        return await claim(self._log.chat, convert.FRAMEWORK, options) if input == [] else options
 
     def run_config(self, **options: Any) -> RunConfig:
         """For calling `Runner` yourself: a `RunConfig` with these fields that keeps a long run within the budget."""

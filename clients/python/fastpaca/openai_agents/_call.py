@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, cast
@@ -17,6 +16,7 @@ from agents.run import CallModelData
 
 from .._adapters.store import Store
 from .._http import present
+from .._runtime import resolved
 from .._types import Json, ModelCall
 from ._framework import agents_after, get_handoffs, get_output_schema
 
@@ -96,7 +96,7 @@ def with_recovery(own: ModelRetrySettings, recover: Recover) -> ModelRetrySettin
         if own.policy is None or context.attempt > (own.max_retries or 0):
             return False
         decision = own.policy(replace(context, max_retries=own.max_retries or 0))
-        return cast(bool | RetryDecision, await decision if inspect.isawaitable(decision) else decision)
+        return cast(bool | RetryDecision, await resolved(decision))
 
     # The SDK notes on a policy which errors it retries.
     vars(policy).update(getattr(own.policy, "__dict__", {}))

@@ -12,13 +12,13 @@ from typing import Any, cast
 from agents import Agent, InputGuardrailTripwireTriggered, OutputGuardrailTripwireTriggered, RunContextWrapper
 
 from .._adapters import Chat, guards, trials
-from .._adapters.events import is_shortened, text_of
+from .._adapters.events import text_of
 from .._adapters.guards import Stop
 from .._data.cache import clone
-from .._runtime import Work
+from .._runtime import Work, resolved
 from .._types import Format, Json
 from . import _items as convert
-from ._input import Input, resolved
+from ._input import Input
 from ._items import FRAMEWORK, call_id, is_result, is_user, parts_of
 
 
@@ -71,16 +71,14 @@ class Screen:
         await self._replace({id: outputs[id] for id, old in self.unchecked.items() if outputs.get(id, old) != old})
 
     async def after_error(self, error: Exception, *, is_before_model: bool) -> None:
-        is_tripwire = isinstance(error, InputGuardrailTripwireTriggered)
-        is_verdict = is_tripwire or (is_before_model and isinstance(error, self._chat.guard_errors))
+        is_verdict = is_before_model and isinstance(error, self._chat.guard_errors)
+        if isinstance(error, InputGuardrailTripwireTriggered):
+            # A hook may run another agent, whose guardrails get another input.
+            is_verdict = error.guardrail_result.guardrail in self.input_guardrails
         if isinstance(error, OutputGuardrailTripwireTriggered):
             await self._replace(dict.fromkeys(self.unchecked, guards.WITHHELD))
         elif is_verdict and not self._chat.has_trials:
-            # A callback or a limit may have hidden the message, or a part of it, from the guardrails.
-            is_whole = not (self._callback or self._input.limit == 0 or is_shortened(self._input.view.items[-1:]))
-            await self._do(
-                guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=self._has_input, is_whole=is_whole)
-            )
+            await self._do(self._follow_block(error))
 
     async def ask(self, history: list[Json], message: Json) -> Json | Stop:
         limit = self._input.limit
@@ -97,6 +95,12 @@ class Screen:
 
     def parts(self, message: Json) -> list[Json]:
         return parts_of(message)
+
+    async def _follow_block(self, error: Exception) -> None:
+        """A callback, a limit or the window may have hidden the message, or a part of it, from the guardrails."""
+        waiting = [item for _, items in await waiting_items(self._chat) for item in items]
+        is_whole = not self._callback and self._input.view.items[-1:] == waiting
+        await guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=self._has_input, is_whole=is_whole)
 
     async def _combine(self, history: list[Json], new: list[Json]) -> list[Json]:
         """In a run without input, the callback gets the newest message as that. The log has what it makes of it."""

@@ -10,13 +10,12 @@ approximation. If nothing has filtered that history, the window replaces it.
 from __future__ import annotations
 
 import functools
-import inspect
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import replace
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
@@ -29,6 +28,7 @@ from .._http import Probe
 from .._model_call.receipts import Receipt, changed, receipt_of
 from .._model_call.recovery import Recovery
 from .._recall.excerpts import in_json
+from .._runtime import resolved
 from .._types import Json, ModelCall
 from . import _items as convert
 from ._call import describe
@@ -37,14 +37,8 @@ from ._items import call_id, fingerprint, identity, is_result, is_user
 from ._log import SessionLog, View
 from ._roles import laid_out, leading_summaries, with_summaries
 
-T = TypeVar("T")
-
 # The metadata of a result that the model must read before its turn is finished. Other results may be a final output.
 AWAITS_MODEL = {"openai_agents": {"awaits_model": True}}
-
-
-async def resolved(value: T | Awaitable[T]) -> T:
-    return cast(T, await value if inspect.isawaitable(value) else value)
 
 
 class Input:

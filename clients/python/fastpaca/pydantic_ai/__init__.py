@@ -7,7 +7,7 @@ await agent.run("Hello", conversation_id="chat-1")
 from __future__ import annotations
 
 import copy
-import inspect
+import functools
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypedDict, cast
@@ -30,15 +30,15 @@ from pydantic_ai.output import OutputSpec
 from pydantic_ai.toolsets import AbstractToolset
 from typing_extensions import Unpack
 
-from .. import AsyncFastpaca, AsyncReply, Fastpaca, Refused, Reply, Summarise
-from .._adapters import Run, Store
-from .._adapters.due import claim
+from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise
+from .._adapters import Chat, Run, Store
 from .._endpoints import OMITTED
 from .._recall import other_chats, this_chat
+from .._runtime import Work, resolved
 from .._types import ChatOptions, ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
-from ._hooks import RunHistory, Setup, run_key
-from ._messages import FRAMEWORK, to_messages
+from ._hooks import RunHistory, Setup, lacks_input, run_key
+from ._messages import to_messages
 from ._turn import since
 
 __all__ = ["FastpacaHistory", "RunOptions"]
@@ -47,6 +47,7 @@ OnResult = Callable[[AgentRunResult[Any]], object]
 OfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any]]
 OptionalOfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
 Prompt = str | Sequence[m.UserContent] | None
+OTHER_INPUTS = ("message_history", "deferred_tool_results", "instructions")
 
 
 class RunOptions(TypedDict, total=False):
@@ -74,7 +75,7 @@ class FastpacaHistory(AbstractCapability[Any]):
     With `context_tokens`, each model request fits that size, including its instructions, tools and output.
     `owned_by`, or what it returns for a run, is metadata that a new conversation gets and an existing one must have.
     `others`, likewise, is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
-    If it is `None`, which needs `owned_by`, the model lacks that tool.
+    If it is `None`, the model lacks that tool. A function may return that only if `owned_by` is a function too.
     What `conversation_metadata` returns for a run is merged into its conversation's metadata.
     With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
     If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
@@ -129,10 +130,8 @@ class FastpacaHistory(AbstractCapability[Any]):
 
         `on_result` gets the run's result, such as its deferred calls, before the reply ends. It may be asynchronous.
         """
-        id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
-        options = await self._store.run(self._claim(id, prompt, run, reply_options or {}))
-        return await self._store.reply(id, text, options)
+        return await self._store.reply(self._store.id_of(conversation_id), text, reply_options)
 
     def reply_sync(
         self,
@@ -144,28 +143,16 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> Reply:
-        id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
-        options = self._store.run_blocking(self._claim(id, prompt, run, reply_options or {}))
-        return self._store.reply_blocking(id, text, options)
+        return self._store.reply_blocking(self._store.id_of(conversation_id), text, reply_options)
 
     def recall_tool(self, max_tokens: int | None = None) -> Tool[Any]:
         """A tool with which the model searches and reads its run's conversation, including what has left the window."""
-
-        async def recall(ctx: RunContext[Any], /, **arguments: Any) -> str:
-            chat = self._setup.owned_conversation(ctx)
-            return await self._store.run(chat.recall(arguments, max_tokens=max_tokens))
-
-        return Tool.from_schema(recall, this_chat.NAME, this_chat.DESCRIPTION, this_chat.schema(), takes_ctx=True)
+        return self._tool(this_chat.TOOL, functools.partial(Chat.recall, max_tokens=max_tokens))
 
     def recall_others_tool(self, max_tokens: int | None = None) -> Tool[Any]:
         """A tool with which the model searches the chats that `others` names for its run."""
-
-        async def recall(ctx: RunContext[Any], /, **arguments: Any) -> str:
-            chat = self._setup.owned_conversation(ctx)
-            return await self._store.run(chat.recall_others(arguments, max_tokens=max_tokens))
-
-        tool = Tool.from_schema(recall, other_chats.NAME, other_chats.DESCRIPTION, other_chats.schema(), takes_ctx=True)
+        tool = self._tool(other_chats.TOOL, functools.partial(Chat.recall_others, max_tokens=max_tokens))
         tool.prepare = lambda ctx, offered: offered if self._setup.owned_conversation(ctx).offers_recall() else None
         return tool
 
@@ -196,10 +183,11 @@ class FastpacaHistory(AbstractCapability[Any]):
             await run.close()
         return result
 
-    async def _claim(self, id: str, prompt: Prompt, run: RunOptions, options: ReplyOptions) -> ReplyOptions:
-        if prompt is not None or any(map(run.get, ("message_history", "deferred_tool_results", "instructions"))):
-            return options
-        return await claim(self._store.conversation(id), FRAMEWORK, options)
+    def _tool(self, tool: this_chat.Tool, call: Callable[[Chat, Json], Work[str]]) -> Tool[Any]:
+        async def recall(ctx: RunContext[Any], /, **arguments: Any) -> str:
+            return await self._store.run(call(self._setup.owned_conversation(ctx), arguments))
+
+        return Tool.from_schema(recall, tool.name, tool.description, tool.schema(), takes_ctx=True)
 
     async def _messages(self, conversation_id: str, owner: OwnerOption) -> list[m.ModelMessage]:
         chat = self._store.conversation(self._store.id_of(conversation_id), owner)
@@ -222,6 +210,7 @@ class FastpacaHistory(AbstractCapability[Any]):
             run["capabilities"] = [self, *run.get("capabilities", [])]
 
         async def text() -> AsyncIterator[str]:
+            lacks_input.set(prompt is None and not any(map(run.get, OTHER_INPUTS)))
             reply = Run(self._store.conversation(self._store.id_of(conversation_id)))
             try:
                 async with agent.run_stream_events(prompt, conversation_id=conversation_id, **run) as events:
@@ -233,9 +222,7 @@ class FastpacaHistory(AbstractCapability[Any]):
                         elif isinstance(event, m.ModelResponseRejectedEvent):
                             await self._store.run(reply.discard_text())
                         elif isinstance(event, AgentRunResultEvent) and on_result is not None:
-                            handled = on_result(event.result)
-                            if inspect.isawaitable(handled):
-                                await handled
+                            await resolved(on_result(event.result))
             except Exception as error:
                 # Pieces of the blocked text may have arrived after the run's own hooks have discarded it.
                 is_blocked = _framework.is_blocked_by(error, _framework.source_of(error), self._store.guard_errors)

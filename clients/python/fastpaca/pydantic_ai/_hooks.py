@@ -34,18 +34,19 @@ from pydantic_ai.models import ModelRequestContext
 
 from .._adapters import Chat, Run, Store, guards
 from .._adapters.cancellation import to_the_end
+from .._adapters.due import claim
 from .._http import log
 from .._http.outage import Outage
 from .._model_call.recovery import Recovery
 from .._recall import other_chats
 from .._recall.excerpts import bypassing
-from .._runtime import Work
+from .._runtime import Work, setting
 from . import _framework as framework
 from ._call import describe, enable_cache, places
 from ._framework import Source
 from ._guards import Screen
 from ._loads import loaded, without_old_removals
-from ._messages import copies, prompts_of, say_the_same, storable
+from ._messages import FRAMEWORK, copies, prompts_of, say_the_same, storable
 from ._roles import lay_out
 from ._run import Drift, Recorder
 from ._turn import after_last_response
@@ -54,6 +55,8 @@ T = TypeVar("T")
 
 # The runs whose tools the current code is part of.
 callers: ContextVar[tuple[RunHistory, ...]] = ContextVar("fastpaca_pydantic_ai_callers", default=())
+# Whether it is part of a reply without input. Only its run knows the owner, so the run claims the turn.
+lacks_input: ContextVar[bool] = ContextVar("fastpaca_pydantic_ai_lacks_input", default=False)
 
 
 @dataclass
@@ -127,6 +130,8 @@ class RunHistory(AbstractCapability[Any]):
         self._chat = self._setup.owned_conversation(ctx, self)
         if self._setup.of_run:
             await self._setup.store.run(self._chat.check_owner(creates=True))
+        if lacks_input.get():
+            await self._setup.store.run(claim(Run(self._chat), FRAMEWORK))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
         self._recorder = recorder = Recorder(Run(self._chat, metadata=metadata), ctx.run_id, ctx.conversation_id)
         self._screen = Screen(recorder.writer, recorder.changes, recorder.request, self._do)
@@ -230,14 +235,18 @@ class RunHistory(AbstractCapability[Any]):
         expansion = self._chat.expansion(places, self._recorder.window.events, self._unavailable)
         if self._prepared is None:
             drift = self._retry or await self._after_hooks(ctx, request_context, self._outgoing)
-            is_replaced = bool(self._retry) or await self._do(expansion.needs_new_window(request_context.messages))
+            is_replaced = bool(self._retry)
+            if self._chat.has_others and not is_replaced:
+                is_replaced = await self._do(expansion.needs_new_window(request_context.messages))
             if is_replaced and not self._retry:
                 drift = max(drift, await self._do(self._recorder.read_again()))
             self._recorder.window.is_rewritten = storable(request_context.messages) != self._outgoing.parts
             may_repeat = is_replaced or self._chat.has_trials
             request_context = await self._with_last_window(ctx, request_context, drift, may_repeat)
             self._prepared = request_context.messages
-        request_context.messages = without_old_removals(await self._do(expansion.of(self._prepared)), offered)
+        # A step costs a task or a thread, and most requests have nothing to expand.
+        sent = await self._do(expansion.of(self._prepared)) if expansion.references(self._prepared) else self._prepared
+        request_context.messages = without_old_removals(sent, offered)
         lay_out(request_context, self._recorder.window.layout)
         if not self._recorder.window.is_uncached:
             self._is_cached |= enable_cache(request_context, self._setup.store)
@@ -305,9 +314,8 @@ class RunHistory(AbstractCapability[Any]):
         if not await self._do(self._recorder.before_tool(ctx.messages, call, self._outgoing is not None)):
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
         as_request = functools.partial(framework.result_request, ctx, call, tool_def)
-        token = callers.set((*callers.get(), self))
         try:
-            with bypassing(call.tool_name != other_chats.NAME):
+            with setting(callers, (*callers.get(), self)), bypassing(call.tool_name != other_chats.NAME):
                 result = await handler(args)
         except Exception as error:
             self._tool_errors.append(error)
@@ -318,7 +326,6 @@ class RunHistory(AbstractCapability[Any]):
             raise
         finally:
             self._returned.pop(call.tool_call_id, None)
-            callers.reset(token)
         if not isinstance(result, ToolDenied):
             await self._do(self._recorder.after_tool(call, as_request(result)))
         return result

@@ -7,13 +7,13 @@ processors trim and rewrite it, and a browser may have forged it. So only its en
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
 
 from pydantic_ai import messages as m
 
 from .._adapters import Chat
+from .._adapters.guards import last_turn
 from .._adapters.tool_parts import has_calls, has_results, parts_of
 from .._data.messages import is_note
 from .._http import Refused, log
@@ -214,14 +214,12 @@ def resumed(events: list[Json], id: str | None) -> Turn:
 
 async def since(chat: Chat, is_first: Callable[[Json], bool], page: int = 32) -> list[Json]:
     """The transcript from the newest event that `is_first` accepts, or all of it."""
-    found: list[Json] = []
-    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=page)) as events:
-        async for event in events:
-            if event.get("erased") or not is_note(event):
-                found.append(event)
-                if is_first(event):
-                    break
-    return found[::-1]
+    events = await last_turn(chat, lambda event: is_message(event) and is_first(event), page)
+    return list(filter(is_message, events))
+
+
+def is_message(event: Json) -> bool:
+    return event.get("erased") or not is_note(event)
 
 
 def first_finished(events: list[Json], by_anyone: bool) -> Json | None:
