@@ -41,18 +41,33 @@ async fn a_message_without_text_reaches_the_model() {
     }
 }
 
+/// As releases up to 0.5.0 stored it, which counted only the text. The result has about 2,400 tokens.
+fn uncounted(stock: &str) -> Value {
+    let mut message = calling("Wait.", &format!("{stock} left. ").repeat(480));
+    message["id"] = json!(stock);
+    message["token_count"] = json!(6);
+    message
+}
+
+#[tokio::test]
+async fn uncounted_content_is_sent_while_the_budget_has_room() {
+    let mut picture = showing(json!([{"type": "text", "text": "This one."}]));
+    picture["token_count"] = json!(3);
+    for (message, wanted) in [(picture, "part.png"), (uncounted("8128"), "8128")] {
+        let (sent, notes) = request(&json!("auto"), around(message), "").await;
+        assert!(sent.contains(wanted) && notes == 0, "{sent}");
+    }
+}
+
 #[tokio::test]
 async fn nothing_escapes_the_budget() {
     let auto = json!("auto");
-    // Releases up to 0.5.0 counted only the text.
-    let mut uncounted = calling("Wait.", &"8128 left. ".repeat(100));
-    uncounted["token_count"] = json!(6);
-    let (sent, notes) = request(&auto, around(uncounted.clone()), "").await;
+    let both = json!([user("In stock?"), uncounted("8128"), user("Now?"), uncounted("4711"), user("Why?")]);
+    let (sent, notes) = request(&auto, both, "").await;
+    assert!(sent.contains("4711") && !sent.contains("8128") && notes == 1, "{sent}");
+    let (sent, notes) = request(&auto, around(uncounted("8128")), "budget_tokens=1000").await;
     assert!(sent.contains("Wait.") && !sent.contains("8128") && notes == 1, "{sent}");
-    assert!(
-        request(&auto, around(uncounted), "model=gpt-4o").await.0.contains("8128"),
-        "it is counted again"
-    );
+    assert!(request(&auto, around(uncounted("8128")), "model=gpt-4o").await.0.contains("8128"));
 
     let oversized = calling("Wait.", &"8128 left. ".repeat(5_000));
     assert!(request(&auto, around(oversized), "").await.0.len() < 16_000);

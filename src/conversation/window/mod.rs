@@ -164,6 +164,8 @@ pub struct WindowPlan {
     /// may have some outside its parts, which no edit reaches.
     pub removes_calls: bool,
     pub removes_files: bool,
+    /// For requests: how many more tokens the budget, the policy and an overflow allow.
+    pub spare_tokens: u64,
     /// Whether the policy asks for cache breakpoints in requests.
     pub adds_breakpoints: bool,
 }

@@ -230,6 +230,9 @@ impl<'p> Planner<'p> {
             plan.changed = changed.map(|message| message.seq).collect();
             plan.removes_calls = self.rules.removes("tool-invocation", ToolLink::Call);
             plan.removes_files = self.rules.removes("file", ToolLink::None);
+            let limit = self.overflow.map_or(u64::MAX, |overflow| overflow.max_tokens);
+            let limit = limit.saturating_sub(query.reserved_tokens.unwrap_or(0)).min(caps.tokens());
+            plan.spare_tokens = limit.saturating_sub(plan.used_tokens);
         }
         // Pinned messages may be far older than the rest, so the search does not go back to them.
         let is_recent = |message: &&PlannedMessage| {

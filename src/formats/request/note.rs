@@ -76,7 +76,7 @@ impl Change {
             Change::EmptyMessage => "An empty message is left out.",
             Change::ContentAsText => "The `content` is neither a text nor a list: it is sent as JSON text.",
             Change::Unplanned => {
-                "The field `{}` is left out: the policy removes such content, or the message's tokens do not include it."
+                "The field `{}` is left out: the policy removes such content, or the budget has no room for it."
             }
             Change::Arguments => "The arguments for `{}` are not a JSON object: they are wrapped in one.",
             Change::CallId => "The call id `{}` is replaced: the provider would reject it.",

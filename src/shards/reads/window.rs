@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::recount::{CountCache, Counting, look_recounted};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
@@ -15,9 +13,7 @@ use crate::conversation::{
 };
 use crate::formats::family::{Model, Roles, Template, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
-use crate::formats::reduce::{
-    Planned, may_have_outside, with_shortened, without_reasoning, without_unplanned,
-};
+use crate::formats::reduce::{Allowance, Unplanned, may_have_outside, with_shortened, without_reasoning};
 use crate::formats::unread;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -227,7 +223,7 @@ async fn fetch(
     let loses_reasoning = |message: &PlannedMessage| {
         message.to_seq.is_none() && plan.without_reasoning.binary_search(&message.seq).is_ok()
     };
-    let WindowPlan { removes_calls, removes_files, .. } = plan;
+    let WindowPlan { spare_tokens, removes_calls, removes_files, .. } = plan;
     let of_policy = u64::from(removes_calls) + 2 * u64::from(removes_files);
     let fingerprint = |message: &_| {
         let of_whole =
@@ -235,7 +231,7 @@ async fn fetch(
         Some(if loses_reasoning(message) { !of_whole } else { of_whole })
     };
     let reused = leave_gaps(&mut plan.messages, sections, fingerprint);
-    let fingerprints = plan.messages.iter().map(fingerprint).collect();
+    let mut fingerprints: Vec<_> = plan.messages.iter().map(fingerprint).collect();
     let made = |message: &PlannedMessage| match message.edit {
         Edit::Marker => Some(marker(query.names_recall).into()),
         _ => reduced.body(message).cloned(),
@@ -247,7 +243,6 @@ async fn fetch(
     let mut calls = stored.split_off(stored_count).into_iter();
     let mut stored = stored.into_iter();
     let mut messages = Vec::with_capacity(plan.messages.len());
-    let last_seq = plan.messages.last().map(|message| message.seq);
     for message in plan.messages {
         let Some(body) = made(&message).or_else(|| stored.next()) else { break };
         let body = match Shortened::of_message(&plan.cleared, &message) {
@@ -268,12 +263,6 @@ async fn fetch(
         {
             body = shown.into();
         }
-        if query.for_request && may_have_outside(&body) {
-            // The model has yet to read the results in the last message.
-            let removes_calls = removes_calls && Some(message.seq) != last_seq;
-            let planned = Planned { tokens: message.token_count, removes_calls, removes_files };
-            body = Box::pin(as_planned(body, planned)).await?;
-        }
         messages.push(WindowMessage {
             seq: message.seq,
             to_seq: message.to_seq,
@@ -281,6 +270,10 @@ async fn fetch(
             token_count: message.token_count,
             inserted_at_ms: message.inserted_at_ms,
         });
+    }
+    if query.for_request && messages.iter().any(|message| may_have_outside(&message.body)) {
+        let allowance = Allowance { spare_tokens, removes_calls, removes_files };
+        Box::pin(fit_unplanned(&mut messages, &mut fingerprints, allowance)).await?;
     }
     // A marker may be longer than the call that it replaces, so check again.
     let reused_bytes: u64 = reused.iter().map(|reused| sections[reused.section].body_bytes).sum();
@@ -317,14 +310,31 @@ async fn fetch(
     })
 }
 
-/// See [`without_unplanned`]. That counts tokens, so a large body is handled on the blocking pool.
-async fn as_planned(body: Bytes, planned: Planned) -> Result<Bytes, ReadError> {
-    let is_large = body.len() > LARGE_TEXT_BYTES;
-    let reduce = move || {
-        let reduced = without_unplanned(&String::from_utf8_lossy(&body), planned);
-        Ok(reduced.map_or(body, Bytes::from))
-    };
-    if is_large { run_blocking(reduce).await } else { reduce() }
+/// Gives the spare tokens to the newest [`Unplanned`] content, and withholds the rest.
+async fn fit_unplanned(
+    messages: &mut [WindowMessage],
+    fingerprints: &mut [Option<u64>],
+    mut allowance: Allowance,
+) -> Result<(), ReadError> {
+    for (age, (message, fingerprint)) in messages.iter_mut().zip(fingerprints).rev().enumerate() {
+        if !may_have_outside(&message.body) {
+            continue;
+        }
+        // The model has yet to read the results in the last message.
+        let own = Allowance { removes_calls: allowance.removes_calls && age > 0, ..allowance };
+        let (body, tokens) = (message.body.clone(), message.token_count);
+        let is_large = body.len() > LARGE_TEXT_BYTES;
+        let count = move || Ok::<_, ReadError>(Unplanned::of(&String::from_utf8_lossy(&body), tokens, own));
+        let unplanned = if is_large { run_blocking(count).await } else { count() };
+        match unplanned? {
+            Some(Unplanned::Fits(tokens)) => allowance.spare_tokens -= tokens,
+            Some(Unplanned::Withheld(body)) => message.body = body.into(),
+            None => continue,
+        }
+        // The next window has other spare tokens.
+        *fingerprint = None;
+    }
+    Ok(())
 }
 
 pub(super) async fn usage(

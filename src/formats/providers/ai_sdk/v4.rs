@@ -1,8 +1,8 @@
 //! Reads the content that a message of AI SDK 4 has outside its parts: the files of the user, and in messages
 //! from before version 4.2, the calls of the assistant. The message is stored as it was sent.
 //!
-//! The planner knows only parts. So a window [withholds](crate::reduce::without_unplanned) this content
-//! unless its plan covers it.
+//! The planner knows only parts. So a window [withholds](crate::reduce::Unplanned) this content
+//! unless its policy and its budget allow it.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
