@@ -4,12 +4,26 @@
 //! declared charset. Only then is the encoding guessed.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Encoding, GBK, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// The detector is slow, so it reads only this much, from the first byte that is not ASCII.
 const SAMPLE_BYTES: usize = 16 << 10;
+const NO_BREAK_SPACE: &[u8] = &[0xa0];
+/// Characters that the bytes of another encoding often spell in UTF-8, and that texts rarely have alone.
+const RARE: [RangeInclusive<char>; 9] = [
+    '\u{1b1}'..='\u{217}',
+    '\u{21c}'..='\u{2ba}',
+    '\u{328}'..='\u{385}',
+    '\u{3cf}'..='\u{3ff}',
+    '\u{460}'..='\u{5cf}',
+    '\u{670}'..='\u{8ff}',
+    '\u{1800}'..='\u{1dff}',
+    '\u{3400}'..='\u{4dff}',
+    '\u{a000}'..='\u{abff}',
+];
 /// In UTF-16 without a byte-order mark, at least one of this many bytes is zero.
 const BYTES_PER_ZERO_MAX: usize = 16;
 /// A file is binary if more than one of this many characters is a control character, and it has more kinds of
@@ -67,26 +81,31 @@ fn unpadded(bytes: &[u8]) -> &[u8] {
     if padding > 1 { &bytes[..bytes.len() - padding] } else { bytes }
 }
 
-/// Whether a file's valid characters outside ASCII outweigh its errors. That takes more of them if it
-/// `is_disputed`. A character that the end of the file has cut is no error.
+/// Whether a file's valid characters outside ASCII outweigh its errors: many of any kind, or fewer of which
+/// none is rare. It takes more of them if the file `is_disputed`.
 fn is_damaged_utf8(bytes: &[u8], is_disputed: bool) -> bool {
     let (mut letters, mut errors, mut letters_before_errors) = (0, 0, 0);
+    let mut has_rare = false;
     let mut end: &[u8] = &[];
     for chunk in bytes.utf8_chunks() {
         end = chunk.invalid();
         letters += chunk.valid().chars().filter(|char| !char.is_ascii()).count();
+        has_rare = has_rare || chunk.valid().contains(is_rare);
         errors += usize::from(!end.is_empty());
         letters_before_errors +=
             usize::from(!end.is_empty() && chunk.valid().ends_with(|char: char| !char.is_ascii()));
     }
-    errors -= usize::from(str::from_utf8(end).is_err_and(|error| error.error_len().is_none()));
+    let is_cut = str::from_utf8(end).is_err_and(|error| error.error_len().is_none());
+    let inner_errors = errors - usize::from(is_cut);
     // In a word of another encoding, errors alternate with characters that are valid by chance.
-    let by_chance = if errors > 1 { letters_before_errors } else { 0 };
-    // Two bytes of another encoding most often pass for a character in this range.
-    let is_telling = |char: &char| !char.is_ascii() && !('\u{180}'..='\u{fff}').contains(char);
-    let telling = bytes.utf8_chunks().flat_map(|chunk| chunk.valid().chars()).filter(is_telling).count();
+    let by_chance = if inner_errors > 1 { letters_before_errors } else { 0 };
     let (of_any, of_telling) = if is_disputed { (8, 2) } else { (2, 1) };
-    letters > 0 && (letters >= of_any * errors || telling.saturating_sub(by_chance) >= of_telling * errors)
+    letters >= of_any * errors.max(1)
+        || !has_rare && letters >= by_chance + (of_telling * inner_errors).max(1)
+}
+
+fn is_rare(char: char) -> bool {
+    !char.is_ascii() && RARE.iter().any(|range| range.contains(&char))
 }
 
 /// The detector takes symbols for letters of other encodings, such as `£` for the Polish `Ł`. So a file is in
@@ -102,34 +121,56 @@ fn guess(bytes: &[u8]) -> &'static Encoding {
 }
 
 fn detect(bytes: &[u8]) -> &'static Encoding {
-    let end = Encoding::ascii_valid_up_to(bytes) + SAMPLE_BYTES;
-    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    // Told that the file ends here, the detector would rule out an encoding whose last character is cut.
-    detector.feed(&bytes[..end.min(bytes.len())], false);
-    detector.guess(None, Utf8Detection::Deny)
+    let run = |bytes: &[u8]| {
+        let end = Encoding::ascii_valid_up_to(bytes) + SAMPLE_BYTES;
+        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+        detector.feed(&bytes[..end.min(bytes.len())], end >= bytes.len());
+        detector.guess(None, Utf8Detection::Deny)
+    };
+    // The detector rules out an encoding whose last character is cut. A few words need that evidence, so a
+    // file counts as cut only if its earlier lines have such an encoding.
+    let may_be_cut = bytes.last().is_some_and(|byte| !byte.is_ascii());
+    let lines_end = memchr::memrchr(b'\n', bytes).filter(|_| may_be_cut);
+    let is_cut = |encoding: &&'static Encoding| {
+        let text = encoding.decode_without_bom_handling(bytes).0;
+        // GBK accepts the words of nearly any alphabet.
+        !encoding.is_single_byte()
+            && *encoding != GBK
+            && text.strip_suffix('\u{fffd}').is_some_and(|it| !it.contains('\u{fffd}'))
+    };
+    lines_end.map(|end| run(&bytes[..=end])).filter(is_cut).unwrap_or_else(|| run(bytes))
 }
 
 /// Whether this byte is a symbol in Windows-1252, and stands where other encodings rarely have a letter.
 fn is_symbol(bytes: &[u8], at: usize) -> bool {
+    if bytes[at].is_ascii() {
+        return false;
+    }
     let (before, after) = (&bytes[..at], &bytes[at + 1..]);
-    // Whether it may follow a letter, and how many letters may follow it.
-    let (may_follow_letter, letters_max) = match bytes[at] {
-        // `k€`, `Acme®` and `m²`
-        0x80 | 0xae | 0xb2 => (true, 0),
-        // `m³`, but not `zł`
-        0xb3 => (before.ends_with(b"m"), 0),
-        // `°C`, `£bn` and `µmol`, but not `Łukasz`
-        0xb0 | 0xa3 => (false, 2),
-        0xb5 => (false, 3),
-        // All other symbols, with `×` and `÷`
-        0x81..=0xbf | 0xd7 | 0xf7 => (false, 0),
-        _ => return false,
+    let previous = before.strip_suffix(NO_BREAK_SPACE).unwrap_or(before).last().unwrap_or(&b'\n');
+    let after = after.strip_prefix(NO_BREAK_SPACE).unwrap_or(after);
+    let next = after.first().unwrap_or(&b'\n');
+    let follows_letter = previous.is_ascii_alphabetic();
+    let letters = &after[..after.iter().take_while(|byte| byte.is_ascii_alphabetic()).count()];
+    let fits = match bytes[at] {
+        // `k€` and `m²`
+        0x80 | 0xb2 => letters.is_empty(),
+        // `Acme®`, but not `Ž`
+        0xae => follows_letter && letters.is_empty(),
+        // `m³` and `10³`, but not `zł`
+        0xb3 => (*previous == b'm' || previous.is_ascii_digit()) && letters.is_empty(),
+        // A word, or an initial such as `Ł.` at the start of a field
+        _ if follows_letter || *next == b'.' && !matches!(previous, b' ' | b'0'..=b'9') => false,
+        // `°C` and `£bn`, but not `Łuk`
+        0xb0 | 0xa3 => letters.len() <= 1 || letters.ends_with(b"n") && letters.len() == 2,
+        // `µmol`
+        0xb5 => letters.len() <= 3,
+        // Quotes and dashes. Before a byte from `@` on, they begin a character of Shift_JIS.
+        0x85 | 0x91..=0x97 => *next < b'@',
+        0xa0..=0xbf | 0xd7 | 0xf7 => letters.is_empty(),
+        _ => false,
     };
-    // A no-break space often stands next to a symbol.
-    let is_plain = |byte: &u8| byte.is_ascii() || *byte == 0xa0;
-    before.last().is_none_or(|byte| is_plain(byte) && (may_follow_letter || !byte.is_ascii_alphabetic()))
-        && after.first().is_none_or(is_plain)
-        && after.iter().take_while(|byte| byte.is_ascii_alphabetic()).count() <= letters_max
+    fits && previous.is_ascii() && after.get(letters.len()).is_none_or(u8::is_ascii)
 }
 
 /// In UTF-16, one byte of each digit, space and line break is zero.
