@@ -5,10 +5,10 @@
 //! passage that resembles better ones moves to the end only if one of them has its very words, or if many of
 //! them come first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::LazyCell;
 use std::ops::Range;
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::rank::{CHUNK_LETTERS, Passage, Text};
 use super::terms::is_separator;
@@ -23,27 +23,44 @@ const MARGIN_BYTES: usize = 6 * CHUNK_LETTERS;
 /// `passages` begins with the best.
 pub(super) fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[Text<'_>]) -> Vec<Passage> {
     let passages = Vec::from_iter(passages);
-    // For each triple, the positions of the passages that have it and keep their ranks.
-    let mut owners = BTreeMap::<u64, Vec<usize>>::new();
+    let triples = Vec::from_iter(passages.iter().map(|it| triples(&texts[it.text].text[it.bytes.clone()])));
+    let (shared, shared_count) = shared(&triples);
+    // For each shared triple, the positions of the passages that have it and keep their ranks.
+    let mut owners = vec![Vec::<usize>::new(); shared_count];
+    let mut widened = vec![None; passages.len()];
     let mut is_new = |at: usize| {
-        let Passage { text, bytes } = &passages[at];
-        let own = wording(texts[*text].text, bytes.clone());
-        let triples = triples(&own);
-        let shared = Vec::from_iter(triples.iter().filter_map(|triple| owners.get(triple)));
-        let resembles =
-            |count: usize| 3 * shared.iter().filter(|of| of.len() >= count).count() > triples.len();
-        let is_in_better = || {
-            let similar = BTreeSet::from_iter(shared.iter().copied().flatten());
-            similar.into_iter().any(|other| with_margins(&passages[*other], texts).contains(&own))
-        };
-        if resembles(VARIANTS_MAX) || resembles(1) && is_in_better() {
+        let resembles = |shared: usize| 3 * shared > triples[at].len();
+        let better = || shared[at].iter().map(|triple| &owners[*triple]);
+        if resembles(better().filter(|variants| variants.len() >= VARIANTS_MAX).count()) {
             return false;
         }
-        triples.into_iter().for_each(|triple| owners.entry(triple).or_default().push(at));
+        let mut shared_with = vec![0; at];
+        better().flatten().for_each(|other| shared_with[*other] += 1);
+        let own = LazyCell::new(|| wording(texts[passages[at].text].text, passages[at].bytes.clone()));
+        for other in (0..at).filter(|other| resembles(shared_with[*other])) {
+            if widened[other].get_or_insert_with(|| with_margins(&passages[other], texts)).contains(&*own) {
+                return false;
+            }
+        }
+        shared[at].iter().for_each(|triple| owners[*triple].push(at));
         true
     };
     let (new, repeated): (Vec<_>, Vec<_>) = (0..passages.len()).partition(|at| is_new(*at));
     new.into_iter().chain(repeated).map(|at| passages[at].clone()).collect()
+}
+
+/// Numbers the triples that several passages have. Returns the numbers of each passage, and how many there
+/// are in all. Most triples occur once, so a map of all would double the time of a search.
+fn shared(triples: &[Vec<u64>]) -> (Vec<Vec<usize>>, usize) {
+    let all = triples.iter().enumerate().flat_map(|(at, own)| own.iter().map(move |triple| (*triple, at)));
+    let mut all = Vec::from_iter(all);
+    all.sort_unstable_by_key(|(triple, _)| *triple);
+    let (mut numbers, mut count) = (vec![Vec::new(); triples.len()], 0);
+    for equal in all.chunk_by(|one, other| one.0 == other.0).filter(|equal| equal.len() > 1) {
+        equal.iter().for_each(|(_, at)| numbers[*at].push(count));
+        count += 1;
+    }
+    (numbers, count)
 }
 
 fn with_margins(Passage { text, bytes }: &Passage, texts: &[Text<'_>]) -> String {
@@ -62,9 +79,14 @@ fn wording(text: &str, bytes: Range<usize>) -> String {
     [start, &Vec::from_iter(unescaped.split_whitespace()).join(" "), end].concat()
 }
 
-/// A digest of every three words in a row.
-fn triples(text: &str) -> BTreeSet<u64> {
-    let words = Vec::from_iter(text.split(is_separator).filter(|word| !word.is_empty()));
-    let digest = |three: &[&str]| three.iter().fold(0, |seed, word| xxh3_64_with_seed(word.as_bytes(), seed));
-    words.windows(3).map(digest).collect()
+/// A digest of every three words in a row, each once.
+fn triples(text: &str) -> Vec<u64> {
+    let between_escapes = text.split("\\n").flat_map(|line| line.split("\\t"));
+    let words = between_escapes.flat_map(|piece| piece.split(is_separator)).filter(|word| !word.is_empty());
+    let words = Vec::from_iter(words.map(|word| xxh3_64(word.as_bytes())));
+    let digest = |three: &[u64]| three.iter().fold(0_u64, |digest, word| digest.rotate_left(1) ^ word);
+    let mut triples = Vec::from_iter(words.windows(3).map(digest));
+    triples.sort_unstable();
+    triples.dedup();
+    triples
 }
