@@ -236,6 +236,21 @@ async fn a_probe_that_was_announced_before_is_skipped() {
     }
 }
 
+#[tokio::test]
+async fn a_probe_is_made_again_after_its_reply_was_rewound() {
+    let chat = Chat::new(PROBING, history()).await;
+    chat.turns(1, 400, lacks_old_image).await;
+    for _ in 0..2 {
+        let probe = chat.read().await;
+        assert_eq!(probe["probe"], true);
+        let advice = chat.report(json!({"receipt": probe["receipt"], "announce": true})).await;
+        assert_eq!(advice, json!({"retry": null}));
+        chat.go_on(&probe, json!("Yes."), user("More")).await;
+        let rewind = format!("{}/rewind", chat.id);
+        chat.client.send(Method::POST, &rewind, json!({"to_seq": -2})).await.expect(200);
+    }
+}
+
 impl Chat {
     /// One turn of tool rounds. `accepts` gets the round too. Returns what [`Chat::turns`] does.
     async fn rounds(&self, count: usize, accepts: impl Fn(usize, &str) -> bool) -> Vec<(Value, usize)> {
