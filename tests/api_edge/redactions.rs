@@ -332,3 +332,27 @@ async fn a_redaction_by_id_withdraws_that_message_from_the_queue_but_no_other() 
         ["m2", "m3"]
     );
 }
+
+#[tokio::test]
+async fn a_fork_cannot_edit_what_was_redacted_in_its_source() {
+    let client = Client::shared(CONVERSATIONS);
+    let (source, fork) = (fresh("source"), fresh("fork"));
+    client.create(&source).await;
+    for text in [SECRET, "Hello."] {
+        client.say(&source, text, 1).await.expect(201);
+    }
+    redact(&client, &format!("{source}/events/1")).await;
+    client.put(&fork, json!({"fork_of": {"id": source, "at_seq": 2}})).await.expect(201);
+    let edit = async |id: &str, seq: u64| {
+        let body = json!({"event": {"role": "user", "content": SECRET}});
+        client.send(Method::PUT, &format!("{id}/events/{seq}"), body).await
+    };
+    for id in [&source, &fork] {
+        assert!(edit(id, 1).await.fails(400, "invalid_range").contains("was redacted"));
+    }
+
+    // The retry of an edit still succeeds after the old text was redacted.
+    edit(&source, 2).await.expect(200);
+    redact(&client, &format!("{source}/events/2")).await;
+    assert_eq!(edit(&source, 2).await.expect(200).json["changed"], false);
+}

@@ -17,8 +17,9 @@ use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::wire::request::{Edit, Message};
 use crate::api::wire::response;
-use crate::conversation::{Action, EditEvent, FromBodies, Outcome, Written};
+use crate::conversation::{Action, EditEvent, FromBodies, Outcome, Rejection, Written};
 use crate::formats::edit::{completed, lost};
+use crate::formats::redacted::is_redacted;
 use crate::formats::stored::Stored;
 use crate::shards::{ReadOptions, StoredEvent};
 
@@ -47,6 +48,7 @@ pub(crate) async fn edit(
         EventName::Seq(seq) => seq.to_string(),
         EventName::Id(id) => id,
     };
+    let (seq, was_redacted) = (old.seq, is_redacted(&old.body));
     let dialect = scope.dialect;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
         counter.may_read(old.body.len())?;
@@ -57,17 +59,25 @@ pub(crate) async fn edit(
         let message = counter.count(vec![message], request.estimator)?.remove(0);
         let idempotency = request.idempotency;
         let from_bodies = FromBodies::default();
-        let edit = EditEvent { seq: old.seq, at_version, message, content, idempotency, from_bodies };
+        let edit = EditEvent { seq, at_version, message, content, idempotency, from_bodies };
         Ok((edit, request.if_version, request.if_replying))
     };
     let (mut edit, if_version, if_replying) = scope.app.body_parser.parse(&body, read).await?;
-    let conditions = conditions.with_if_replying(if_replying)?;
+    let mut conditions = conditions.with_if_replying(if_replying)?;
+    // Apply knows only the redactions that were made in this conversation, and not those that a fork or an
+    // import has brought. A condition that cannot hold lets only a retry pass.
+    if was_redacted {
+        conditions = conditions.if_absent();
+    }
     scope.app.uploads.admit(std::slice::from_ref(&edit.message)).await?;
-    edit.from_bodies = scope.app.shards.trimmed_after(&id, edit.seq).await?;
+    edit.from_bodies = scope.app.shards.trimmed_after(&id, seq).await?;
     match conditions.propose(&scope, &id, if_version, Action::Edit(Box::new(edit))).await? {
         Outcome::Written(Written { seqs, version, deduped, .. }) => {
             let seq = seqs.first().copied().unwrap_or_default();
             Ok(response::json(StatusCode::OK, &Edited { version, seq, changed: !deduped }))
+        }
+        Outcome::Rejected(Rejection::PreconditionFailed { .. }) if was_redacted => {
+            Err(EditEvent::of_redacted(seq).into())
         }
         other => Err(ApiError::unexpected(other)),
     }
@@ -79,7 +89,7 @@ fn replacing(old: &StoredEvent, request: &Edit<'_>, dialect: Dialect) -> Result<
     let old_json = format!("{{{}}}", String::from_utf8_lossy(&old.body));
     let stored = Stored::read(&old_json).ok_or_else(unreadable)?;
     let json = completed(request.message, request.format, &stored).into_owned();
-    // Apply rejects the edit of a redacted message, unless it is a retry.
+    // The edit of a redacted message is rejected later, unless it is a retry.
     if !stored.is_redacted {
         let old = Message::read(&old_json, None).map_err(|_| unreadable())?;
         if let Some(lost) = lost(&old, &request.read(&json, dialect)?) {

@@ -92,7 +92,7 @@ impl ChangeTo<'_> {
             }
             Target::Redacted(seq) => {
                 *redacted = Some(seq);
-                return Err(invalid(format!("event {seq} was redacted, so it cannot be edited")));
+                return Err(EditEvent::of_redacted(seq).into());
             }
         };
         self.check_writable(false)?;
@@ -299,6 +299,12 @@ fn inherited_links(
 }
 
 impl EditEvent {
+    /// The rejection of an edit whose event was redacted.
+    pub fn of_redacted(seq: u64) -> Rejection {
+        let message = format!("event {seq} was redacted, so it cannot be edited");
+        Rejection::InvalidRange { message, covering: None }
+    }
+
     pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.seq);
         out.varint(self.at_version);
