@@ -154,6 +154,7 @@ async fn a_list_reaches_only_what_was_destroyed() {
 
     let said = restore_with(&third, &tuesday, &[&list]);
     assert!(!said.contains("in doubt") && !said.contains("withdrawn"), "{said}");
+    assert!(said.contains("chat: events [1] are redacted again"), "{said}");
     assert_eq!(texts(&third, "chat").await, ["(redacted)", "innocent"]);
     assert_eq!(texts(&third, "visitor").await, ["a second visit"]);
     assert_eq!(Client::of(&third).get("/v1/conversations/erased").await.status, 404);

@@ -2,7 +2,10 @@
 //!
 //! Seqs recur after a restore. So a redaction with an identity reaches only the event that was stored at its
 //! time. One without an identity reaches the event at its seq if the conversation was saved before the
-//! redaction's version, and that event is named, because it may be a later one.
+//! redaction's version. That is reported as a doubt, because the event may be a later one.
+//!
+//! Every redacted event is named. After a write with a fast clock, all messages of the conversation get that
+//! time until it has come, so even an identity can match another cluster's message.
 
 use std::collections::BTreeSet;
 
@@ -23,9 +26,9 @@ type OfSeq<'a> = [(&'a RestoredErasure, &'a Entry)];
 /// What is left to do in a conversation.
 #[derive(Default)]
 struct Plan {
-    /// The events to redact.
-    seqs: Vec<u64>,
-    /// Those of them that no redaction identifies.
+    /// The events that a redaction identifies.
+    identified: Vec<u64>,
+    /// The events that are redacted in doubt.
     doubted: Vec<u64>,
     /// The lists that have those redactions.
     doubted_lists: BTreeSet<String>,
@@ -56,8 +59,9 @@ impl Erased {
     ) -> Result<(), String> {
         let path = path_of(id.as_str());
         let about = |error: ClientError| error.about(id.as_str());
-        let Plan { seqs, doubted, doubted_lists, queued, unexpected, done } =
+        let Plan { identified, doubted, doubted_lists, queued, unexpected, done } =
             self.plan(client, id, version).await.map_err(about)?;
+        let seqs = [identified.as_slice(), doubted.as_slice()].concat();
         if seqs.is_empty() && queued.is_empty() && unexpected.is_empty() {
             return Ok(());
         }
@@ -68,6 +72,9 @@ impl Erased {
                  were erased: look at them, and erase them by hand",
                 [seqs, unexpected].concat()
             ));
+        }
+        if !identified.is_empty() {
+            remark(&on_one_line(&format!("{id}: events {identified:?} are redacted again")));
         }
         if !doubted.is_empty() {
             let mut text =
@@ -126,19 +133,18 @@ impl Plan {
             |erasure: &RestoredErasure| erasure.identity.is_none_or(|it| it.event_ms == inserted_ms(event));
         let reaching = Vec::from_iter(redactions.iter().filter(|(erasure, _)| is_named(erasure)));
         let is_certain = reaching.iter().any(|(erasure, entry)| match erasure.identity {
-            // After a write with a fast clock, all messages get that time until it has come.
+            // A message that is dated after its own redaction has its time from a fast clock.
             Some(identity) => identity.event_ms <= erasure.at_ms,
             None => entry.source == Source::Archive,
         });
         if event["erased"] == true {
             self.done += u64::from(is_later);
+        } else if is_certain {
+            self.identified.push(seq);
         } else if !reaching.is_empty() {
-            self.seqs.push(seq);
-            if !is_certain {
-                self.doubted.push(seq);
-                self.doubted_lists
-                    .extend(reaching.iter().flat_map(|(_, it)| it.source.lists()).map(str::to_owned));
-            }
+            self.doubted.push(seq);
+            self.doubted_lists
+                .extend(reaching.iter().flat_map(|(_, it)| it.source.lists()).map(str::to_owned));
         } else if is_later {
             self.unexpected.push(seq);
         }
