@@ -27,6 +27,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use futures_util::FutureExt;
 
 use self::advise::AdviseArgs;
 use self::client::ClientError;
@@ -226,7 +227,8 @@ impl From<ClientError> for Failed {
 fn ask<E: Into<Failed>>(command: impl Future<Output = Result<String, E>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     ended(match &runtime {
-        Ok(runtime) => runtime.block_on(command).map_err(Into::into),
+        // Boxed, so that the runtime's loop is not compiled again for each command.
+        Ok(runtime) => runtime.block_on(command.boxed_local()).map_err(Into::into),
         Err(error) => Err(error.to_string().into()),
     })
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
+
 use super::checkpoints::checkpoints;
 use super::compaction::{compaction, harm};
 use super::compared::compared;
@@ -21,19 +23,24 @@ use crate::store::GroupStore;
 impl Shards {
     /// Serves a request from the state of the conversation's group. `None` if the conversation does not
     /// exist. If a fork lacks data that is still being copied, waits for it.
-    pub(in crate::shards) async fn serve_here(
-        &self,
-        store: &Arc<GroupStore>,
-        id: &ConversationId,
-        request: &ReadRequest,
-    ) -> Result<Option<ReadResponse>, ReadError> {
-        let mut wait = CopyWait::begin();
-        loop {
-            match self.try_serve_here(store, id, request).await {
-                Err(error) if wait.may_help(&error) => wait.pause().await,
-                result => return result,
+    ///
+    /// The future is boxed, or each codegen unit that awaits a read would compile the code of all reads.
+    #[inline(never)]
+    pub(in crate::shards) fn serve_here<'a>(
+        &'a self,
+        store: &'a Arc<GroupStore>,
+        id: &'a ConversationId,
+        request: &'a ReadRequest,
+    ) -> BoxFuture<'a, Result<Option<ReadResponse>, ReadError>> {
+        Box::pin(async move {
+            let mut wait = CopyWait::begin();
+            loop {
+                match self.try_serve_here(store, id, request).await {
+                    Err(error) if wait.may_help(&error) => wait.pause().await,
+                    result => return result,
+                }
             }
-        }
+        })
     }
 
     async fn try_serve_here(
