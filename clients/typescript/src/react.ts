@@ -20,7 +20,7 @@ export interface StoredChatHelpers<Message extends UIMessage = UIMessage>
   stop(): Promise<void>;
   /** Stores a user message that waits for the current turn to end. If this rejects, the message is in `unsent`. */
   queueMessage(message: NewMessage<Message>): Promise<void>;
-  /** Sends a message of `unsent`, or else what is `pending`. Nothing is stored twice. It never rejects. */
+  /** Sends a message of `unsent`, or else retries what is `pending`. Nothing is stored twice. It never rejects. */
   resend(message?: Message): Promise<void>;
   /** Adds older messages to the page, if `hasOlder`. A failure becomes `error`. */
   loadOlder(): Promise<void>;
@@ -30,8 +30,8 @@ export interface StoredChatHelpers<Message extends UIMessage = UIMessage>
 export function useStoredChat<Message extends UIMessage = UIMessage, Stored extends Loaded<Message> = History<Message>>(
   options: StoredChatOptions<Message, Stored>,
 ): StoredChatHelpers<Message> {
-  const { id, throttle } = options;
-  const tab = useMemo(() => new Tab(options), [id]);
+  const { id, user, throttle } = options;
+  const tab = useMemo(() => new Tab(options), [id, user]);
   // A tab that the page has left keeps the options of its own chat.
   tab.options = options;
   // AI SDK 6 knows only the experimental name.

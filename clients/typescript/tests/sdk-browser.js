@@ -8,10 +8,9 @@ import { createRoot } from "react-dom/client";
 import * as ai from "./sdk-version.js";
 import { sleep, within } from "./virtual-time.js";
 
-const storage = new Map();
+export const storage = new Map();
 globalThis.window = { HTMLIFrameElement: class {} };
 globalThis.sessionStorage = {
-  clear: () => storage.clear(),
   getItem: (key) => storage.get(key) ?? null,
   setItem: (key, value) => storage.set(key, value),
   removeItem: (key) => storage.delete(key),
@@ -47,6 +46,7 @@ export class Tab {
     const view = {};
     const options = {
       id: this.site.id,
+      user: "ana",
       api: page.api,
       stored: JSON.parse(JSON.stringify(await this.site.load())),
       fetch: (url, init) => this.#fetch(page, url, init),

@@ -8,7 +8,7 @@ import { Fastpaca } from "fastpaca";
 import { branches, history } from "fastpaca/ai-sdk";
 
 import { App, calls, Pause, says, texts, use, words } from "./sdk-app.js";
-import { asReleased, Tab } from "./sdk-browser.js";
+import { asReleased, storage, Tab } from "./sdk-browser.js";
 import { fp, KEY } from "./support.js";
 import { onVirtualTime, sleep, within } from "./virtual-time.js";
 
@@ -61,13 +61,14 @@ for (const [absence, goAway, comeBack] of [
   ["is offline", (tab) => tab.goOffline(), (tab) => (tab.isOffline = false)],
   ["has a silent stream", (tab) => tab.breakStreams("silence"), () => {}],
 ]) {
-  for (const routes of ["these routes", "those of 0.6.0"]) {
+  for (const routes of ["these routes", "the routes and options of 0.6.0"]) {
     timed(`a tab that ${absence} while its reply ends runs the page's tool, with ${routes}`, async () => {
       const pause = new Pause();
       const site = new Site([calls(...words("Hm"), pause, use("pick")), says("Red")]);
       if (routes !== "these routes")
         site.routes = async (request) => App.prototype.routes.call(site, await asReleased(request));
-      const [tab, other] = [await site.open("asks"), await site.open("watches")];
+      const options = routes === "these routes" ? {} : { post: undefined, user: undefined };
+      const [tab, other] = [await site.open("asks", options), await site.open("watches", options)];
       void tab.chat.sendMessage({ text: "Pick" });
       await soon(() => tab.chat.status === "streaming");
       goAway(tab);
@@ -101,6 +102,67 @@ for (const fate of [undefined, "lost"]) {
     },
   );
 }
+
+for (const [choice, choose, runs] of [
+  ["runs it again", ({ chat }) => chat.resend(), 2],
+  ["gives its result", ({ chat }) => chat.addToolOutput({ tool: "pick", toolCallId: "pick", output: "red" }), 1],
+  ["writes on", ({ chat }) => chat.sendMessage({ text: "Never mind" }), 1],
+]) {
+  timed(`a tool that a reload has ended is pending until the user ${choice}`, async () => {
+    const pause = new Pause();
+    const site = new Site([calls("pick", pause), says("Red")]);
+    const tab = await site.open();
+    const { onToolCall } = tab.options;
+    tab.options.onToolCall = () => site.ran.push("without a result");
+    void tab.chat.sendMessage({ text: "Pick" });
+    await soon(() => site.ran.length === 1);
+    tab.options.onToolCall = onToolCall;
+    // The first reload meets the call in a stream, and the second in the log.
+    for (let reload = 0; reload < 2; reload++) {
+      await tab.reload();
+      await sleep(1_000);
+      pause.release();
+      await sleep(5_000);
+      assert.deepEqual([site.ran.length, tab.chat.pending], [1, "tool"]);
+    }
+    await choose(tab);
+    await endsWith(tab, "Red");
+    assert.deepEqual([site.ran.length, tab.chat.pending], [runs, undefined]);
+  });
+}
+
+for (const [fate, ran] of [
+  ["unreachable", ["asks"]],
+  [undefined, ["asks", "regenerates"]],
+]) {
+  timed(`without tokens, no tab runs the other's tool after a regenerate that is ${fate ?? "accepted"}`, async () => {
+    const site = new Site([calls("pick"), calls("pick")]);
+    const open = (name) => site.open(name, { post: undefined, onToolCall: () => site.ran.push(name) });
+    const [tab, other] = [await open("asks"), await open("regenerates")];
+    await tab.chat.sendMessage({ text: "Pick" });
+    await sleep(5_000);
+    other.fates.write.push(fate);
+    await other.chat.regenerate();
+    await sleep(5_000);
+    assert.deepEqual(site.ran, ran);
+  });
+}
+
+timed("without tokens, a tab runs the tool of a reply whose response never begins", async () => {
+  const site = new Site([calls("pick"), says("Red")]);
+  const tab = await site.open("tab", { post: undefined });
+  tab.fates.write.push("unanswered");
+  void tab.chat.sendMessage({ text: "Pick" });
+  await endsWith(tab, "Red", 20_000);
+});
+
+timed("two calls with the same ID in one reply each run once", async () => {
+  const site = new Site([calls("pick"), calls("pick"), says("Red")]);
+  const tab = await site.open();
+  await tab.chat.sendMessage({ text: "Pick twice" });
+  await endsWith(tab, "Red", 10_000);
+  assert.deepEqual([site.ran.length, site.bodies.length], [2, 3]);
+});
 
 timed("a model that thinks keeps its stream, and a stream that has died is replaced", async () => {
   const [thought, end] = [new Pause(), new Pause()];
@@ -230,25 +292,46 @@ for (const [fate, stored] of [
   });
 }
 
-timed("a sign-out that clears the session storage leaves nothing for the next user", async () => {
-  const tab = await new Site([]).open();
-  tab.fates.write.push("signed out");
-  const sent = tab.chat.sendMessage({ text: "A secret" });
-  await sleep(5);
-  sessionStorage.clear();
-  await sent;
-  tab.leave();
-  await tab.open();
-  assert.deepEqual(tab.chat.unsent, []);
-  await tab.reload();
-  assert.deepEqual(tab.chat.unsent, []);
-});
+for (const [user, next] of [
+  ["ana", "ben"],
+  [undefined, undefined],
+]) {
+  timed(`a tab's next user gets no message or approval of ${user ?? "an unnamed user"}`, async () => {
+    const site = new Site([calls("pay")]);
+    const tab = await site.open("tab", { user });
+    await tab.chat.sendMessage({ text: "Pay" });
+    await sleep(1_000);
+    tab.fates.write.push("signed out", "signed out");
+    await tab.chat.addToolApprovalResponse({ id: approvalOf(tab).id, approved: true });
+    const secret = crypto.randomUUID();
+    await assert.rejects(tab.chat.queueMessage({ text: secret }));
+    await soon(() => tab.chat.pending === "answer" && tab.chat.unsent.length === 1);
+    assert.equal([...storage.values()].join().includes(secret), user !== undefined);
 
-timed("the hook leaves the application's fields in the body", async () => {
-  const site = new Site([]);
-  const tab = await site.open("tab", { body: { requester: "alice" } });
-  await tab.chat.sendMessage({ text: "Hello" });
-  assert.equal(site.bodies[0].requester, "alice");
+    tab.options.user = next;
+    tab.leave();
+    for (const arrive of [() => tab.open(), () => tab.reload()]) {
+      await arrive();
+      await sleep(5_000);
+      assert.deepEqual([tab.chat.unsent, site.ran], [[], []]);
+    }
+    tab.options.user = user;
+    await tab.reload();
+    assert.deepEqual(texts(tab.chat.unsent), user ? [secret] : []);
+  });
+}
+
+timed("without `post`, each body has only the fields of 0.6.0 and of the application", async () => {
+  const site = new Site([calls("pick"), says("Red"), says("Blue")]);
+  const tab = await site.open("tab", { post: undefined, body: { requester: "ana" } });
+  await tab.chat.sendMessage({ text: "Pick" });
+  await endsWith(tab, "Red");
+  await tab.chat.regenerate();
+  await tab.chat.queueMessage({ text: "Thanks" });
+  await endsWith(tab, "Fine.");
+  const fields = new Set(site.bodies.flatMap(Object.keys));
+  assert.deepEqual(fields, new Set(["id", "messages", "trigger", "messageId", "seen", "requester"]));
+  assert.ok(site.bodies.every(({ requester }) => requester === "ana"));
 });
 
 for (const [name, serve] of [

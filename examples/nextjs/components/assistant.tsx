@@ -24,10 +24,12 @@ import { Thread } from "./thread";
 
 export function Assistant({
   id,
+  user,
   stored,
   chats,
 }: {
   id: string;
+  user: string;
   stored: Branches<UIMessage>;
   chats: Listed[];
 }): ReactNode {
@@ -35,6 +37,7 @@ export function Assistant({
   const [loaded] = useState(stored);
   const chat = useStoredChat({
     id,
+    user,
     stored,
     post: "new",
     sendAutomaticallyWhen: (state) =>

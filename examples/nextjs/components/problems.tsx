@@ -10,11 +10,12 @@ export function Problems({ chat }: { chat: StoredChatHelpers }): ReactNode {
   // A model that fails before any output leaves the user's message without a reply.
   const lacksReply = chat.messages.at(-1)?.role === "user";
   const retry = chat.pending ? chat.resend : lacksReply && chat.regenerate;
+  const reason = chat.pending === "tool" ? "The reload has interrupted a tool." : "Waiting for a connection.";
   return (
     <>
       {(chat.error || chat.pending) && (
         <div className="error" role="alert">
-          {chat.error ? inWords(chat.error) : "Waiting for a connection."}
+          {chat.error ? inWords(chat.error) : reason}
           {retry && (
             <button className="secondary" onClick={() => retry()}>
               Try again

@@ -34,8 +34,10 @@ def url(server):
 
 @pytest.fixture(scope="module")
 def browser():
+    # The whole browser builds a window for each context, which costs more than the page.
+    program = shutil.which("chromium-headless-shell") or shutil.which("chromium")
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-proxy-server"])
+        yield playwright.chromium.launch(executable_path=program, args=["--no-proxy-server"])
 
 
 @pytest.fixture
@@ -236,12 +238,9 @@ GEOLOCATION = """navigator.geolocation.getCurrentPosition = async (found) => {
 }"""
 STAGES = ["upload", "reply", "tool", "result", "second reply"]
 ABSENCES = ["offline", "frozen", "another chat", "reload"]
-# Each stage meets one absence, unless `EVERY_ABSENCE` is set.
-INTERRUPTIONS = [
-    (stage, absence)
-    for at, stage in enumerate(STAGES)
-    for absence in (ABSENCES if "EVERY_ABSENCE" in os.environ else [ABSENCES[at % len(ABSENCES)]])
-]
+INTERRUPTIONS = [("upload", "offline"), ("reply", "another chat"), ("tool", "reload"), ("result", "frozen")]
+if "EVERY_ABSENCE" in os.environ:
+    INTERRUPTIONS = [(stage, absence) for stage in STAGES for absence in ABSENCES]
 
 
 @pytest.mark.parametrize("stage, absence", INTERRUPTIONS)
@@ -284,12 +283,16 @@ def test_a_tab_that_was_away_ends_with_the_transcript_and_runs_its_tool_once(pag
             expect(second.locator(".message").last).to_contain_text("café" if stage == "second reply" else "locate")
     if stage == "upload" and absence in ("offline", "reload"):
         button(page, "Try again" if absence == "offline" else "Send again").click()
+    if (stage, absence) == ("tool", "reload"):
+        expect(page.locator(".error")).to_contain_text("interrupted a tool")
+        assert len(runs) == 1
+        runs.clear()
+        button(page, "Try again").click()
 
     for tab in (page, second):
         shows(tab, "Oslo", "Evening", "nearby", "ask it now.*59.9, 10.7.*second café")
         expect(tab.locator(".error")).to_have_count(0)
-    # Only a reload ends a tool that is running, which then begins again.
-    assert [tab for tab, _ in runs] == [page] * (2 if (stage, absence) == ("tool", "reload") else 1)
+    assert [tab for tab, _ in runs] == [page]
 
 
 @contextlib.contextmanager

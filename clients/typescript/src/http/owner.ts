@@ -11,7 +11,7 @@ export interface OwnerOptions {
   owned_by?: Metadata;
   /**
    * Lets the model recall the other chats that have this metadata, such as `{ user: "42" }`. It implies `owned_by`.
-   * Beside `owned_by`, `null` turns recall off.
+   * `null` turns recall off, and needs an `owned_by` beside it that names the user.
    */
   others?: Metadata | null;
   /** Excludes chats from `others`, as `{ temporary: true }` does. A list excludes each of its values. */
@@ -31,7 +31,9 @@ export class Owner<Client extends { http: Http }> {
     if (!("owned_by" in options || "others" in options)) return undefined;
     const owner = "owned_by" in options ? metadataOf("owned_by", options.owned_by) : {};
     if (options.others === null && !("owned_by" in options))
-      throw new TypeError("`others: null` needs `owned_by`, since it would also lift the check of the owner");
+      throw new TypeError(
+        "`others: null` needs an `owned_by` beside it that names the user, since it lifts the check that `others` implies",
+      );
     const scope = "others" in options && options.others !== null ? scopeOf("others", options.others) : {};
     const conflict = Object.keys(scope).find((key) => Object.hasOwn(owner, key) && !isEqual(owner[key], scope[key]));
     if (conflict !== undefined)

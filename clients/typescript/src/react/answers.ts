@@ -24,7 +24,7 @@ export class Answers {
     const name =
       shown?.name ??
       this.ledger()
-        .ran.filter((call) => call.toolCallId === toolCallId)
+        .owed.ran.filter((call) => call.toolCallId === toolCallId)
         .at(-1);
     if (name) this.add(name, { ...this.to(name)?.fields, state, output, errorText } as Answer["fields"]);
   }

@@ -41,7 +41,8 @@ export class Context<Message extends UIMessage> {
 
   /** Taken only in the browser, and only once the previous component for this chat has gone. */
   get ledger(): Ledger {
-    return (this.takenLedger ??= Ledger.of(this.routes.api, this.tab.options.id));
+    const { id, user } = this.tab.options;
+    return (this.takenLedger ??= Ledger.of(this.routes.api, id, user));
   }
 
   get isUploading(): boolean {

@@ -1,6 +1,9 @@
 // What a tab owes the log of one chat. Everything is recorded here before it is sent, and stays until a response or
 // the log confirms it. The ledger outlives its component, so that a request or a tool can finish after the user has
 // opened another chat. A copy in the session storage, which belongs to one tab, survives a reload.
+//
+// A tab also outlives a login, and its next user may open a chat with the same ID. So each `user` has a ledger of their
+// own. If the page names no user, whatever a person has entered ends with its component.
 
 import type { ChatRequestOptions, UIMessage } from "ai";
 
@@ -12,6 +15,8 @@ const SAVED_URL_MAX = 100_000;
 const LEDGERS_MAX = 20;
 /** How many tokens and message IDs of its requests a tab keeps. */
 const RECENT_MAX = 16;
+/** How many calls a tab remembers. Only those of the last step matter. */
+const RAN_MAX = 200;
 
 export interface Outgoing {
   message: UIMessage;
@@ -41,8 +46,12 @@ export interface Owed {
   unanswered?: string;
   /** The tokens of the tab's newest requests for a reply. */
   tokens: string[];
-  /** The IDs of the messages that the tab has posted or received in a turn that is not over. */
+  /** For each request of a turn that is not over: the ID of its reply, or of its last message until that is known. */
   turn: string[];
+  /** The reply that the tab's last edit or regenerate was to replace. It is still there if that request was lost. */
+  replaced?: string;
+  /** The calls for which `onToolCall` has run. */
+  ran: CallName[];
 }
 
 const ledgers = new Map<string, Ledger>();
@@ -50,29 +59,34 @@ const ledgers = new Map<string, Ledger>();
 export class Ledger {
   /** The tab that a component shows. It publishes each change, also one that a tab before it has made. */
   holder?: { publish(): void; wake(): void };
-  /** The calls for which `onToolCall` has run. A reload ends a running tool, so these are not saved. */
-  ran: CallName[] = [];
+  /** The calls that ran before a reload. One without a result will never get it. */
+  ranBeforeReload: CallName[];
   /** The options of the newest request, for its repetitions. They may have credentials, so they are not saved. */
   options: ChatRequestOptions = {};
   private state: Owed;
-  private hasCopy: boolean;
 
   /** A second component for a chat that is on the page already counts as another tab. */
-  static of(api: string, chatId: string): Ledger {
-    const key = `fastpaca:owes:${api}/${chatId}`;
-    const known = ledgers.get(key);
-    const ledger = known === undefined || known.wasCleared() ? new Ledger(key) : known;
+  static of(api: string, chatId: string, user?: string): Ledger {
+    const key = `fastpaca:owes:${JSON.stringify([api, chatId, user])}`;
+    const ledger = ledgers.get(key) ?? new Ledger(key, Boolean(user));
     if (ledger.holder) return new Ledger();
+    if (!user) {
+      ledger.state = withoutUserInput(ledger.state);
+      ledger.options = {};
+    }
     ledgers.delete(key);
     ledgers.set(key, ledger);
     if (ledgers.size > LEDGERS_MAX) ledgers.delete([...ledgers.keys()][0]);
     return ledger;
   }
 
-  private constructor(private key?: string) {
+  private constructor(
+    private readonly key?: string,
+    private readonly hasUser = false,
+  ) {
     const copy = key === undefined ? undefined : restore(key);
-    this.state = { messages: [], answers: [], tokens: [], turn: [], ...copy };
-    this.hasCopy = copy !== undefined;
+    this.state = { messages: [], answers: [], tokens: [], turn: [], ran: [], ...copy };
+    this.ranBeforeReload = this.state.ran;
   }
 
   get owed(): Readonly<Owed> {
@@ -83,7 +97,7 @@ export class Ledger {
     const entries = Object.entries(changes) as [keyof Owed, unknown][];
     if (entries.every(([name, value]) => isShallowEqual(value, this.state[name]))) return;
     this.state = { ...this.state, ...changes };
-    if (!this.wasCleared()) this.hasCopy = save(this.key!, this.state);
+    if (this.key) save(this.key, this.hasUser ? this.state : withoutUserInput(this.state));
     this.holder?.publish();
   }
 
@@ -93,9 +107,13 @@ export class Ledger {
     this.addToTurn(messageId);
   }
 
-  addToTurn(messageId: string): void {
-    const { turn } = this.state;
-    if (!turn.includes(messageId)) this.record({ turn: [...turn, messageId].slice(-RECENT_MAX) });
+  addToTurn(messageId: string, inPlaceOf?: string): void {
+    const others = this.state.turn.filter((id) => id !== messageId && id !== inPlaceOf);
+    this.record({ turn: [...others, messageId].slice(-RECENT_MAX) });
+  }
+
+  addRun(call: CallName): void {
+    this.record({ ran: [...this.state.ran, call].slice(-RAN_MAX) });
   }
 
   addMessage(message: UIMessage, isEdit = false): void {
@@ -105,12 +123,6 @@ export class Ledger {
 
   removeMessages(isRemoved: (outgoing: Outgoing) => boolean): void {
     this.record({ messages: this.state.messages.filter((outgoing) => !isRemoved(outgoing)) });
-  }
-
-  /** An application clears the session storage at a sign-out. Nothing of this ledger may then reach the next user. */
-  private wasCleared(): boolean {
-    if (this.key && this.hasCopy && sessionStorage.getItem(this.key) === null) this.key = undefined;
-    return this.key === undefined;
   }
 }
 
@@ -127,18 +139,20 @@ function restore(key: string): Partial<Owed> | undefined {
   }
 }
 
-/** Returns whether there is a copy now. */
-function save(key: string, owed: Owed): boolean {
+function save(key: string, owed: Owed): void {
   const messages = owed.messages.map((outgoing) => ({ ...outgoing, message: withoutLargeFiles(outgoing.message) }));
   try {
     // If the storage is full, no copy is better than an outdated one.
     sessionStorage.removeItem(key);
     sessionStorage.setItem(key, JSON.stringify({ ...owed, messages }));
-    return true;
   } catch {
     // A sandboxed frame and React Native have no session storage.
-    return false;
   }
+}
+
+/** A tool's result stays, or its turn would hang. It shows only in its own message, to a user who may load that. */
+function withoutUserInput(owed: Owed): Owed {
+  return { ...owed, messages: [], answers: owed.answers.filter(({ fields }) => fields.approval === undefined) };
 }
 
 /** The name of each file takes its place, so that the user sees what to attach again. */

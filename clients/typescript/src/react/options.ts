@@ -11,7 +11,12 @@ export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored
   id: string;
   /** The result of `history` or `branches`. The hook reads it once for each `id`. Without it, the page begins empty. */
   stored?: (Stored & Loaded<Message>) | undefined;
-  /** Which messages the page posts: `all` by default. Choose `new` unless your route reads the older ones. */
+  /** The ID of the signed-in user. With it, the tab keeps unsent messages and approvals when it reloads or leaves the chat. */
+  user?: string | undefined;
+  /**
+   * Which messages the page posts. Choose `new` unless your route reads the older ones. Either value adds the field
+   * `fastpaca_requester` to the body. Without the option, the page posts all messages, and no such field.
+   */
   post?: "all" | "new" | undefined;
   /** How often a visible, idle page polls. By default every 2 s, slowing to 15 s at rest. It also polls on focus. */
   poll_ms?: number | undefined;
@@ -30,8 +35,11 @@ export interface TabState<Message> {
   queued: { queued: number; message: Message }[];
   /** User messages that are neither stored nor in `messages`. The user's next message empties the list. */
   unsent: Message[];
-  /** What the page shows as done, although its request has failed. An `answer` is a decision or a tool's result. */
-  pending: "message" | "answer" | "stop" | undefined;
+  /**
+   * What the page shows as done, although its request has failed. An `answer` is a decision or a tool's result. A `tool`
+   * had no result yet when the page reloaded.
+   */
+  pending: "message" | "answer" | "stop" | "tool" | undefined;
   /** False until the page has first polled, and has shown any open reply to its end. */
   hasCaughtUp: boolean;
   /** Whether the chat has messages before those that the page has loaded. */

@@ -29,6 +29,7 @@ type State<Message> = TabState<Message> & { failure?: Error };
 export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   readonly chat: Chat<Message>;
   private readonly context: Context<Message>;
+  private readonly tools: Tools<Message>;
   private readonly stop: Stop<Message>;
   private readonly loop: Loop<Message>;
   private readonly listeners = new Set<() => void>();
@@ -37,12 +38,12 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
 
   constructor(public options: StoredChatOptions<Message, Stored>) {
     const context = (this.context = new Context<Message>(this));
-    const tools = new Tools(context);
+    const tools = (this.tools = new Tools(context));
     this.stop = new Stop(context);
     this.loop = new Loop(context, tools, this.stop, (error) => this.onPoll(error));
     const transport = new Transport(context, tools, this.stop, () => this.hangUpIfLeft());
     // `@ai-sdk/react` may have a copy of `ai` of its own, whose types then differ in name.
-    this.chat = new Chat<Message>(this.chatInit(transport, tools) as never);
+    this.chat = new Chat<Message>(this.chatInit(transport) as never);
     const { queued, stored } = context.log;
     const hasOlder = cursorOf(stored) !== undefined;
     this.state = { queued, unsent: [], pending: undefined, hasCaughtUp: false, hasOlder };
@@ -87,9 +88,10 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       const requests = new Requests(this.context);
       const isConnected = this.loop.phase === "connected";
       // As an `onClick`, this function gets an event.
-      if (message?.parts) await requests.resend(message, isConnected).catch(() => {});
-      else if (failedPost && !isConnected) await requests.repeat(failedPost);
-      else this.wake();
+      if (message?.parts) return requests.resend(message, isConnected).catch(() => {});
+      if (failedPost && !isConnected) return requests.repeat(failedPost);
+      if (this.state.pending === "tool") this.tools.forgetInterrupted();
+      this.wake();
     },
 
     loadOlder: async (): Promise<void> => {
@@ -154,17 +156,18 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const { failedPost, isBehind, answers } = this.context;
     if (failedPost) return failedPost.message.role === "user" ? "message" : "answer";
     if (this.stop.isPending) return "stop";
+    if (this.tools.isInterrupted) return "tool";
     return isBehind && this.loop.lastStep === "outage" && answers.all.length > 0 ? "answer" : undefined;
   }
 
-  private chatInit(transport: Transport<Message>, tools: Tools<Message>): ChatInit<Message> {
+  private chatInit(transport: Transport<Message>): ChatInit<Message> {
     const { context } = this;
     return {
       ...this.options,
       messages: context.log.transcript,
       transport,
       onData: (part) => this.options.onData?.(part),
-      onToolCall: (event) => tools.onCall(event),
+      onToolCall: (event) => this.tools.onCall(event),
       onError: (error) => {
         // `fetch` reports a lost connection as a `TypeError`.
         this.loop.hasReplyFailed = transport.hasStreamed && !(error instanceof TypeError);

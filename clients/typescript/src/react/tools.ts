@@ -2,8 +2,11 @@
 // stream, in a resumed one, or only in the log, if it was away.
 //
 // Each request to `turn` has a random token, which the reply stores. So the log tells a tab which replies are its own,
-// even if their responses were lost. If the route passes on no token, a reply counts as the tab's own if it follows a
+// even if their responses were lost. If `turn` receives no token, a reply counts as the tab's own if it follows a
 // message that the tab has posted.
+//
+// After a reload, a call that has run may lack its result. The tool may have had its effect, or `onToolCall` may have
+// left the call to a form on the page. So the tab neither repeats nor fails that call, and the user decides.
 
 import type { ChatInit, UIMessage } from "ai";
 
@@ -11,9 +14,6 @@ import { callIn, findCall, isSameCall, nameOf } from "./answers.js";
 import type { Context } from "./context.js";
 import type { CallName } from "./ledger.js";
 import { Call, callsOf, isWholeReply, lastOf } from "./messages.js";
-
-/** How many calls a tab remembers. Only those of the last message matter. */
-const RAN_MAX = 1_000;
 
 type ToolCallEvent<Message extends UIMessage> = Parameters<NonNullable<ChatInit<Message>["onToolCall"]>>[0];
 
@@ -39,6 +39,19 @@ export class Tools<Message extends UIMessage> {
     return calls.filter(({ state, providerExecuted }) => state === "input-available" && !providerExecuted);
   }
 
+  /** Whether the page shows an open call whose tool a reload has ended. */
+  get isInterrupted(): boolean {
+    return this.interrupted.length > 0;
+  }
+
+  /** Lets `runMissed` run those tools again. */
+  forgetInterrupted(): void {
+    const { ledger } = this.context;
+    const { interrupted } = this;
+    ledger.ranBeforeReload = [];
+    ledger.record({ ran: ledger.owed.ran.filter((name) => !interrupted.includes(name)) });
+  }
+
   expect(toolCallId: string, source: Source): void {
     this.sources.set(toolCallId, source);
   }
@@ -49,7 +62,9 @@ export class Tools<Message extends UIMessage> {
     const { chat } = this.context.tab;
     const { messages } = chat;
     const source = this.sources.get(toolCallId) ?? { isResumed: true };
-    const name = findCall(messages, (call) => call.toolCallId === toolCallId)?.name;
+    const { call, name } = findCall(messages, (each) => each.toolCallId === toolCallId) ?? {};
+    // If an ID recurs, early releases of the SDK overwrite the earlier step's call. The log has both, for `runMissed`.
+    if (call && isInEarlierStep(messages.at(-1)!, call)) return;
     if (!source.isResumed) return this.run(event, name);
     if (name === undefined) return;
 
@@ -74,23 +89,34 @@ export class Tools<Message extends UIMessage> {
     await Promise.all(runs);
   }
 
+  private get interrupted(): CallName[] {
+    const { ledger, log, answers, tab, isBehind } = this.context;
+    if (isBehind || ledger.ranBeforeReload.length === 0) return [];
+    const ends = [lastOf(log.transcript), lastOf(tab.chat.messages)];
+    const isOpen = (name: CallName) => ends.every((last) => callIn(last, name)?.state === "input-available");
+    return this.ownsLastReply ? ledger.ranBeforeReload.filter((name) => isOpen(name) && !answers.to(name)) : [];
+  }
+
   private run(event: ToolCallEvent<Message>, name?: CallName): void | PromiseLike<void> {
     const { ledger, tab } = this.context;
-    if (name) ledger.ran = [...ledger.ran, name].slice(-RAN_MAX);
+    if (name && tab.options.onToolCall) ledger.addRun(name);
     return tab.options.onToolCall?.(event);
   }
 
   private isNew(name: CallName): boolean {
-    return (
-      this.context.answers.to(name) === undefined && !this.context.ledger.ran.some((other) => isSameCall(other, name))
-    );
+    const { answers, ledger } = this.context;
+    return answers.to(name) === undefined && !ledger.owed.ran.some((other) => isSameCall(other, name));
   }
 
   private isOwn(messages: UIMessage[], replyId: string, requester?: string): boolean {
-    const { tokens, turn } = this.context.ledger.owed;
+    const { tokens, turn, replaced } = this.context.ledger.owed;
     if (requester !== undefined) return tokens.includes(requester);
     const at = messages.findIndex(({ id }) => id === replyId);
     const before = lastOf(messages.slice(0, at));
-    return turn.some((id) => id === replyId || id === before?.id);
+    return turn.some((id) => id === replyId || (id === before?.id && replyId !== replaced));
   }
+}
+
+function isInEarlierStep({ parts }: UIMessage, call: Call): boolean {
+  return parts.includes(call) && parts.slice(parts.indexOf(call)).some(({ type }) => type === "step-start");
 }

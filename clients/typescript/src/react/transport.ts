@@ -36,7 +36,9 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const post = this.record(sent);
     const { trigger, messageId, message } = post;
     const requester = generateId();
-    const fields = { ...context.posted(sent.messages), trigger, messageId, fastpaca_requester: requester };
+    // A route's schema may reject a field that its page has not opted into.
+    const token = context.tab.options.post && { fastpaca_requester: requester };
+    const fields = { ...context.posted(sent.messages), trigger, messageId, ...token };
     const confirmAnswers = answers.post(message);
     const wasInTurn = ledger.owed.turn.includes(message.id);
     ledger.addRequest(requester, message.id);
@@ -67,7 +69,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     } catch (error) {
       // The application's `body` may throw before there is a request.
       if (post.outcome === "sending") post.outcome = "rejected";
-      if (post.outcome !== "lost" && !wasInTurn)
+      if (["rejected", "overruled"].includes(post.outcome) && !wasInTurn)
         ledger.record({ turn: ledger.owed.turn.filter((id) => id !== message.id) });
       post.endedAt = Date.now();
       line.end();
@@ -104,6 +106,8 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       if (trigger === "submit-message" || !wasShown) outbox.add(message as Message, "page", wasShown);
     }
     log.see(messages);
+    const replaced = log.transcript.find((_, at, all) => all[at - 1]?.id === message.id);
+    if (replaced) ledger.record({ replaced: replaced.id });
     if (trigger !== FOR_QUEUE) ledger.options = { body, headers };
     const attempt = isRepeated ? previous!.attempt + 1 : 1;
     this.context.post = { trigger, messageId, message, version: log.stored.version, attempt, outcome: "sending" };
@@ -156,10 +160,11 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     line.replyId ??= messageId;
     log.see([{ id: messageId }]);
     if (line.posted === undefined || !isFirst) return;
-    ledger.addToTurn(messageId);
+    const { role, id } = line.posted.message;
+    // Another reply to that message is another tab's, unless this tab has posted the message again.
+    ledger.addToTurn(messageId, line === this.newest ? id : undefined);
     // An answer has let queued messages join, and this is the reply to them. The SDK would begin it with the parts of
     // the answered message. So the tab loads the queued messages first, and then resumes the reply.
-    const { role, id } = line.posted.message;
     if (role === "assistant" && id !== messageId) throw silentEnd();
   }
 }

@@ -1,3 +1,5 @@
+import { hash } from "node:crypto";
+
 import type { UIMessage } from "ai";
 import { Refused } from "fastpaca";
 import { branches } from "fastpaca/ai-sdk";
@@ -14,5 +16,7 @@ export default async function Chat({ params }: PageProps<"/chat/[id]">): Promise
     if (error instanceof Refused && error.code === "not_owner") notFound();
     throw error;
   });
-  return <Assistant key={id} id={id} stored={stored} chats={chats} />;
+  // In this example the user's ID is also the login, which scripts must not read.
+  const user = hash("sha256", owned_by.user);
+  return <Assistant key={id} id={id} user={user} stored={stored} chats={chats} />;
 }
