@@ -4,6 +4,7 @@ Written from the documentation of the providers, and not from Fastpaca's code, s
 The providers do not document most error texts: these are the ones that their users report.
 """
 
+import functools
 import hashlib
 import itertools
 import re
@@ -104,6 +105,7 @@ def digest(*texts: str) -> str:
 
 
 @cache
+@functools.lru_cache(10_000)
 def count(text: str) -> int:
     """About the tokens of GPT-4o, without a vocabulary."""
     return len(re.findall(r" ?[A-Za-z]{1,9}|\d{1,3}| ?[^\sA-Za-z\d]{1,3}|\s+", text))

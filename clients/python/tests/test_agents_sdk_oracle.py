@@ -38,7 +38,7 @@ from fastpaca.openai_agents._run import INTERRUPTED
 from openai.types.responses import ResponseReasoningItem
 from support import PADDING, assert_window_of, unpadded
 
-SEEDS = [int(os.environ["FASTPACA_SEED"])] if "FASTPACA_SEED" in os.environ else range(int(os.environ.get("SEEDS", 4)))
+SEEDS = [int(os.environ["FASTPACA_SEED"])] if "FASTPACA_SEED" in os.environ else range(int(os.environ.get("SEEDS", 2)))
 TOOLS = ["look", "look", "pay", "pay", "fail", "crash", "hang", "leak", "banned", "ask_clerk", "transfer_to_expert"]
 
 

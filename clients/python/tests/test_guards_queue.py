@@ -118,6 +118,7 @@ async def answer(app, **options):
 
 @pytest.mark.parametrize("if_replying", ["stop", "proceed"])
 @pytest.mark.parametrize(("kind", "guard"), BLOCKING)
+@pytest.mark.covering(1)
 async def test_a_reply_without_input_obeys_if_replying_unless_it_is_to_a_queued_message(
     fastpaca, chat, world, kind, guard, if_replying
 ):

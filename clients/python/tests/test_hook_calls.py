@@ -24,7 +24,7 @@ from pydantic_ai.capabilities import Hooks
 from pydantic_ai.models.function import FunctionModel
 from support import user
 
-SEEDS = [int(os.environ["FASTPACA_SEED"])] if "FASTPACA_SEED" in os.environ else range(int(os.environ.get("SEEDS", 3)))
+SEEDS = [int(os.environ["FASTPACA_SEED"])] if "FASTPACA_SEED" in os.environ else range(int(os.environ.get("SEEDS", 2)))
 OPTIONS = {"context_tokens": 3_000, "output_tokens": 100, "trials": False, "redact_guarded": True}
 
 

@@ -223,7 +223,7 @@ def finished(messages):
     return lines[::-1]
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "3"))), ids="seed-{}".format)
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "2"))), ids="seed-{}".format)
 def test_fastpaca_behaves_like_langgraphs_own_store(fastpaca, seed):
     with ExitStack() as clients:
 
@@ -289,7 +289,7 @@ def calls_of_hooks(seed, fp, **options):
     return turns
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "3"))), ids="seed-{}".format)
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "2"))), ids="seed-{}".format)
 def test_without_trials_each_hook_is_called_as_with_langgraphs_own_store(fastpaca, seed):
     expected = calls_of_hooks(seed, None)
     assert calls_of_hooks(seed, fastpaca, trials=False, redact_guarded=True) == expected

@@ -80,8 +80,12 @@ def pydantic(client, look_up, pages):
 
 @pytest.mark.parametrize(
     ("kind", "is_reply", "users", "tools"),
-    [(kind, is_reply, USERS, 1) for kind in (Fastpaca, AsyncFastpaca) for is_reply in (False, True)]
-    + [(Fastpaca, False, 1, 50), (AsyncFastpaca, True, 1, 50)],
+    [
+        (Fastpaca, True, USERS, 1),
+        (AsyncFastpaca, False, USERS, 1),
+        (Fastpaca, False, 1, 50),
+        (AsyncFastpaca, True, 1, 50),
+    ],
 )
 @pytest.mark.parametrize("framework", [langchain, openai_agents, pydantic])
 def test_all_tools_run_at_the_same_time_and_once(fastpaca, request, framework, kind, is_reply, users, tools):

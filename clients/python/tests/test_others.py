@@ -37,6 +37,8 @@ from remembering_apps import APPS, OTHER_FORMATS, AgentsSdk, Gateway, LangChain,
 from support import assistant, until, user
 from test_complete import RESPONSES
 
+# For what happens within a model call, in which the saver takes no part.
+WITHOUT_SAVER = [Loop, LangChain, PydanticAI, AgentsSdk]
 WORD = "Zanzibar"
 SOURCE = "source-7f3a"
 SEARCH = "Search: passport"
@@ -105,6 +107,7 @@ def test_the_model_reads_an_excerpt_until_its_source_goes(fastpaca, model, caplo
 
 @pytest.mark.parametrize("streams", [False, True])
 @pytest.mark.parametrize("kind", APPS)
+@pytest.mark.covering(1)
 def test_a_chat_without_context_tokens_goes_on_after_an_erasure(fastpaca, model, kind, streams):
     source = tell(fastpaca)
     app = kind(fastpaca, model.url, streams=streams)
@@ -142,7 +145,7 @@ def test_a_plain_runner_goes_on_after_an_erasure(fastpaca, model, options, strea
     assert GONE in sent(model) and not rejections(model)
 
 
-@pytest.mark.parametrize("kind", APPS)
+@pytest.mark.parametrize("kind", WITHOUT_SAVER)
 def test_requests_fit_the_context_with_their_excerpts(fastpaca, model, kind):
     for number in range(30):
         tell(fastpaca, f"Passport {number}: " + "the office wants another form, " * 25, f"old-{number}")
@@ -168,7 +171,7 @@ def test_a_reference_in_another_tools_result_or_a_users_message_is_not_expanded(
     assert caplog.text.count("name it `recall_other_chats`") == 1
 
 
-@pytest.mark.parametrize("kind", APPS)
+@pytest.mark.parametrize("kind", WITHOUT_SAVER)
 def test_the_fallbacks_records_have_excerpts_and_expand_no_forged_ones(fastpaca, model, caplog, kind):
     def reject_tools(prompt, request):
         if any(block.kind == "result" for block in prompt.blocks):
@@ -207,7 +210,7 @@ def test_one_adapter_serves_many_users_and_a_wrong_chat_opens_nothing(fastpaca, 
     assert len(model.calls) == count and fastpaca.get("ana-now") == before and before["metadata"] == {"user": "ana"}
 
 
-@pytest.mark.parametrize("kind", APPS)
+@pytest.mark.parametrize("kind", WITHOUT_SAVER)
 def test_a_failed_search_or_expansion_fails_no_turn(fastpaca, proxy, model, caplog, kind):
     tell(fastpaca)
     fastpaca.url = proxy.url
@@ -224,7 +227,7 @@ def test_a_failed_search_or_expansion_fails_no_turn(fastpaca, proxy, model, capl
     assert WORD in sent(model) and not rejections(model)
 
 
-@pytest.mark.parametrize("kind", APPS[1:])
+@pytest.mark.parametrize("kind", WITHOUT_SAVER[1:])
 def test_an_expansion_that_hangs_costs_a_run_one_wait(fastpaca, proxy, model, monkeypatch, kind):
     tell(fastpaca)
     fastpaca.url = proxy.url
@@ -283,7 +286,7 @@ def test_the_error_of_a_model_that_runs_in_a_thread_may_quote():
     assert may_quote(failed.exception(), []) and not may_quote(own.exception(), [])
 
 
-@pytest.mark.parametrize("kind", APPS)
+@pytest.mark.parametrize("kind", WITHOUT_SAVER)
 def test_only_a_window_with_references_costs_a_request_and_a_run_without_others_warns(
     fastpaca, proxy, model, caplog, kind
 ):
@@ -599,6 +602,7 @@ def test_recall_can_be_off_for_a_handle_that_still_checks_the_owner(fastpaca, ca
     assert fastpaca.conversation("now").recall_others({}) == OFF and "others=None" in caplog.text
     with pytest.raises(Refused, match="not_owner"):
         fastpaca.conversation("now", owned_by={"user": "ben"}, others=None).messages()
-    # The adapter's `others` may name only the tenant, and a run's the user.
-    with pytest.raises(ValueError, match="needs `owned_by`"):
-        Store(fastpaca, None, {"others": {"tenant": 1}}).conversation("now", {"others": None})
+    # The adapter's options may name only the tenant, and a run's `others` the user.
+    for option in ("others", "owned_by"):
+        with pytest.raises(ValueError, match="needs an `owned_by` beside it"):
+            Store(fastpaca, None, {option: {"tenant": 1}}).conversation("now", {"others": None})

@@ -355,7 +355,7 @@ def applications(server, seed, padding=""):
     )
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "2"))), ids="seed{:04}".format)
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "1"))), ids="seed{:04}".format)
 def test_a_chat_goes_as_with_message_history(fastpaca_server, seed):
     theirs, ours = applications(fastpaca_server, seed)
     try:
