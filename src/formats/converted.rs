@@ -13,7 +13,7 @@ use crate::json::get_field;
 use crate::reduce::ends;
 use crate::stored::{Stored, kind};
 
-const WITHHELD: &str = "\"(The output is not available.)\"";
+pub(crate) const WITHHELD: &str = "\"(The output is not available.)\"";
 
 /// The names of the tools whose outputs the application converts.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use super::Format;
+use super::converted::WITHHELD;
 use super::date::is_date;
 use super::fields::{is_empty, is_spelling, with_field};
 use super::json::{fields_of, get_field, items, string_len};
@@ -221,14 +222,15 @@ fn is_converted(part: &str) -> bool {
     get_field(part, "converted") == Some("true") && matches!(&*kind(part), "text" | "file")
 }
 
-/// A part or a chunk of a tool, without the text that `toModelOutput` has made of its output.
+/// A part or a chunk of a tool, without the text that `toModelOutput` has made of its output. The field
+/// itself stays, because it keeps the output from the model of a guest's copy.
 fn without_model_output(object: &str) -> Cow<'_, str> {
     let metadata = get_field(object.trim_ascii(), "toolMetadata");
     let Some(metadata) = metadata.filter(|metadata| get_field(metadata, "modelOutput").is_some()) else {
         return object.into();
     };
-    let own = with_field(metadata, &["modelOutput"], None);
-    with_field(object.trim_ascii(), &["toolMetadata"], Some(&*own).filter(|own| *own != "{}")).into()
+    let withheld = with_field(metadata, &["modelOutput"], Some(WITHHELD));
+    with_field(object.trim_ascii(), &["toolMetadata"], Some(&withheld)).into()
 }
 
 /// The list of parts in the view `messages`. `list` is their JSON.

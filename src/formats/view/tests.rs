@@ -199,3 +199,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_guests_copy_still_keeps_a_converted_output_from_the_model() {
+    let part = r#"{"type":"tool-find","state":"output-available","output":"RECORD","toolMetadata":{"modelOutput":"NOTE"}}"#;
+    let body = format!(r#""role":"assistant","parts":[{part}],"metadata":{{}}"#);
+    let copy = View::Messages.message(&body).unwrap();
+    assert!(copy.contains("RECORD") && !copy.contains("NOTE"), "{copy}");
+    let for_model = crate::converted::ConvertedTools::default().hide_outputs(copy.as_bytes());
+    assert!(!String::from_utf8_lossy(&for_model).contains("RECORD"));
+}
