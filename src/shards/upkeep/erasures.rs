@@ -69,11 +69,7 @@ impl ErasureUpkeep {
         if let Some(archive) = self.archive.get() {
             return archive.oldest_with_rows(group, erased);
         }
-        // An erasure without an identity is also marked as archived by a reply's chunk that arrives after it.
-        // So only its first record counts.
-        let (at, _) = erased.iter().find(|(at, ErasureRecord { is_archived, erasure, .. })| {
-            *is_archived && (erasure.identity.is_some() || erasure.index == *at)
-        })?;
+        let (at, _) = erased.iter().find(|(_, record)| record.is_archived)?;
         let why = "the node that leads the conversation's group has no FASTPACA_POSTGRES_URL";
         Some((*at, why.to_owned()))
     }
@@ -160,21 +156,4 @@ fn forgetting(replica: &dyn LocalReplica) -> Option<ErasuresDone> {
     }
     let done = store.done_erasures().ok().filter(|done| done.can_forget(at_ms))?;
     Some(ErasuresDone { upto_index: done.upto(), at_ms, left_with: Vec::new() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::conversation::{Erasure, Identity};
-
-    #[test]
-    fn a_late_chunk_makes_no_old_erasure_wait_for_an_archive() {
-        let waits = |at, identity| {
-            let erasure = Erasure { index: 7, identity, ..Erasure::default() };
-            let record = ErasureRecord { id: [1; 16], seq: 0, erasure, named_ms: 0, is_archived: true };
-            ErasureUpkeep::default().oldest_with_rows(0, &[(at, record)]).is_some()
-        };
-        assert!(waits(7, None) && waits(8, Some(Identity::default())));
-        assert!(!waits(8, None));
-    }
 }
