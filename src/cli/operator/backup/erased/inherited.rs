@@ -8,6 +8,7 @@ use http::Method;
 
 use super::CONCURRENCY;
 use super::reach::{Erased, Source};
+use super::redactions::identifies_event;
 use crate::cli::client::Client;
 use crate::cli::operator::restoring::PATH;
 use crate::clock::now_ms;
@@ -46,10 +47,10 @@ impl Erased {
         let mut forgotten_ms = self.forgotten_ms;
         let mut lacking = Vec::new();
         for (erasure, entry) in &self.entries {
-            // It would reach the next message at its seq. The restore repeats it, which leaves a record with
-            // an identity.
+            // It would reach the next message at its seq. The restore repeats it, which leaves a record of
+            // its own.
             let is_unidentified_redaction =
-                erasure.seq > 0 && erasure.identity.is_none() && entry.source != Source::Backup;
+                erasure.seq > 0 && !identifies_event(erasure) && entry.source != Source::Backup;
             if entry.source == Source::Target || is_unidentified_redaction {
                 continue;
             }
@@ -79,5 +80,24 @@ impl Erased {
             entries.push(empty(0));
         }
         entries
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::reach::Entry;
+    use super::*;
+    use crate::conversation::Identity;
+
+    #[test]
+    fn a_redaction_is_not_inherited_if_the_next_message_may_get_its_time() {
+        for (event_ms, inherited) in [(5, 1), (20, 0)] {
+            let identity = Some(Identity { created_ms: 1, first_event_ms: 2, event_ms });
+            let redaction = RestoredErasure { seq: 2, at_ms: 10, identity, ..RestoredErasure::default() };
+            let source = Source::Lists(["list".to_owned()].into());
+            let mut erased = Erased::default();
+            erased.entries.insert(redaction, Entry { group: Some(0), source, is_due: true });
+            assert_eq!(erased.inherited().len(), inherited);
+        }
     }
 }

@@ -132,11 +132,9 @@ impl Plan {
         let is_named =
             |erasure: &RestoredErasure| erasure.identity.is_none_or(|it| it.event_ms == inserted_ms(event));
         let reaching = Vec::from_iter(redactions.iter().filter(|(erasure, _)| is_named(erasure)));
-        let is_certain = reaching.iter().any(|(erasure, entry)| match erasure.identity {
-            // A message that is dated after its own redaction has its time from a fast clock.
-            Some(identity) => identity.event_ms <= erasure.at_ms,
-            None => entry.source == Source::Archive,
-        });
+        let is_certain = reaching
+            .iter()
+            .any(|(erasure, entry)| identifies_event(erasure) || entry.source == Source::Archive);
         if event["erased"] == true {
             self.done += u64::from(is_later);
         } else if is_certain {
@@ -149,6 +147,11 @@ impl Plan {
             self.unexpected.push(seq);
         }
     }
+}
+
+/// A message that is dated after its own redaction may have its time from a fast clock, like later messages.
+pub(super) fn identifies_event(redaction: &RestoredErasure) -> bool {
+    redaction.identity.is_some_and(|identity| identity.event_ms <= redaction.at_ms)
 }
 
 fn inserted_ms(message: &Value) -> u64 {
