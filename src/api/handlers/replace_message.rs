@@ -48,7 +48,7 @@ pub(crate) async fn edit(
         EventName::Seq(seq) => seq.to_string(),
         EventName::Id(id) => id,
     };
-    let (seq, was_redacted) = (old.seq, is_redacted(&old.body));
+    let (seq, was_rewound, was_redacted) = (old.seq, old.rewound, is_redacted(&old.body));
     let dialect = scope.dialect;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
         counter.may_read(old.body.len())?;
@@ -68,6 +68,10 @@ pub(crate) async fn edit(
     // import has brought. A condition that cannot hold lets only a retry pass.
     if was_redacted {
         conditions = conditions.if_absent();
+        // The text may be the redacted one, so it reaches the journal only if a retry is recognised by it.
+        if edit.idempotency.is_some() || !was_rewound {
+            edit.message.body.clear();
+        }
     }
     scope.app.uploads.admit(std::slice::from_ref(&edit.message)).await?;
     edit.from_bodies = scope.app.shards.trimmed_after(&id, seq).await?;
