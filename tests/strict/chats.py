@@ -70,14 +70,14 @@ class Chat:
         self.application.close()
         self.provider.__exit__()
 
-    def run(self, calls: int, changes: bool) -> None:
-        """Goes on for that many model calls. Each kind of action and change is used before any is repeated."""
+    def run(self, calls: int, changes: bool, is_enough: Callable[[], object] = lambda: False) -> None:
+        """Goes on for up to that many model calls. Each kind of action and change is used before any is repeated."""
         end = len(self.calls) + calls
         actions = self.shuffled(lambda: [self.ask] * 12 + [self.regenerate] * 2 + [self.switch, self.fork])
         setups = self.shuffled(self.changes)
         self.ask()
         for step, action in enumerate(actions):
-            if len(self.calls) >= end or step > calls:
+            if len(self.calls) >= end or step > calls or is_enough():
                 break
             # An overstated context stays until it has been noticed.
             if changes and step % 4 == 3 and (self.has_overflowed or not self.setup.overstated_tokens):
@@ -90,6 +90,7 @@ class Chat:
             yield from self.random.sample(cards, len(cards))
 
     def changes(self) -> list[dict[str, Any]]:
+        self.counts["rounds of changes"] += 1
         pick = self.random.choice
         (main, *others) = self.application.models
         # Nobody can keep bound thinking valid whose prefix has a part that comes and goes unseen.

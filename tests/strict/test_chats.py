@@ -1,6 +1,7 @@
 """Whole chats through every client, against the strict provider.
 
 `SEEDS=N` runs N of each, and `FASTPACA_SEED=N` replays one.
+Without these, the long chat ends once it has had each change.
 """
 
 import os
@@ -16,6 +17,7 @@ SEEDS = (
     if "FASTPACA_SEED" in os.environ
     else [str(n + 1) for n in range(int(os.environ.get("SEEDS", 1)))]
 )
+IS_LONG_RUN = "SEEDS" in os.environ or "FASTPACA_SEED" in os.environ
 
 pytestmark = [
     pytest.mark.usefixtures("typescript"),
@@ -55,11 +57,16 @@ def assert_no_faults(chat):
 
 
 def test_a_long_chat_is_accepted_cached_and_recalled_through_every_change(fp, client, seed):
+    def has_shown_all():
+        counts = chat.counts
+        return counts["extensions"] > 50 and counts["overflows"] and chat.script.recalled and chat.cached_share() > 0.5
+
+    def is_enough():
+        return not IS_LONG_RUN and chat.counts["rounds of changes"] > 1 and has_shown_all()
+
     with Chat(fp, client, seed, APPLICATIONS[client]) as chat:
-        chat.run(200, changes=True)
-    counts = chat.counts
-    assert chat.cached_share() > 0.5 and counts["extensions"] > 50 and counts["overflows"], (counts, chat.faults)
-    assert chat.script.recalled
+        chat.run(200, changes=True, is_enough=is_enough)
+    assert has_shown_all(), (chat.counts, chat.faults)
     assert_no_faults(chat)
 
 

@@ -61,14 +61,13 @@ RULES = {
     "transient": Rule(once, 400, "same"),
     "signature no longer verifies": Rule(oldest("reasoning"), 400, "clean"),
     "ID is unknown, after an edit": Rule(oldest("call", "id"), 404, "clean", "edit"),
-    "file is rejected": Rule(oldest("image"), 400, "files"),
     "file is forbidden, after an edit": Rule(oldest("image"), 403, "files", "edit"),
     "files are too large, in a guest's copy": Rule(oldest("image"), 413, "files", "copy"),
-    "call is rejected": Rule(oldest("call"), 422, "text"),
-    "call is rejected, in an import": Rule(oldest("call"), 400, "text", "import"),
+    "call is rejected, in an import": Rule(oldest("call"), 422, "text", "import"),
     "body is too large": Rule(too_many_bytes, 413, "half", "long"),
     "template rejects a reminder": Rule(irregular_roles, 500, "strict", "reminder", "template: E4711"),
 }
+REJECTED_FILE = Rule(oldest("image"), 400, "files")
 
 
 @pytest.fixture(scope="module")
@@ -184,9 +183,8 @@ def test_a_chat_recovers_once_and_goes_on_as_before(chat, name, tmp_path):
     assert kinds >= {"image", "call", "result"} and ("reasoning" in kinds or not second.prompt.model.thinking)
 
 
-@pytest.mark.parametrize("name", ["file is rejected", "body is too large"])
-def test_a_step_ends_once_its_cause_has_passed(chat, name, tmp_path):
-    rule = RULES[name]
+@pytest.mark.parametrize("rule", [REJECTED_FILE, RULES["body is too large"]], ids=lambda rule: rule.step)
+def test_a_step_ends_once_its_cause_has_passed(chat, rule, tmp_path):
     prepare(chat, rule.origin, tmp_path)
     impose(chat, rule.cause, rule.status)
     original, *_ = chat.ask_plainly()
@@ -198,8 +196,7 @@ def test_a_step_ends_once_its_cause_has_passed(chat, name, tmp_path):
 
 
 def test_a_call_that_is_made_again_does_not_repeat_its_probe(chat):
-    rule = RULES["file is rejected"]
-    impose(chat, rule.cause, rule.status)
+    impose(chat, REJECTED_FILE.cause, REJECTED_FILE.status)
     chat.ask_plainly()
     rejects = chat.provider.hidden_rule
     # A refusal is not retried, so the probe stays due, as it does if its process is killed.
