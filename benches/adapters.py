@@ -49,6 +49,8 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 # Takes the user's message, and returns the number of messages that the model got last.
 Turn = Callable[[str], int]
+# The framework, the length of the history before the first turn, and whether replies are streamed.
+Case = tuple[str, int, bool]
 
 CONTEXT_TOKENS = 10_000_000
 INSTRUCTIONS = "Be brief."
@@ -352,7 +354,7 @@ def start_side(package: str | None) -> ProcessPoolExecutor:
     return side
 
 
-def compare(sides: list[ProcessPoolExecutor], case: tuple[str, int, bool], data: str, port: int, pid: int) -> None:
+def play(sides: list[ProcessPoolExecutor], case: Case, data: str, port: int, pid: int) -> list[list[Cost]]:
     """The first side has the framework's own store, the second this package, and the others earlier ones."""
     name, messages, streams = case
     history = list(islice(past(), messages // 4))
@@ -360,16 +362,22 @@ def compare(sides: list[ProcessPoolExecutor], case: tuple[str, int, bool], data:
         url = None if side is sides[0] else f"http://127.0.0.1:{port}"
         side.submit(prepare, name, url, f"{data}/{uuid.uuid4()}", history, streams).result()
     # The first turns import the history, and read it once.
-    rounds = [[side.submit(measure_current, pid).result() for side in sides] for _ in range(2 + TURNS)][2:]
+    return [[side.submit(measure_current, pid).result() for side in sides] for _ in range(2 + TURNS)][2:]
+
+
+def report(case: Case, rounds: list[list[Cost]]) -> None:
+    name, messages, streams = case
     if any(len({cost.messages for cost in costs}) > 1 for costs in rounds):
         raise RuntimeError(f"the models of {name} got different histories")
     medians = [Cost(*map(statistics.median_low, zip(*side, strict=True))) for side in zip(*rounds, strict=True)]
-    own, ours, *earlier = medians
+    own, ours, *_ = medians
     # A turn that lasts longer than a second also sends heartbeats.
     requests = min(costs[1].requests for costs in rounds)
     cells = [f"{name}, streamed" if streams else name, f"{messages:,}"]
     cells += [f"{cpu:.1f} ms" for cpu in (own.cpu, ours.cpu, ours.server_cpu)]
-    cells += [f"{ours.cpu / other.cpu:.2f}" for other in (own, *earlier)]
+    # The machine's speed drifts, so only turns of one round are compared.
+    others = [0, *range(2, len(medians))]
+    cells += [f"{statistics.median(costs[1].cpu / costs[at].cpu for costs in rounds):.2f}" for at in others]
     print("|", " | ".join([*cells, str(requests), f"{ours.kilobytes:,.0f} KB"]), "|", flush=True)
 
 
@@ -379,6 +387,7 @@ def main() -> None:
     parser.add_argument("--messages", type=int, nargs="+", default=[20, 1_000], help="lengths of the history")
     parser.add_argument("--frameworks", nargs="+", choices=FRAMEWORKS, default=FRAMEWORKS)
     parser.add_argument("--earlier", nargs="+", default=[], metavar="FOLDER", help="packages of other releases")
+    parser.add_argument("--chats", type=int, default=1, help=f"for each row, with {TURNS} turns each")
     given = parser.parse_args()
     os.environ.update(LANGSMITH_TRACING="false", OPENAI_AGENTS_DISABLE_TRACING="1", PYDANTIC_AI_NO_BANNER="1")
     with ExitStack() as stack:
@@ -391,7 +400,7 @@ def main() -> None:
         heads = ["", "Messages", "Own store", "Fastpaca", "of the server", *ratios, "Requests", "Downloaded"]
         print("|", " | ".join(heads), "|\n" + "| --- " * len(heads) + "|")
         for case in product(given.frameworks, given.messages, (False, True)):
-            compare(sides, case, data, port, pid)
+            report(case, [costs for _ in range(given.chats) for costs in play(sides, case, data, port, pid)])
 
 
 if __name__ == "__main__":
