@@ -23,7 +23,7 @@ export class Tab {
   isOffline = false;
   /** For the next requests that change something, and for the next polls. */
   fates = { write: [], read: [] };
-  /** Each has its `method`, `url`, `body`, and the bytes of its response as `received`. */
+  /** Each has its `method`, `url`, `body`, `fate`, and the bytes of its response as `received`. */
   requests = [];
   /** The hook's newest result, while the tab shows the chat. */
   chat;
@@ -103,7 +103,7 @@ export class Tab {
     aborted.catch(() => {});
     if (page.isOver) return new Promise(() => {});
     const fate = this.fates[method === "GET" ? "read" : "write"].shift();
-    const record = { method, url, body, received: 0 };
+    const record = { method, url, body, fate, received: 0 };
     this.requests.push(record);
     await sleep(fate === "slow" ? 900 : 15);
     if (page.isOver) return new Promise(() => {});

@@ -18,8 +18,6 @@ import { all, fp, KEY, picker } from "./support.js";
 import { onVirtualTime, sleep, within } from "./virtual-time.js";
 
 const STEPS = 25;
-/** The SDK renders a change after at most this time. */
-const RENDER_MS = 50;
 const PAUSES_MS = [10, 40, 150, 400, 900, 1_500, 6_000];
 /** A poll that hangs takes a minute, and an upload that hangs half of one. */
 const RECOVERY_MS = 150_000;
@@ -117,7 +115,8 @@ class Walk {
   isInDoubt(name, messages) {
     if (this.setup.post && !this.setup.hasOldRoutes) return false;
     const postsOf = (tab, id) => tab.requests.filter(({ body }) => body && JSON.parse(body).messages.at(-1).id === id);
-    const hasRequested = (tab, id) => postsOf(tab, id).some(({ received }) => tab.name !== name || received === 0);
+    const isUnanswered = ({ fate, received }) => received === 0 && !["bad gateway", "signed out"].includes(fate);
+    const hasRequested = (tab, id) => postsOf(tab, id).some((post) => tab.name !== name || isUnanswered(post));
     return messages.slice(-2).some(({ id }) => this.tabs.every((tab) => hasRequested(tab, id)));
   }
 
@@ -171,7 +170,7 @@ class Walk {
       this.goOn(tab, [edited]);
       // The page may not have rendered the previous edit of this message yet, or the message after it.
       for (const said of this.said.filter((each) => each.tab === tab))
-        said.isGivenUp ||= said.messageId === edited.id || Date.now() - said.at <= RENDER_MS;
+        said.isGivenUp ||= said.messageId === edited.id || Date.now() - said.at <= PAUSES_MS[0];
       void tab.chat.sendMessage({ ...this.write(tab, "edit", edited.id), messageId: edited.id });
     },
     resend: (tab) => this.resend(tab, tab.chat.unsent[0]),

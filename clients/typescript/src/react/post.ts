@@ -29,6 +29,7 @@ export interface Post {
   /** Counts the equal requests in a row, from 1. */
   attempt: number;
   outcome: Outcome;
+  hasResponse?: boolean;
   endedAt?: number;
 }
 

@@ -69,7 +69,9 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     } catch (error) {
       // The application's `body` may throw before there is a request.
       if (post.outcome === "sending") post.outcome = "rejected";
-      if (["rejected", "overruled"].includes(post.outcome) && !wasInTurn)
+      // After a gateway's error, a reply to a message that every tab has is more likely another tab's.
+      const mayHaveArrived = post.outcome === "lost" && (!post.hasResponse || outbox.find(message.id) !== undefined);
+      if (post.outcome !== "accepted" && !mayHaveArrived && !wasInTurn)
         ledger.record({ turn: ledger.owed.turn.filter((id) => id !== message.id) });
       post.endedAt = Date.now();
       line.end();
@@ -124,6 +126,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       throw error;
     });
     post.outcome = outcomeOf(response);
+    post.hasResponse = true;
     if (post.trigger !== FOR_QUEUE || response.status !== 409) return response;
     post.outcome = "rejected";
     if ((await response.clone().text()).includes("over_budget")) return response;
