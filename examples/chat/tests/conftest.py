@@ -121,8 +121,10 @@ def backend(model, tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def browser():
+    # The whole browser builds a window for each context, which costs more than the page.
+    program = shutil.which("chromium-headless-shell") or shutil.which("chromium")
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-proxy-server"])
+        yield playwright.chromium.launch(executable_path=program, args=["--no-proxy-server"])
 
 
 @pytest.fixture
