@@ -42,6 +42,7 @@ REQUIRED_OVERLAPS = [
     "an append during a partition",
     "a start during a wrong clock",
     "a crash during a wipe",
+    "a transfer during a wipe",
 ]
 
 

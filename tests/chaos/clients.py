@@ -268,6 +268,7 @@ class Clients:
         if seq > len(chat.log) - 8 and self._random.random() < 0.7:
             new = self._new_message(chat, old.role)
             new.replaces, new.can_be_edited = old, True
+            old.may_be_replaced = True
             chat.rewinds_from = min(chat.rewinds_from, chat.first_rewound_by_edit(seq))
         body = {"event": event_of(new), "idempotency_key": f"edit-{next(self._numbers)}"}
         response, began, has_unknown_attempt = await self._change("an edit", chat, "PUT", f"/events/{seq}", body, [new])
@@ -293,6 +294,9 @@ class Clients:
         chat.redactions_begun.update(message.word for message in messages)
         response, began, _ = await self._change("a redaction", chat, "DELETE", f"/events/{seq}")
         if response.is_ok:
+            # Only the redaction of a message's newest text also reaches its earlier ones.
+            if messages[0].may_be_replaced:
+                messages = messages[:1]
             is_first = not any(earlier.number == response.body["erasure"] for earlier in self._model.erasures)
             if is_first and messages[0].word not in chat.redacted:
                 self._model.erasures.append(Erasure(response.body["erasure"], chat, began, messages))

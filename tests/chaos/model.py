@@ -35,6 +35,7 @@ class Message:
     # The result that is sent for this tool call.
     result: "Message | None" = None
     can_be_edited: bool = False
+    may_be_replaced: bool = False
     may_be_queued: bool = False
     is_rejected: bool = False
     is_forked: bool = False
