@@ -92,9 +92,11 @@ async def test_a_blocked_input_takes_no_waiting_message_with_it(fastpaca, chat, 
     assert "Thanks." in texts(chat)
 
 
-async def test_the_tripwire_of_another_agent_takes_no_waiting_message(fastpaca, chat, world):
+@pytest.mark.parametrize("shares_guardrail", [False, True])
+async def test_the_tripwire_of_another_agent_takes_no_waiting_message(fastpaca, chat, world, shares_guardrail):
     async def instructions(context, agent):
-        await agents.Runner.run(AgentsSdk(world, "input blocks").agent, "secret1")
+        other = agent.clone(instructions=None) if shares_guardrail else AgentsSdk(world, "input blocks").agent
+        await agents.Runner.run(other, "secret1")
 
     chat.append(user("Hello."), assistant("Hi."), user("Thanks."))
     app = AgentsSdk(world, "input blocks", fastpaca, **OPTIONS)

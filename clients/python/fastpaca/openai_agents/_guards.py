@@ -73,8 +73,10 @@ class Screen:
     async def after_error(self, error: Exception, *, is_before_model: bool) -> None:
         is_verdict = is_before_model and isinstance(error, self._chat.guard_errors)
         if isinstance(error, InputGuardrailTripwireTriggered):
-            # A hook may run another agent, whose guardrails get another input.
-            is_verdict = error.guardrail_result.guardrail in self.input_guardrails
+            # A hook may run another agent, even with the same guardrail, on another input.
+            own = error.run_data.input_guardrail_results if error.run_data else []
+            result = error.guardrail_result
+            is_verdict = result.guardrail in self.input_guardrails and any(each is result for each in own)
         if isinstance(error, OutputGuardrailTripwireTriggered):
             await self._replace(dict.fromkeys(self.unchecked, guards.WITHHELD))
         elif is_verdict and not self._chat.has_trials:
