@@ -156,6 +156,22 @@ def test_a_reply_of_pydantic_ai_reads_nothing_of_another_users_chat(fastpaca, pr
     assert set(requests) == {"GET /v1/conversations/chat"}
 
 
+def test_a_run_that_names_the_owner_claims_its_turn(fastpaca):
+    history = FastpacaHistory(fastpaca, owned_by=lambda ctx: {"user": ctx.deps})
+    chat = fastpaca.conversation("chat", owned_by={"user": "ana"})
+    chat.append(user("Hello"))
+
+    def stream():
+        chat.append(user("Blue"), if_replying="queue")
+        yield "Hi"
+
+    chat.reply(stream(), format="text").wait()
+    options = {"conversation_id": "chat", "deps": "ana", "reply_options": {"if_replying": "stop"}}
+    assert history.reply_sync(Agent(TestModel()), **options).wait()["status"] == "completed"
+    with pytest.raises(Refused, match="moved_on"):
+        history.reply_sync(Agent(TestModel()), **options)
+
+
 def test_a_run_cannot_turn_recall_off_if_only_the_adapter_names_an_owner(fastpaca):
     history = FastpacaHistory(fastpaca, owned_by={"tenant": "acme"}, others=lambda ctx: ctx.deps)
     agent = Agent(TestModel(), capabilities=[history])

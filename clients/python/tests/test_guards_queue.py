@@ -5,7 +5,7 @@ import threading
 
 import pytest
 import test_guards
-from fastpaca import Refused
+from fastpaca import AsyncFastpaca, Refused
 from fastpaca.pydantic_ai import FastpacaHistory
 from guarded_apps import AgentsSdk, LangChain, LangChainWithSaver, PydanticAI
 from langchain_shop import Shop
@@ -116,9 +116,25 @@ async def answer(app, **options):
     return await (await app.reply(None, **options)).wait()
 
 
+@pytest.mark.parametrize("kind", [LangChain, PydanticAI, AgentsSdk])
+async def test_a_reply_that_is_cancelled_before_its_claim_never_begins(fastpaca, proxy, chat, world, kind):
+    def cancel(request):
+        loop.call_soon_threadsafe(replying.cancel)
+        is_cancelled.wait(30)
+
+    chat.append(user("Hello."))
+    loop = asyncio.get_running_loop()
+    is_cancelled = threading.Event()
+    proxy.fault = cancel
+    async with AsyncFastpaca(proxy.url, fastpaca.key, trust_env=False) as client:
+        replying = asyncio.create_task(kind(world, kind.GUARDS[0], client).reply(None))
+        await asyncio.wait([replying])
+        is_cancelled.set()
+    assert replying.cancelled() and texts(chat) == ["Hello."]
+
+
 @pytest.mark.parametrize("if_replying", ["stop", "proceed"])
 @pytest.mark.parametrize(("kind", "guard"), BLOCKING)
-@pytest.mark.covering(1)
 async def test_a_reply_without_input_obeys_if_replying_unless_it_is_to_a_queued_message(
     fastpaca, chat, world, kind, guard, if_replying
 ):

@@ -109,12 +109,16 @@ def is_user_message(event: Json, following: Json | None) -> bool:
     return bool(event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))))
 
 
-async def claim(run: Run, framework: str) -> None:
-    """Sets the options of a reply without input before it begins. Raises `moved_on` if another request has replied."""
-    if (reply := run.reply) is None or run.has_begun:
-        return
-    due = await Due.read(run.chat, framework, reply._options)
+async def claim(chat: Chat, framework: str, options: ReplyOptions) -> NamedReply:
+    """The options of a reply without input. Raises `moved_on` if another request has replied already."""
+    due = await Due.read(chat, framework, options)
     if await due.is_late():
-        raise nothing_left(run.chat)
-    reply._options = options = due.claim()
-    reply.id = options.pop("id", reply.id)
+        raise nothing_left(chat)
+    return due.claim()
+
+
+async def claim_in_run(run: Run, framework: str) -> None:
+    """The same if only the run knows the owner. By then, the caller can no longer cancel the reply."""
+    if (reply := run.reply) is not None and not run.has_begun:
+        reply._options = options = await claim(run.chat, framework, reply._options)
+        reply.id = options.pop("id", reply.id)

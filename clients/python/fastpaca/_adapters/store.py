@@ -153,18 +153,18 @@ class Store:
             raise TypeError(NEEDS_BLOCKING)
         return asyncio.run_coroutine_threadsafe(for_adapter(work), self._loop).result()
 
-    async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions | None) -> AsyncReply:
+    async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
         """Starts an agent's `run`, which returns a stream of its text, as a task of the current event loop.
 
         Returns once its `Run` has saved the input and begun the reply, or raises what it has raised until then.
         """
-        return await start_reply(self._asynchronous, id, run, options or {})
+        return await start_reply(self._asynchronous, id, run, options)
 
-    def reply_blocking(self, id: str, run: Callable[[], Any], options: ReplyOptions | None) -> Reply:
+    def reply_blocking(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> Reply:
         """The same on a thread. An asynchronous stream gets its own event loop there."""
         if not self._blocks:
             raise TypeError(NEEDS_BLOCKING)
-        return Reply(self.run_blocking(start_reply(self.client, id, run, options or {})))
+        return Reply(self.run_blocking(start_reply(self.client, id, run, options)))
 
     @functools.cached_property
     def _asynchronous(self) -> AsyncFastpaca:

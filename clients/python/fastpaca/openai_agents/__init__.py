@@ -32,6 +32,7 @@ from agents.memory import SessionABC
 from agents.tool_context import ToolContext
 
 from .._adapters import Chat, Store
+from .._adapters.due import claim
 from .._blocking import Fastpaca, Reply
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
@@ -152,7 +153,8 @@ class FastpacaSession(SessionABC):
         `on_result` gets the SDK's result, such as its approval requests, before the reply ends. It may be asynchronous.
         """
         run = AgentRun(self, self._log, agent, options)
-        reply = await self._store.reply(self.session_id, lambda: run.text(agent, input, on_result), reply_options)
+        claimed = await self._store.run(self._claim(input, reply_options or {}))
+        reply = await self._store.reply(self.session_id, lambda: run.text(agent, input, on_result), claimed)
         if not await asyncio.wrap_future(run.started):
             await reply.wait()
         return reply
@@ -168,10 +170,14 @@ class FastpacaSession(SessionABC):
     ) -> Reply:
         """The same on a thread, for a `Fastpaca` client."""
         run = AgentRun(self, self._log, agent, options)
-        reply = self._store.reply_blocking(self.session_id, lambda: run.text(agent, input, on_result), reply_options)
+        claimed = self._store.run_blocking(self._claim(input, reply_options or {}))
+        reply = self._store.reply_blocking(self.session_id, lambda: run.text(agent, input, on_result), claimed)
         if not run.started.result():
             reply.wait()
         return reply
+
+    async def _claim(self, input: RunInput, options: ReplyOptions) -> ReplyOptions:
+        return await claim(self._log.chat, convert.FRAMEWORK, options) if input == [] else options
 
     def run_config(self, **options: Any) -> RunConfig:
         """For calling `Runner` yourself: a `RunConfig` with these fields that keeps a long run within the budget."""

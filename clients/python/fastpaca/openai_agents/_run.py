@@ -22,7 +22,6 @@ from agents.tool import Tool
 from agents.tool_context import ToolContext
 
 from .._adapters import Run
-from .._adapters.due import claim
 from .._adapters.events import digest
 from .._data.messages import is_models
 from .._http import Refused, Unreachable
@@ -35,7 +34,7 @@ from ._call import has_recovery, model_name, run_settings
 from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reasoning_ids, paused_response, result_item
 from ._guards import Screen
 from ._input import AWAITS_MODEL, Input
-from ._items import FRAMEWORK, call_id, identity, is_hosted, is_item, is_result, to_item
+from ._items import call_id, identity, is_hosted, is_item, is_result, to_item
 from ._log import SessionLog, View, is_final, saving
 
 if TYPE_CHECKING:
@@ -302,8 +301,6 @@ class AgentRun(RunHooks[Any]):
 
     async def text(self, agent: Agent[Any], input: RunInput, on_result: OnResult | None) -> AsyncGenerator[str, None]:
         """The model's text. A stop stores what a reply has, so text waits for the guardrails that may reject it."""
-        if input == []:
-            await self._call(claim(Run(self._chat), FRAMEWORK))
         input_guardrails = 0 if isinstance(input, RunState) else len(self._screen.input_guardrails)
         held = list[str]()
         async with (

@@ -32,13 +32,14 @@ from typing_extensions import Unpack
 
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise
 from .._adapters import Chat, Run, Store
+from .._adapters.due import claim
 from .._endpoints import OMITTED
 from .._recall import other_chats, this_chat
 from .._runtime import Work, resolved
 from .._types import ChatOptions, ConversationOptions, OwnerOption, ReplyOptions
 from . import _framework
 from ._hooks import RunHistory, Setup, lacks_input, run_key
-from ._messages import to_messages
+from ._messages import FRAMEWORK, to_messages
 from ._turn import since
 
 __all__ = ["FastpacaHistory", "RunOptions"]
@@ -47,7 +48,6 @@ OnResult = Callable[[AgentRunResult[Any]], object]
 OfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any]]
 OptionalOfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
 Prompt = str | Sequence[m.UserContent] | None
-OTHER_INPUTS = ("message_history", "deferred_tool_results", "instructions")
 
 
 class RunOptions(TypedDict, total=False):
@@ -130,8 +130,10 @@ class FastpacaHistory(AbstractCapability[Any]):
 
         `on_result` gets the run's result, such as its deferred calls, before the reply ends. It may be asynchronous.
         """
+        id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
-        return await self._store.reply(self._store.id_of(conversation_id), text, reply_options)
+        options = await self._store.run(self._claim(id, prompt, run, reply_options or {}))
+        return await self._store.reply(id, text, options)
 
     def reply_sync(
         self,
@@ -143,8 +145,10 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> Reply:
+        id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
-        return self._store.reply_blocking(self._store.id_of(conversation_id), text, reply_options)
+        options = self._store.run_blocking(self._claim(id, prompt, run, reply_options or {}))
+        return self._store.reply_blocking(id, text, options)
 
     def recall_tool(self, max_tokens: int | None = None) -> Tool[Any]:
         """A tool with which the model searches and reads its run's conversation, including what has left the window."""
@@ -183,6 +187,12 @@ class FastpacaHistory(AbstractCapability[Any]):
             await run.close()
         return result
 
+    async def _claim(self, id: str, prompt: Prompt, run: RunOptions, options: ReplyOptions) -> ReplyOptions:
+        """Nothing may be read before the owner is checked. If that takes the run, it claims the turn itself."""
+        if has_input(prompt, run) or self._setup.has_owner_of_run:
+            return options
+        return await claim(self._store.conversation(id), FRAMEWORK, options)
+
     def _tool(self, tool: this_chat.Tool, call: Callable[[Chat, Json], Work[str]]) -> Tool[Any]:
         async def recall(ctx: RunContext[Any], /, **arguments: Any) -> str:
             return await self._store.run(call(self._setup.owned_conversation(ctx), arguments))
@@ -191,7 +201,7 @@ class FastpacaHistory(AbstractCapability[Any]):
 
     async def _messages(self, conversation_id: str, owner: OwnerOption) -> list[m.ModelMessage]:
         chat = self._store.conversation(self._store.id_of(conversation_id), owner)
-        if self._setup.of_run.keys() & {"owned_by", "others"} and not (owner.get("owned_by") or owner.get("others")):
+        if self._setup.has_owner_of_run and not (owner.get("owned_by") or owner.get("others")):
             message = "messages() returns anybody's chat, since the owner is a function of the run."
             chat.warn_once("no_owner", f"{message} Pass it too, as in messages(id, owned_by={{'user': user_id}}).")
         return to_messages(await since(chat, lambda _: False), conversation_id)
@@ -210,7 +220,7 @@ class FastpacaHistory(AbstractCapability[Any]):
             run["capabilities"] = [self, *run.get("capabilities", [])]
 
         async def text() -> AsyncIterator[str]:
-            lacks_input.set(prompt is None and not any(map(run.get, OTHER_INPUTS)))
+            lacks_input.set(not has_input(prompt, run))
             reply = Run(self._store.conversation(self._store.id_of(conversation_id)))
             try:
                 async with agent.run_stream_events(prompt, conversation_id=conversation_id, **run) as events:
@@ -232,3 +242,7 @@ class FastpacaHistory(AbstractCapability[Any]):
                 raise
 
         return text
+
+
+def has_input(prompt: Prompt, run: RunOptions) -> bool:
+    return prompt is not None or any(map(run.get, ("message_history", "deferred_tool_results", "instructions")))

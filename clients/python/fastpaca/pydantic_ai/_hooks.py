@@ -34,7 +34,7 @@ from pydantic_ai.models import ModelRequestContext
 
 from .._adapters import Chat, Run, Store, guards
 from .._adapters.cancellation import to_the_end
-from .._adapters.due import claim
+from .._adapters.due import claim_in_run
 from .._http import log
 from .._http.outage import Outage
 from .._model_call.recovery import Recovery
@@ -55,7 +55,7 @@ T = TypeVar("T")
 
 # The runs whose tools the current code is part of.
 callers: ContextVar[tuple[RunHistory, ...]] = ContextVar("fastpaca_pydantic_ai_callers", default=())
-# Whether it is part of a reply without input. Only its run knows the owner, so the run claims the turn.
+# Whether it is part of a reply without input.
 lacks_input: ContextVar[bool] = ContextVar("fastpaca_pydantic_ai_lacks_input", default=False)
 
 
@@ -68,6 +68,10 @@ class Setup:
     # The options `owned_by`, `others` and `others_except`, as far as they depend on the run.
     of_run: Mapping[str, Any]
     runs: dict[object, RunHistory] = field(default_factory=dict)
+
+    @property
+    def has_owner_of_run(self) -> bool:
+        return bool(self.of_run.keys() & {"owned_by", "others"})
 
     def owned_conversation(self, ctx: RunContext[Any], run: RunHistory | None = None) -> Chat:
         """The tools of a run share its check of the owner. Its lock stands for the run, which is not hashable."""
@@ -130,8 +134,8 @@ class RunHistory(AbstractCapability[Any]):
         self._chat = self._setup.owned_conversation(ctx, self)
         if self._setup.of_run:
             await self._setup.store.run(self._chat.check_owner(creates=True))
-        if lacks_input.get():
-            await self._setup.store.run(claim(Run(self._chat), FRAMEWORK))
+        if lacks_input.get() and self._setup.has_owner_of_run:
+            await self._setup.store.run(claim_in_run(Run(self._chat), FRAMEWORK))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
         self._recorder = recorder = Recorder(Run(self._chat, metadata=metadata), ctx.run_id, ctx.conversation_id)
         self._screen = Screen(recorder.writer, recorder.changes, recorder.request, self._do)
