@@ -1,10 +1,15 @@
 """One agent for each adapter, all with the same tool and the same scripted model.
 
 The model looks up as many pages as the test asks for. `inputs` has what it was given, as (role, text) pairs.
+As a program, this file sends one user message: agents_under_test.py FRAMEWORK TEXT
 """
 
 import asyncio
+import json
+import sys
 import uuid
+
+from fastpaca import Fastpaca
 
 INSTRUCTIONS = "Be brief."
 
@@ -166,3 +171,9 @@ class PydanticAI(Script):
 
     def run(self, prompt):
         return asyncio.run(self.agent.run(prompt, conversation_id="chat"))
+
+
+if __name__ == "__main__":
+    agent = globals()[sys.argv[1]](Fastpaca())
+    agent.ask(sys.argv[2])
+    print(json.dumps(agent.inputs[-1]))

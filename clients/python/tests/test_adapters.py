@@ -2,12 +2,15 @@
 
 import asyncio
 import json
+import os
 import re
+import subprocess
+import sys
 
 import agents_under_test
 import pytest
 from agents_under_test import INSTRUCTIONS, LangChain, OpenAIAgents, PydanticAI
-from fastpaca import Fastpaca, Refused
+from fastpaca import Refused
 from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai import ImageUrl
 from support import GIF, PHOTO, assistant, until, user, without_markers
@@ -41,13 +44,12 @@ def assert_paired(seen):
 
 
 @pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
-def test_another_client_continues(fastpaca, framework):
+def test_another_process_continues(fastpaca, framework):
     agent = framework(fastpaca)
     agent.ask("First?", pages=1)
-    with Fastpaca(fastpaca.url, fastpaca.key, trust_env=False) as client:
-        other = framework(client)
-        other.ask("Second?")
-    seen = other.inputs[-1]
+    command = [sys.executable, agents_under_test.__file__, framework.__name__, "Second?"]
+    env = os.environ | {"FASTPACA_URL": fastpaca.url, "FASTPACA_API_KEY": fastpaca.key}
+    seen = [tuple(pair) for pair in json.loads(subprocess.check_output(command, env=env))]
     assert seen == [*agent.inputs[-1], ("assistant", "Done."), ("user", "Second?")]
     assert [role for role, _ in seen] == ["system", "user", "call", "result", "assistant", "user"]
 

@@ -135,6 +135,7 @@ APPLICATIONS = {
     "langchain-reply": (with_langchain, {"name": NEWER, "streams": True}),
     "pydantic-ai": (with_pydantic_ai, {}),
     "pydantic-ai-reply": (with_pydantic_ai, {"name": NEWER, "streams": True}),
+    "agents": (with_agents_sdk, {}),
     "agents-reply": (with_agents_sdk, {"streams": True}),
     "agents-callback": (with_agents_sdk, {"config": {"session_input_callback": lambda history, new: history + new}}),
 }
@@ -146,7 +147,7 @@ def provider():
         yield provider
 
 
-@pytest.fixture
+@pytest.fixture(params=APPLICATIONS)
 def start(request, fastpaca, provider):
     application, variant = APPLICATIONS[request.param]
     return lambda **options: application(fastpaca, provider.url, context_tokens=CONTEXT, **variant, **options)
@@ -156,9 +157,6 @@ def pages(*numbers, words=350):
     return [{"page": page, "words": words} for page in numbers]
 
 
-@pytest.mark.parametrize(
-    "start", ["anthropic", "openai", "langchain-reply", "pydantic-ai", "agents-reply", "agents-callback"], indirect=True
-)
 def test_a_long_conversation_fits_keeps_its_task_and_extends_its_prefix(fastpaca, provider, start):
     ask = start()
     chat = fastpaca.conversation("chat")
@@ -236,7 +234,7 @@ def test_without_a_context_size_nothing_is_described_billed_or_cached(fastpaca, 
     assert fastpaca.get("chat")["policy"]["strategy"] == "last_n" and "cache_control" not in str(provider.calls)
 
 
-@pytest.mark.parametrize("name", ["langchain", "pydantic-ai-reply", "agents-reply", "agents-callback"])
+@pytest.mark.parametrize("name", [name for name in APPLICATIONS if name not in ("anthropic", "openai")])
 def test_an_adapter_reports_an_overflow_and_calls_the_model_once_more(fastpaca, provider, name, caplog):
     application, variant = APPLICATIONS[name]
     ask = application(fastpaca, provider.url, context_tokens=10 * CONTEXT, **variant)

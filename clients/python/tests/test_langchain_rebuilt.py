@@ -39,7 +39,6 @@ def rebuilding(hook, types, last=0):
 @pytest.mark.parametrize("build", [Shop, with_saver])
 @pytest.mark.parametrize("types", ["tool", "tool human ai"])
 @pytest.mark.parametrize("hook", ["before_agent", "before_model", "after_model"])
-@pytest.mark.covering(2)
 def test_rebuilt_messages_are_stored_once(fastpaca, chat, hook, types, build):
     shop = build(fastpaca, rebuilding(hook, types))
     shop.ask("Yes.")

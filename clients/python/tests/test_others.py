@@ -107,7 +107,6 @@ def test_the_model_reads_an_excerpt_until_its_source_goes(fastpaca, model, caplo
 
 @pytest.mark.parametrize("streams", [False, True])
 @pytest.mark.parametrize("kind", APPS)
-@pytest.mark.covering(1)
 def test_a_chat_without_context_tokens_goes_on_after_an_erasure(fastpaca, model, kind, streams):
     source = tell(fastpaca)
     app = kind(fastpaca, model.url, streams=streams)
