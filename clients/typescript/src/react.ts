@@ -39,5 +39,6 @@ export function useStoredChat<Message extends UIMessage = UIMessage, Stored exte
   const { failure, ...state } = useSyncExternalStore(tab.subscribe, tab.getState, tab.getState);
   useEffect(() => tab.open(), [tab]);
   const { actions } = tab;
-  return { ...helpers, ...state, ...actions, addToolResult: actions.addToolOutput, error: helpers.error ?? failure };
+  const error = helpers.error ?? failure;
+  return { ...helpers, ...state, ...actions, id, error, addToolResult: actions.addToolOutput };
 }

@@ -57,10 +57,11 @@ export class Tab {
       // A tool keeps the hook of the component in which it began.
       onToolCall: ({ toolCall }) => void (page.isOver || this.options.onToolCall?.(toolCall, view, page)),
     };
-    const Page = () => void (this.chat = view.chat = useStoredChat(options));
+    const Page = (changes) => void (this.chat = view.chat = useStoredChat({ ...options, ...changes }));
     const listens = { addEventListener() {} };
     const root = createRoot({ nodeType: 1, tagName: "DIV", ...listens, ownerDocument: { nodeType: 9, ...listens } });
-    root.render(createElement(StrictMode, {}, createElement(Page)));
+    this.render = (changes) => root.render(createElement(StrictMode, {}, createElement(Page, changes)));
+    this.render();
     this.leave = () => {
       root.unmount();
       this.chat = undefined;

@@ -321,6 +321,17 @@ for (const [user, next] of [
   });
 }
 
+timed("a page that learns its user after the first render still renders each change", async () => {
+  const site = new Site([]);
+  const tab = await site.open("tab", { user: undefined });
+  tab.render({ user: "ana" });
+  await sleep(1_000);
+  await site.fill(2);
+  await shows(tab, ["Text 0", "Text 1"], 10_000);
+  await tab.chat.sendMessage({ text: "Hello" });
+  assert.deepEqual([tab.chat.id, site.bodies[0].id], [site.id, site.id]);
+});
+
 timed("without `post`, each body has only the fields of 0.6.0 and of the application", async () => {
   const site = new Site([calls("pick"), says("Red"), says("Blue")]);
   const tab = await site.open("tab", { post: undefined, body: { requester: "ana" } });

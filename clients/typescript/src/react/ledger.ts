@@ -3,7 +3,8 @@
 // opened another chat. A copy in the session storage, which belongs to one tab, survives a reload.
 //
 // A tab also outlives a login, and its next user may open a chat with the same ID. So each `user` has a ledger of their
-// own. If the page names no user, whatever a person has entered ends with its component.
+// own. If the page names no user, whatever a person has entered ends with its component. The log cannot stand in for
+// the user: all empty chats look the same, and several users may share a chat.
 
 import type { ChatRequestOptions, UIMessage } from "ai";
 

@@ -9,7 +9,7 @@ import type { RouteOptions } from "./routes.js";
 export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored = History<Message>>
   extends Omit<ChatInit<Message>, "id" | "messages" | "transport">, RouteOptions {
   id: string;
-  /** The result of `history` or `branches`. The hook reads it once for each `id`. Without it, the page begins empty. */
+  /** The result of `history` or `branches`. The hook reads it once for each `id` and `user`. Without it, the page begins empty. */
   stored?: (Stored & Loaded<Message>) | undefined;
   /** The ID of the signed-in user. With it, the tab keeps unsent messages and approvals when it reloads or leaves the chat. */
   user?: string | undefined;

@@ -164,6 +164,8 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const { context } = this;
     return {
       ...this.options,
+      // AI SDK 6 subscribes to a new chat's messages only if its ID differs, and each `user` has a new chat.
+      id: JSON.stringify([this.options.id, this.options.user]),
       messages: context.log.transcript,
       transport,
       onData: (part) => this.options.onData?.(part),
