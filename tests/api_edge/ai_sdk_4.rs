@@ -60,6 +60,22 @@ async fn uncounted_content_is_sent_while_the_budget_has_room() {
 }
 
 #[tokio::test]
+async fn what_the_model_must_respond_to_is_sent_or_rejected() {
+    let mut picture = showing(json!([{"type": "text", "text": "This one."}]));
+    picture["token_count"] = json!(3);
+    let filling = json!({"role": "assistant", "content": "Yes.", "token_count": 3_950});
+    let full = json!([user("In stock?"), filling, picture, uncounted("8128")]);
+    let (sent, notes) = request(&json!({"strategy": "budget", "config": {}}), full, "").await;
+    assert!(sent.contains("part.png") && sent.contains("8128") && notes == 0, "{sent}");
+
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("sdk-4"));
+    let create = json!({"policy": "auto", "token_budget": 4_000});
+    let events = [user("In stock?"), calling("", &"8128 left. ".repeat(5_000))];
+    client.post(&id, json!({"create": create, "format": "ai-sdk", "events": events})).await.expect(201);
+    client.get(&format!("{id}/window?format=openai-chat")).await.fails(409, "over_budget");
+}
+
+#[tokio::test]
 async fn nothing_escapes_the_budget() {
     let auto = json!("auto");
     let both = json!([user("In stock?"), uncounted("8128"), user("Now?"), uncounted("4711"), user("Why?")]);

@@ -19,5 +19,6 @@ mod sections;
 pub(super) mod sent;
 mod serve;
 pub(super) mod turns;
+mod unplanned;
 pub(super) mod watcher;
 mod window;

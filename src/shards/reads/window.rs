@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::recount::{CountCache, Counting, look_recounted};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
+use super::unplanned;
 use crate::conversation::{
     self, ChangedBy, Conversation, ConversationId, Edit, Fate, History, Learned, Manifest, ManifestBase,
     PlanError, PlannedMessage, ReasoningRule, Reductions, Shortened, Stall, SummaryStatus, WindowPlan,
@@ -13,13 +14,12 @@ use crate::conversation::{
 };
 use crate::formats::family::{Model, Roles, Template, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
-use crate::formats::reduce::{Allowance, Unplanned, may_have_outside, with_shortened, without_reasoning};
+use crate::formats::reduce::{Removals, may_have_outside, with_shortened, without_reasoning};
 use crate::formats::unread;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::{Forecast, ReadError, SectionKey, Usage, Window, WindowMessage, WindowRead};
 use crate::store::{GroupStore, UnlockedRead};
-use crate::tokens::LARGE_TEXT_BYTES;
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
 /// is a message, a segment, a note or a range that was left out.
@@ -231,7 +231,7 @@ async fn fetch(
         Some(if loses_reasoning(message) { !of_whole } else { of_whole })
     };
     let reused = leave_gaps(&mut plan.messages, sections, fingerprint);
-    let mut fingerprints: Vec<_> = plan.messages.iter().map(fingerprint).collect();
+    let fingerprints = plan.messages.iter().map(fingerprint).collect();
     let made = |message: &PlannedMessage| match message.edit {
         Edit::Marker => Some(marker(query.names_recall).into()),
         _ => reduced.body(message).cloned(),
@@ -271,14 +271,10 @@ async fn fetch(
             inserted_at_ms: message.inserted_at_ms,
         });
     }
-    if query.for_request && messages.iter().any(|message| may_have_outside(&message.body)) {
-        let allowance = Allowance { spare_tokens, removes_calls, removes_files };
-        Box::pin(fit_unplanned(&mut messages, &mut fingerprints, allowance)).await?;
-    }
     // A marker may be longer than the call that it replaces, so check again.
     let reused_bytes: u64 = reused.iter().map(|reused| sections[reused.section].body_bytes).sum();
     check(reused_bytes + messages.iter().map(|message| message.body.len() as u64).sum::<u64>())?;
-    Ok(Window {
+    let mut window = Window {
         version: plan.version,
         used_tokens: plan.used_tokens,
         needs_compaction: plan.needs_compaction,
@@ -307,34 +303,12 @@ async fn fetch(
         notes: reduced.notes,
         reused,
         fingerprints,
-    })
-}
-
-/// Gives the spare tokens to the newest [`Unplanned`] content, and withholds the rest.
-async fn fit_unplanned(
-    messages: &mut [WindowMessage],
-    fingerprints: &mut [Option<u64>],
-    mut allowance: Allowance,
-) -> Result<(), ReadError> {
-    for (age, (message, fingerprint)) in messages.iter_mut().zip(fingerprints).rev().enumerate() {
-        if !may_have_outside(&message.body) {
-            continue;
-        }
-        // The model has yet to read the results in the last message.
-        let own = Allowance { removes_calls: allowance.removes_calls && age > 0, ..allowance };
-        let (body, tokens) = (message.body.clone(), message.token_count);
-        let is_large = body.len() > LARGE_TEXT_BYTES;
-        let count = move || Ok::<_, ReadError>(Unplanned::of(&String::from_utf8_lossy(&body), tokens, own));
-        let unplanned = if is_large { run_blocking(count).await } else { count() };
-        match unplanned? {
-            Some(Unplanned::Fits(tokens)) => allowance.spare_tokens -= tokens,
-            Some(Unplanned::Withheld(body)) => message.body = body.into(),
-            None => continue,
-        }
-        // The next window has other spare tokens.
-        *fingerprint = None;
+    };
+    if query.for_request && window.messages.iter().any(|message| may_have_outside(&message.body)) {
+        let removals = Removals { calls: removes_calls, files: removes_files };
+        Box::pin(unplanned::fit(&mut window, spare_tokens, removals)).await?;
     }
-    Ok(())
+    Ok(window)
 }
 
 pub(super) async fn usage(
