@@ -301,7 +301,7 @@ mod tests {
     #[test]
     fn statements_that_differ_in_a_fact_are_no_repetitions() {
         for facts in [
-            &["peanuts", "kiwi", "shellfish", "penicillin", "latex"][..],
+            &["peanuts", "kiwi", "shellfish", "penicillin", "latex", "sesame", "eggs", "milk"][..],
             &["kiwi", "kiwi no longer"],
             &["2 drugs", "20 drugs"],
             &["blood of type A+", "blood of type A-"],
@@ -327,7 +327,14 @@ mod tests {
         let file = format!("{lines}let total = invoice(overdue);\n{}", lines.replace("value", "other"));
         let runs = Vec::from_iter((0..120).map(|day| format!("List each overdue invoice on day {day}.")));
         let reads = Vec::from_iter((0..120).map(|skipped| file[7 * skipped..].to_owned()));
-        for (repeated, before_max) in [(runs, 5), (reads, 1)] {
+        let numbered = |separator: &str| {
+            let from = |first| {
+                (first..).zip(file.lines()).map(|(number, line)| format!("{number:4}{separator}{line}\n"))
+            };
+            Vec::from_iter((1..120).map(|first: u32| String::from_iter(from(first))))
+        };
+        let shifted = ["\t", "→", " | ", ": "].map(|separator| (numbered(separator), 1));
+        for (repeated, before_max) in [(runs, 5), (reads, 1)].into_iter().chain(shifted) {
             let texts =
                 Vec::from_iter([wanted].into_iter().chain(repeated.iter().flat_map(|text| ["", text, ""])));
             let hits = ranked("overdue invoice", &texts);
