@@ -11,6 +11,7 @@ use encoding_rs::{Encoding, GBK, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// The detector is slow, so it reads only this much, from the first byte that is not ASCII.
 const SAMPLE_BYTES: usize = 16 << 10;
+const POUND: u8 = 0xa3;
 const NO_BREAK_SPACE: &[u8] = &[0xa0];
 /// Characters that the bytes of another encoding often spell in UTF-8, and that texts rarely have alone.
 const RARE: [RangeInclusive<char>; 9] = [
@@ -114,10 +115,18 @@ fn guess(bytes: &[u8]) -> &'static Encoding {
     let without_symbols = (0..bytes.len()).map(|at| if is_symbol(bytes, at) { b' ' } else { bytes[at] });
     let without_symbols = Vec::from_iter(without_symbols);
     if without_symbols.is_ascii() || detect(&without_symbols) == WINDOWS_1252 {
-        WINDOWS_1252
-    } else {
-        detect(bytes)
+        return WINDOWS_1252;
     }
+    let detected = detect(bytes);
+    let loses_pounds = detected.decode_without_bom_handling(&[POUND]).0 != "£";
+    if loses_pounds && is_mostly_pounds(bytes) { WINDOWS_1252 } else { detected }
+}
+
+/// Whether prices such as `£3` have a third of the bytes outside ASCII. A range such as `£1–£2` has no more.
+fn is_mostly_pounds(bytes: &[u8]) -> bool {
+    let is_price = |at: &usize| is_symbol(bytes, *at) && bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
+    let prices = memchr::memchr_iter(POUND, bytes).filter(is_price).count();
+    prices > 1 && 3 * prices >= bytes.iter().filter(|byte| !byte.is_ascii()).count()
 }
 
 fn detect(bytes: &[u8]) -> &'static Encoding {
@@ -159,10 +168,9 @@ fn is_symbol(bytes: &[u8], at: usize) -> bool {
         0xae => follows_letter && letters.is_empty(),
         // `m³` and `10³`, but not `zł`
         0xb3 => (*previous == b'm' || previous.is_ascii_digit()) && letters.is_empty(),
-        // A word, or an initial such as `Ł.` at the start of a field
-        _ if follows_letter || *next == b'.' && !matches!(previous, b' ' | b'0'..=b'9') => false,
+        _ if follows_letter || *next == b'.' && may_precede_initial(before) => false,
         // `°C` and `£bn`, but not `Łuk`
-        0xb0 | 0xa3 => letters.len() <= 1 || letters.ends_with(b"n") && letters.len() == 2,
+        0xb0 | POUND => letters.len() <= 1 || letters.ends_with(b"n") && letters.len() == 2,
         // `µmol`
         0xb5 => letters.len() <= 3,
         // Quotes and dashes. Before a byte from `@` on, they begin a character of Shift_JIS.
@@ -171,6 +179,17 @@ fn is_symbol(bytes: &[u8], at: usize) -> bool {
         _ => false,
     };
     fits && previous.is_ascii() && after.get(letters.len()).is_none_or(u8::is_ascii)
+}
+
+/// An initial such as `Ł.` begins a field or follows a name, unlike the symbol of `in £.`
+fn may_precede_initial(before: &[u8]) -> bool {
+    match before {
+        [words @ .., b' '] => {
+            let word = words.iter().rev().take_while(|byte| byte.is_ascii_alphabetic());
+            word.last().is_some_and(u8::is_ascii_uppercase)
+        }
+        _ => !before.last().is_some_and(u8::is_ascii_digit),
+    }
 }
 
 /// In UTF-16, one byte of each digit, space and line break is zero.
