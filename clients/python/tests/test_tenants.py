@@ -3,6 +3,7 @@
 import asyncio
 import uuid
 
+import httpx2
 import pytest
 from fastpaca import Refused
 from support import assistant, user
@@ -92,6 +93,24 @@ def test_of_two_first_writers_only_one_becomes_the_owner(proxied, proxy, fastpac
     proxy.fault = come_first
     assert code_of(lambda: proxied.conversation("contested", owned_by=ANA).append(user("Hello"))) == "not_owner"
     assert fastpaca_server.get("contested")["last_seq"] == 0
+
+
+@pytest.mark.parametrize("is_replying", [False, True])
+def test_the_owners_other_writer_may_store_the_first_message(proxied, proxy, fastpaca_server, is_replying):
+    id = str(uuid.uuid4())
+
+    def come_first(request):
+        if request.startswith("POST"):
+            proxy.fault = lambda request: None
+            fastpaca_server.conversation(id, owned_by=ANA).append(user("First"))
+            if is_replying:
+                url = f"{fastpaca_server.url}/v1/conversations/{id}/replies/r"
+                headers = {"authorization": f"Bearer {fastpaca_server.key}"}
+                httpx2.put(url, json={"format": "text"}, headers=headers).raise_for_status()
+
+    proxy.fault = come_first
+    proxied.conversation(id, owned_by=ANA).append(user("Second"), if_replying="proceed")
+    assert fastpaca_server.get(id)["last_seq"] == 2
 
 
 def test_an_owners_late_write_does_not_bring_back_an_erased_conversation(fastpaca):

@@ -19,6 +19,19 @@ async function gateway(t, respond) {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
+test("a writer that stores the first message during the check does not fail the owner", async (t) => {
+  const options = { format, owned_by: { user: "ana" } };
+  await fp.conversation("raced", options).append(user("First"));
+  const append = (owned_by) => {
+    const missing = async () => Response.json({ error: "not_found", message: "Not found" }, { status: 404 });
+    const stale = t.mock.method(globalThis, "fetch", missing, { times: 1 });
+    const appended = fp.conversation("raced", { format, owned_by }).append(user("Second"));
+    return appended.finally(() => assert.equal(stale.mock.callCount(), 1));
+  };
+  await assert.rejects(append({ user: "ben" }), NOT_OWNER);
+  assert.equal((await append(options.owned_by)).seq, 2);
+});
+
 test("a missing value is rejected before anything is sent", async (t) => {
   const fetch = t.mock.method(globalThis, "fetch");
   for (const id of [undefined, null, NaN, false, Promise.resolve("a"), {}, () => "a"]) {

@@ -13,7 +13,7 @@ from typing import Any
 from .._data.formats import encode
 from .._data.ids import is_missing
 from .._types import Json
-from .errors import Refused
+from .errors import Refused, ignoring
 from .transport import Http, Received, path
 
 
@@ -80,8 +80,10 @@ class OwnedHttp:
     async def _create(self, settings: Mapping[str, Any]) -> None:
         """Creates it empty, as another user may be first. A `PUT` would also bring back one that was just erased."""
         body = {"format": "openai-chat", "messages": [], "create": with_owner(settings, self.owner)}
-        if (await self._http.json("POST", path(self._id, "sync"), body)).get("created"):
-            self.checked.add(self._key)
+        # The empty list is outdated if another writer has stored a message since the check.
+        with ignoring("moved_on"):
+            if (await self._http.json("POST", path(self._id, "sync"), body)).get("created"):
+                self.checked.add(self._key)
         await self.check()
 
     async def json(self, method: str, path: str, body: Json | bytes | None = None, **query: Any) -> Any:

@@ -77,8 +77,11 @@ export class Owner<Client extends { http: Http }> {
   /** Creates it empty, as another user may be first. A `PUT` would also bring back one that was just erased. */
   private async create(settings: Settings): Promise<void> {
     const body = { format: "openai-chat", messages: [], create: this.addTo(settings) };
-    const { created } = await this.http.json<{ created?: true }>("POST", `${this.path}/sync`, body);
-    if (created) this.isChecked = true;
+    // The empty list is outdated if another writer has stored a message since the check.
+    const synced = await this.http
+      .json<{ created?: true }>("POST", `${this.path}/sync`, body)
+      .catch((error) => (isRefused(error, "moved_on") ? undefined : Promise.reject(error)));
+    if (synced?.created) this.isChecked = true;
     await this.check();
   }
 
