@@ -148,6 +148,69 @@ for (const [fate, ran] of [
   });
 }
 
+for (const request of ["regenerate", "message"]) {
+  timed(
+    `without tokens, a call is pending if the other tab regenerates after a ${request} got no response`,
+    async () => {
+      const site = new Site([says("Hm"), calls("pick")]);
+      const open = (name) => site.open(name, { post: undefined, onToolCall: () => site.ran.push(name) });
+      const [tab, other] = [await open("away"), await open("regenerates")];
+      tab.fates.write.push(...(request === "message" ? ["lost"] : [undefined, "unreachable"]));
+      await tab.chat.sendMessage({ text: "Pick" });
+      if (request === "regenerate") await tab.chat.regenerate();
+      tab.leave();
+      await shows(other, ["Pick", "Hm"], 5_000);
+      await other.chat.regenerate();
+      await tab.open();
+      await sleep(5_000);
+      assert.deepEqual([site.ran, tab.chat.pending], [["regenerates"], "tool"]);
+      await tab.chat.resend();
+      await sleep(5_000);
+      assert.deepEqual([site.ran, tab.chat.pending], [["regenerates", "away"], undefined]);
+    },
+  );
+}
+
+timed("without tokens, a tab does not run a tool of its reply once the other tab has continued it", async () => {
+  const [first, second] = [new Pause(), new Pause()];
+  const site = new Site([calls(...words("Hm"), first, use("pay")), calls("pick", second)]);
+  const open = (name) =>
+    site.open(name, { post: undefined, onToolCall: ({ toolName }) => toolName === "pick" && site.ran.push(name) });
+  const [tab, other] = [await open("away"), await open("approves")];
+  void tab.chat.sendMessage({ text: "Pay and pick" });
+  await soon(() => tab.chat.status === "streaming");
+  tab.leave();
+  first.release();
+  await shows(other, ["Pay and pick", "Hm"], 5_000);
+  void other.chat.addToolApprovalResponse({ id: approvalOf(other).id, approved: true });
+  await soon(() => site.ran.includes("approves"));
+  // The tab meets the call in a stream, and then in the log.
+  await tab.open();
+  await sleep(1_000);
+  second.release();
+  await sleep(5_000);
+  assert.deepEqual(
+    site.ran.filter((name) => name !== "pay"),
+    ["approves"],
+  );
+});
+
+timed("without `post`, a reload during the reply restarts a tool that has no result, as in 0.6.0", async () => {
+  const pause = new Pause();
+  const site = new Site([calls("pick", pause), says("Red")]);
+  const tab = await site.open("again", { post: undefined });
+  const { onToolCall } = tab.options;
+  tab.options.onToolCall = () => site.ran.push("without a result");
+  void tab.chat.sendMessage({ text: "Pick" });
+  await soon(() => site.ran.length === 1);
+  tab.options.onToolCall = onToolCall;
+  await tab.reload();
+  await sleep(1_000);
+  pause.release();
+  await endsWith(tab, "Red");
+  assert.deepEqual(site.ran, ["without a result", "again"]);
+});
+
 timed("without tokens, a tab runs the tool of a reply whose response never begins", async () => {
   const site = new Site([calls("pick"), says("Red")]);
   const tab = await site.open("tab", { post: undefined });

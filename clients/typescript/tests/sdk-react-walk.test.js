@@ -1,7 +1,8 @@
 // Two tabs act at random, leave and reload, while their networks fail. Once the faults end:
 //
 // - Whatever a user did is stored, or is visibly unsent. Sent again, it is stored once.
-// - No tool has run twice unless its user asked for that, and no call of the page's own tool is left without a result.
+// - No tool has run twice unless its user asked for that, or a page without tokens would repeat it in 0.6.0 too.
+// - No call of the page's own tool is left without a result.
 // - Each tab shows the transcript, and can go on.
 //
 // `SEEDS` is the number of walks. `FASTPACA_SEED` replays one, and prints what happens in it.
@@ -33,6 +34,8 @@ class Walk {
   replies = [];
   located = [];
   paid = [];
+  /** The pending calls that a user has chosen to run, although they may be the other tab's. */
+  released = new Set();
   isEnding = false;
   #count = 0;
   #began = Date.now();
@@ -103,17 +106,28 @@ class Walk {
   /** The page's own tool. */
   async locate(name, { toolCallId, input }, view, page) {
     const run = { number: input.number, name, page };
+    const isStreamed = ["submitted", "streaming"].includes(view.chat.status);
+    if (isStreamed && !this.setup.post) this.forgetInterrupted(name);
     this.located.push(run);
     this.note(name, "runs the tool for", input.number);
     await sleep(200);
-    run.isInDoubt = this.isInDoubt(name, view.chat.messages);
+    run.isInDoubt = isStreamed ? this.isInDoubt(name, view.chat.messages) : this.released.has(name + input.number);
     run.isDone = !page.isOver;
     if (run.isDone) await view.chat.addToolOutput({ tool: "pick", toolCallId, output: input.number });
   }
 
-  /** Without tokens, a tab that gets no response cannot tell its reply from that to the other tab's equal request. */
+  get hasTokens() {
+    return this.setup.post && !this.setup.hasOldRoutes;
+  }
+
+  /** Allows the tab to restart the tools that a reload has ended. */
+  forgetInterrupted(tabName) {
+    this.located = this.located.filter(({ name, page, isDone }) => name !== tabName || isDone || !page.isOver);
+  }
+
+  /** As in 0.6.0, a tab without tokens or a response takes the open reply to the other tab's equal request for its own. */
   isInDoubt(name, messages) {
-    if (this.setup.post && !this.setup.hasOldRoutes) return false;
+    if (this.hasTokens) return false;
     const postsOf = (tab, id) => tab.requests.filter(({ body }) => body && JSON.parse(body).messages.at(-1).id === id);
     const isUnanswered = ({ fate, received }) => received === 0 && !["bad gateway", "signed out"].includes(fate);
     const hasRequested = (tab, id) => postsOf(tab, id).some((post) => tab.name !== name || isUnanswered(post));
@@ -144,8 +158,10 @@ class Walk {
   }
 
   resend(tab, message) {
-    if (message === undefined && tab.chat.pending === "tool")
-      this.located = this.located.filter(({ name, page, isDone }) => name !== tab.name || isDone || !page.isOver);
+    if (message === undefined && tab.chat.pending === "tool") {
+      this.forgetInterrupted(tab.name);
+      if (!this.hasTokens) this.released.add(tab.name + tab.chat.messages.at(-1).parts.at(-1).input.number);
+    }
     void tab.chat.resend(message);
   }
 

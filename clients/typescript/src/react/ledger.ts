@@ -51,6 +51,10 @@ export interface Owed {
   turn: string[];
   /** The reply that the tab's last edit or regenerate was to replace. It is still there if that request was lost. */
   replaced?: string;
+  /** How many steps the last message of the tab's newest request had. */
+  postedSteps?: number;
+  /** What only that request can have stored: the ID of its new message, or of the reply that its response has named. */
+  proof?: string;
   /** The calls for which `onToolCall` has run. */
   ran: CallName[];
 }

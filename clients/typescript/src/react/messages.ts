@@ -20,6 +20,10 @@ export function callsOf(message?: UIMessage): Call[] {
   return message?.parts.filter((part): part is Call => "toolCallId" in part && part.state !== "input-streaming") ?? [];
 }
 
+export function countSteps(message?: UIMessage): number {
+  return message?.parts.filter(({ type }) => type === "step-start").length ?? 0;
+}
+
 /** Whether the message is a reply that was neither stopped nor has failed. */
 export function isWholeReply(message?: UIMessage): boolean {
   return message?.role === "assistant" && !Object(message.metadata).interrupted;

@@ -37,7 +37,7 @@ export interface TabState<Message> {
   unsent: Message[];
   /**
    * What the page shows as done, although its request has failed. An `answer` is a decision or a tool's result. A `tool`
-   * had no result yet when the page reloaded.
+   * has no result, but may have run before a reload or in another tab.
    */
   pending: "message" | "answer" | "stop" | "tool" | undefined;
   /** False until the page has first polled, and has shown any open reply to its end. */

@@ -90,7 +90,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       // As an `onClick`, this function gets an event.
       if (message?.parts) return requests.resend(message, isConnected).catch(() => {});
       if (failedPost && !isConnected) return requests.repeat(failedPost);
-      if (this.state.pending === "tool") this.tools.forgetInterrupted();
+      if (this.state.pending === "tool") this.tools.release();
       this.wake();
     },
 
@@ -156,7 +156,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const { failedPost, isBehind, answers } = this.context;
     if (failedPost) return failedPost.message.role === "user" ? "message" : "answer";
     if (this.stop.isPending) return "stop";
-    if (this.tools.isInterrupted) return "tool";
+    if (this.tools.held.length > 0) return "tool";
     return isBehind && this.loop.lastStep === "outage" && answers.all.length > 0 ? "answer" : undefined;
   }
 

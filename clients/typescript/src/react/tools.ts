@@ -1,19 +1,17 @@
 // Runs each tool of the page once, in the tab that has requested the reply. That tab may meet the call in its own
 // stream, in a resumed one, or only in the log, if it was away.
 //
-// Each request to `turn` has a random token, which the reply stores. So the log tells a tab which replies are its own,
-// even if their responses were lost. If `turn` receives no token, a reply counts as the tab's own if it follows a
-// message that the tab has posted.
-//
-// After a reload, a call that has run may lack its result. The tool may have had its effect, or `onToolCall` may have
-// left the call to a form on the page. So the tab neither repeats nor fails that call, and the user decides.
+// A call is held if its tool may have run already: in this tab before a reload, or in another tab. The tool may have had
+// its effect, or `onToolCall` may have left the call to a form on the page. So the tab neither runs nor fails that call,
+// and the user decides.
 
 import type { ChatInit, UIMessage } from "ai";
 
 import { callIn, findCall, isSameCall, nameOf } from "./answers.js";
 import type { Context } from "./context.js";
 import type { CallName } from "./ledger.js";
-import { Call, callsOf, isWholeReply, lastOf } from "./messages.js";
+import { Call, callsOf, lastOf } from "./messages.js";
+import { ownershipOfLastReply, ownsOpenReply } from "./ownership.js";
 
 type ToolCallEvent<Message extends UIMessage> = Parameters<NonNullable<ChatInit<Message>["onToolCall"]>>[0];
 
@@ -23,14 +21,14 @@ export type Source = { isResumed: false } | { isResumed: true; requester?: strin
 export class Tools<Message extends UIMessage> {
   /** By the ID of each call that the SDK is about to read. */
   private readonly sources = new Map<string, Source>();
+  /** The held calls that the user wants to run. */
+  private released: CallName[] = [];
 
   constructor(private readonly context: Context<Message>) {}
 
-  /** Whether this tab has requested the reply with which the log ends. */
+  /** Whether this tab may have requested the reply with which the log ends. */
   get ownsLastReply(): boolean {
-    const { transcript, requester } = this.context.log;
-    const last = lastOf(transcript);
-    return isWholeReply(last) && this.isOwn(transcript, last!.id, requester);
+    return ownershipOfLastReply(this.context) !== "other";
   }
 
   /** The calls in the log's last reply that await a result, whether or not their tools have run. */
@@ -39,17 +37,18 @@ export class Tools<Message extends UIMessage> {
     return calls.filter(({ state, providerExecuted }) => state === "input-available" && !providerExecuted);
   }
 
-  /** Whether the page shows an open call whose tool a reload has ended. */
-  get isInterrupted(): boolean {
-    return this.interrupted.length > 0;
+  /** The held calls that the page shows without a result. */
+  get held(): CallName[] {
+    const { log, answers, tab, isBehind } = this.context;
+    const names = isBehind ? [] : this.openCalls.map((call) => nameOf(lastOf(log.transcript)!, call));
+    const isShownOpen = (name: CallName) => callIn(lastOf(tab.chat.messages), name)?.state === "input-available";
+    return names.filter((name) => isShownOpen(name) && !answers.to(name) && this.isHeld(name));
   }
 
-  /** Lets `runMissed` run those tools again. */
-  forgetInterrupted(): void {
-    const { ledger } = this.context;
-    const { interrupted } = this;
-    ledger.ranBeforeReload = [];
-    ledger.record({ ran: ledger.owed.ran.filter((name) => !interrupted.includes(name)) });
+  /** Lets `runMissed` run the tools of the held calls. */
+  release(): void {
+    this.released = this.held;
+    for (const name of this.released) this.forgetInterrupted(name);
   }
 
   expect(toolCallId: string, source: Source): void {
@@ -59,7 +58,7 @@ export class Tools<Message extends UIMessage> {
   /** For the SDK's `onToolCall`. A resumed stream begins at the start of its message, so it repeats calls. */
   onCall(event: ToolCallEvent<Message>): void | PromiseLike<void> {
     const { toolCallId, toolName } = event.toolCall;
-    const { chat } = this.context.tab;
+    const { chat, options } = this.context.tab;
     const { messages } = chat;
     const source = this.sources.get(toolCallId) ?? { isResumed: true };
     const { call, name } = findCall(messages, (each) => each.toolCallId === toolCallId) ?? {};
@@ -72,8 +71,10 @@ export class Tools<Message extends UIMessage> {
     if (answer?.fields.state.startsWith("output-"))
       void chat.addToolOutput({ ...answer.fields, tool: toolName, toolCallId } as never);
     const isStored = this.context.log.transcript.some((message) => callIn(message, name));
-    if (!isStored && this.isNew(name) && this.isOwn(messages, name.messageId, source.requester))
-      return this.run(event, name);
+    if (isStored || !ownsOpenReply(this.context, name.messageId, source.requester)) return;
+    // A page without `post` may predate `resend`, and relies on this stream to restart its tool.
+    if (options.post === undefined) this.forgetInterrupted(name);
+    if (this.isNew(name)) return this.run(event, name);
   }
 
   /** Runs the tools whose calls the tab has missed. */
@@ -84,17 +85,16 @@ export class Tools<Message extends UIMessage> {
       const dynamic = call.type === "dynamic-tool";
       const toolName = dynamic ? call.toolName : call.type.slice("tool-".length);
       const toolCall = { toolCallId: call.toolCallId, toolName, input: call.input, ...(dynamic && { dynamic }) };
-      if (this.isNew(name)) await this.run({ toolCall } as ToolCallEvent<Message>, name);
+      if (this.isNew(name) && !this.isHeld(name)) await this.run({ toolCall } as ToolCallEvent<Message>, name);
     });
     await Promise.all(runs);
   }
 
-  private get interrupted(): CallName[] {
-    const { ledger, log, answers, tab, isBehind } = this.context;
-    if (isBehind || ledger.ranBeforeReload.length === 0) return [];
-    const ends = [lastOf(log.transcript), lastOf(tab.chat.messages)];
-    const isOpen = (name: CallName) => ends.every((last) => callIn(last, name)?.state === "input-available");
-    return this.ownsLastReply ? ledger.ranBeforeReload.filter((name) => isOpen(name) && !answers.to(name)) : [];
+  private isHeld(name: CallName): boolean {
+    const { ledger, tab } = this.context;
+    if (includes(ledger.ranBeforeReload, name)) return true;
+    const isInDoubt = ownershipOfLastReply(this.context) === "in-doubt" && !includes(this.released, name);
+    return isInDoubt && this.isNew(name) && tab.options.onToolCall !== undefined;
   }
 
   private run(event: ToolCallEvent<Message>, name?: CallName): void | PromiseLike<void> {
@@ -105,16 +105,21 @@ export class Tools<Message extends UIMessage> {
 
   private isNew(name: CallName): boolean {
     const { answers, ledger } = this.context;
-    return answers.to(name) === undefined && !ledger.owed.ran.some((other) => isSameCall(other, name));
+    return answers.to(name) === undefined && !includes(ledger.owed.ran, name);
   }
 
-  private isOwn(messages: UIMessage[], replyId: string, requester?: string): boolean {
-    const { tokens, turn, replaced } = this.context.ledger.owed;
-    if (requester !== undefined) return tokens.includes(requester);
-    const at = messages.findIndex(({ id }) => id === replyId);
-    const before = lastOf(messages.slice(0, at));
-    return turn.some((id) => id === replyId || (id === before?.id && replyId !== replaced));
+  /** Makes a call count as new if a reload has ended its tool. */
+  private forgetInterrupted(name: CallName): void {
+    const { ledger } = this.context;
+    if (!includes(ledger.ranBeforeReload, name)) return;
+    const isOther = (other: CallName) => !isSameCall(other, name);
+    ledger.ranBeforeReload = ledger.ranBeforeReload.filter(isOther);
+    ledger.record({ ran: ledger.owed.ran.filter(isOther) });
   }
+}
+
+function includes(names: CallName[], name: CallName): boolean {
+  return names.some((other) => isSameCall(other, name));
 }
 
 function isInEarlierStep({ parts }: UIMessage, call: Call): boolean {

@@ -6,7 +6,7 @@ import { type ChatTransport, DefaultChatTransport, generateId, type UIMessage, t
 import type { Context } from "./context.js";
 import { Line, silentEnd } from "./line.js";
 import { REQUESTER_CHUNK } from "./markers.js";
-import { isSame } from "./messages.js";
+import { countSteps, isSame } from "./messages.js";
 import { FOR_QUEUE, outcomeOf, Post } from "./post.js";
 import type { Stop } from "./stop.js";
 import type { Source, Tools } from "./tools.js";
@@ -42,12 +42,14 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const confirmAnswers = answers.post(message);
     const wasInTurn = ledger.owed.turn.includes(message.id);
     ledger.addRequest(requester, message.id);
+    const outgoing = outbox.find(message.id);
+    ledger.record({ postedSteps: countSteps(message), proof: outgoing?.isEdit === false ? message.id : undefined });
     // This request supersedes a stop of its own turn. An earlier reply ends only if the request arrives.
     if (this.stop.isFor(sent.messages)) ledger.record({ stop: undefined });
     const earlierStop = ledger.owed.stop;
     // A stream that is still to begin would put its reply after this request's message.
     for (const line of context.lines) if (!line.posted && line.state === "connecting") line.close();
-    const line = this.addLine({ message, isEdit: outbox.find(message.id)?.isEdit ?? false });
+    const line = this.addLine({ message, isEdit: outgoing?.isEdit ?? false });
     log.outdate();
     context.tab.wake();
 
@@ -166,6 +168,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const { role, id } = line.posted.message;
     // Another reply to that message is another tab's, unless this tab has posted the message again.
     ledger.addToTurn(messageId, line === this.newest ? id : undefined);
+    ledger.record({ proof: messageId, ...(id !== messageId && { postedSteps: 0 }) });
     // An answer has let queued messages join, and this is the reply to them. The SDK would begin it with the parts of
     // the answered message. So the tab loads the queued messages first, and then resumes the reply.
     if (role === "assistant" && id !== messageId) throw silentEnd();
