@@ -126,7 +126,11 @@ fn guess(bytes: &[u8]) -> &'static Encoding {
 fn is_mostly_pounds(bytes: &[u8]) -> bool {
     let is_price = |at: &usize| is_symbol(bytes, *at) && bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
     let prices = memchr::memchr_iter(POUND, bytes).filter(is_price).count();
-    prices > 1 && 3 * prices >= bytes.iter().filter(|byte| !byte.is_ascii()).count()
+    // A word such as `Ława` shows that `Ł1` is no price.
+    let begins_word = |at| !is_symbol(bytes, at) && matches!(bytes.get(at + 1), Some(b'a'..=b'z' | 0xe0..));
+    prices > 1
+        && 3 * prices >= bytes.iter().filter(|byte| !byte.is_ascii()).count()
+        && !memchr::memchr_iter(POUND, bytes).any(begins_word)
 }
 
 fn detect(bytes: &[u8]) -> &'static Encoding {
