@@ -39,7 +39,14 @@ impl Erased {
     pub(in crate::cli) async fn bequeath(&self, client: &Client) -> Result<(), String> {
         let sent = stream::iter(self.inherited())
             .map(async |entry| client.patiently(Method::POST, PATH, entry.encode()).await.map(drop));
-        Ok(sent.buffer_unordered(CONCURRENCY).try_collect::<()>().await?)
+        let result = sent.buffer_unordered(CONCURRENCY).try_collect::<()>().await;
+        result.map_err(String::from).map_err(|error| {
+            if error.contains("unknown format version") {
+                format!("the server is older than this program, so use its own `fastpaca restore`: {error}")
+            } else {
+                error
+            }
+        })
     }
 
     /// The entries for the logs of the groups.
