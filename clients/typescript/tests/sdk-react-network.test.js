@@ -9,6 +9,7 @@ import { branches, history } from "fastpaca/ai-sdk";
 
 import { App, calls, Pause, says, texts, use, words } from "./sdk-app.js";
 import { asReleased, storage, Tab } from "./sdk-browser.js";
+import * as ai from "./sdk-version.js";
 import { fp, KEY } from "./support.js";
 import { onVirtualTime, sleep, within } from "./virtual-time.js";
 
@@ -218,6 +219,118 @@ timed("without tokens, a tab runs the tool of a reply whose response never begin
   void tab.chat.sendMessage({ text: "Pick" });
   await endsWith(tab, "Red", 20_000);
 });
+
+const fillForm = ({ chat }, output = "red") => chat.addToolOutput({ tool: "pick", toolCallId: "form", output });
+
+/** A page without tokens, which leaves the call `form` to its user. */
+function openWithForm(site, name) {
+  const onToolCall = ({ toolCallId }) => toolCallId === "pick" && site.ran.push(name);
+  return site.open(name, { post: undefined, user: undefined, onToolCall });
+}
+
+function changed(stream, transform) {
+  return stream.pipeThrough(new TransformStream({ transform }));
+}
+
+function stalled(response) {
+  let count = 0;
+  const body = changed(response.body, async (chunk, stream) => {
+    if (++count === 2) await sleep(12_000);
+    stream.enqueue(chunk);
+  });
+  return new Response(body, response);
+}
+
+for (const [request, make] of [
+  ["a regenerate", ({ chat }) => chat.regenerate()],
+  ["an answer", fillForm],
+  ["an answer that releases the queue", (tab) => tab.chat.queueMessage({ text: "More" }).then(() => fillForm(tab))],
+]) {
+  for (const [timing, delay] of [
+    ["is prompt", (response) => response],
+    ["begins late", (response) => sleep(12_000).then(() => response)],
+    ["stalls", stalled],
+  ]) {
+    timed(`without tokens, a tab runs its tool if the response to ${request} ${timing}`, async () => {
+      const site = new Site([calls(use("pick", "form")), calls("look"), calls("pick")], { serve: { load: branches } });
+      const tab = await openWithForm(site, "tab");
+      await tab.chat.sendMessage({ text: "Pick" });
+      await sleep(1_000);
+      site.post = (body) => App.prototype.post.call(site, body).then(delay);
+      void make(tab);
+      await sleep(15_000);
+      assert.deepEqual([site.ran, tab.chat.pending], [["look", "tab"], undefined]);
+    });
+  }
+}
+
+timed("without tokens, a dead response stays open only until the next request, or until the page leaves", async () => {
+  const site = new Site([]);
+  const posts = [];
+  site.routes = (request) => {
+    if (request.method === "POST") posts.push(request);
+    return App.prototype.routes.call(site, request);
+  };
+  const countOpen = () => posts.filter(({ signal }) => !signal.aborted).length;
+  const tab = await openWithForm(site, "tab");
+  for (const text of ["One", "Two"]) {
+    tab.fates.write.push("unanswered");
+    await tab.chat.sendMessage({ text });
+    await endsWith(tab, "Fine.");
+    assert.equal(countOpen(), 1);
+  }
+  tab.leave();
+  await soon(() => countOpen() === 0);
+});
+
+function withoutSteps(call) {
+  const chunks = ai.toUIMessageStream({ stream: ai.streamText(call).stream });
+  return changed(chunks, (chunk, stream) => chunk.type.endsWith("-step") || stream.enqueue(chunk));
+}
+
+for (const [cause, { first, answer, stream }] of Object.entries({
+  "its own answer gets a 401": { answer: "signed out" },
+  "its own answer gets a 502": { answer: "bad gateway" },
+  "its own answer comes second": { answer: "slow" },
+  "the route marks no steps": { stream: withoutSteps },
+  "it has resumed the reply that the other regenerates": { first: "lost" },
+})) {
+  timed(`without tokens, a tab leaves the next tool to the other tab if ${cause}`, async () => {
+    const pauses = [new Pause(), new Pause()];
+    const site = new Site([calls(use("pick", "form"), pauses[0]), calls("pick", pauses[1])], { stream });
+    const [tab, other] = [await openWithForm(site, "asks"), await openWithForm(site, "goes on")];
+    const endReply = async () => {
+      await sleep(5_000);
+      pauses.shift().release();
+      await sleep(5_000);
+    };
+    tab.fates.write.push(first, answer);
+    void tab.chat.sendMessage({ text: "Pick" });
+    await endReply();
+    if (answer) void fillForm(tab, "blue");
+    void (first ? other.chat.regenerate() : fillForm(other));
+    await endReply();
+    assert.deepEqual(site.ran, ["goes on"]);
+  });
+}
+
+timed(
+  "without tokens, a tab whose message is stored but gets a 500 leaves the tool to the tab that retries",
+  async () => {
+    const site = new Site([calls("pick")]);
+    const [tab, other] = [await openWithForm(site, "asks"), await openWithForm(site, "retries")];
+    site.post = async ({ messages }) => {
+      delete site.post;
+      await site.client.append(site.id, messages, { format: "ai-sdk", create: {} });
+      return new Response("Failed", { status: 500 });
+    };
+    await tab.chat.sendMessage({ text: "Pick" });
+    await shows(other, ["Pick"], 5_000);
+    await other.chat.regenerate();
+    await sleep(5_000);
+    assert.deepEqual(site.ran, ["retries"]);
+  },
+);
 
 timed("two calls with the same ID in one reply each run once", async () => {
   const site = new Site([calls("pick"), calls("pick"), says("Red")]);

@@ -26,6 +26,7 @@ const RECOVERY_MS = 150_000;
 const textOf = ({ parts }) =>
   parts.map((part) => part.text ?? (part.toolCallId ? `[${part.type} ${part.state}]` : "")).join("");
 const listOf = (messages) => messages.map(textOf).filter(Boolean).join(" | ");
+const postsOf = (tab) => tab.requests.filter(({ body }) => body && JSON.parse(body).trigger !== "queue-message");
 
 class Walk {
   trace = [];
@@ -107,11 +108,14 @@ class Walk {
   async locate(name, { toolCallId, input }, view, page) {
     const run = { number: input.number, name, page };
     const isStreamed = ["submitted", "streaming"].includes(view.chat.status);
-    if (isStreamed && !this.setup.post) this.forgetInterrupted(name);
+    if (isStreamed && !this.setup.post) this.forgetInterrupted(name, input.number);
+    const lastPost = postsOf(this.tabs.find((tab) => tab.name === name)).at(-1);
     this.located.push(run);
     this.note(name, "runs the tool for", input.number);
     await sleep(200);
-    run.isInDoubt = isStreamed ? this.isInDoubt(name, view.chat.messages) : this.released.has(name + input.number);
+    run.isInDoubt = isStreamed
+      ? this.isInDoubt(name, lastPost, view.chat.messages)
+      : this.released.has(name + input.number);
     run.isDone = !page.isOver;
     if (run.isDone) await view.chat.addToolOutput({ tool: "pick", toolCallId, output: input.number });
   }
@@ -120,17 +124,17 @@ class Walk {
     return this.setup.post && !this.setup.hasOldRoutes;
   }
 
-  /** Allows the tab to restart the tools that a reload has ended. */
-  forgetInterrupted(tabName) {
-    this.located = this.located.filter(({ name, page, isDone }) => name !== tabName || isDone || !page.isOver);
+  /** Allows the tab to restart a tool that a reload has ended. */
+  forgetInterrupted(name, number) {
+    const isInterrupted = (run) => run.name === name && run.number === number && !run.isDone && run.page.isOver;
+    this.located = this.located.filter((run) => !isInterrupted(run));
   }
 
   /** As in 0.6.0, a tab without tokens or a response takes the open reply to the other tab's equal request for its own. */
-  isInDoubt(name, messages) {
-    if (this.hasTokens) return false;
-    const postsOf = (tab, id) => tab.requests.filter(({ body }) => body && JSON.parse(body).messages.at(-1).id === id);
-    const isUnanswered = ({ fate, received }) => received === 0 && !["bad gateway", "signed out"].includes(fate);
-    const hasRequested = (tab, id) => postsOf(tab, id).some((post) => tab.name !== name || isUnanswered(post));
+  isInDoubt(name, lastPost, messages) {
+    if (this.hasTokens || lastPost.received > 0 || ["bad gateway", "signed out"].includes(lastPost.fate)) return false;
+    const hasRequested = (tab, id) =>
+      (tab.name === name ? [lastPost] : postsOf(tab)).some(({ body }) => JSON.parse(body).messages.at(-1).id === id);
     return messages.slice(-2).some(({ id }) => this.tabs.every((tab) => hasRequested(tab, id)));
   }
 
@@ -159,8 +163,9 @@ class Walk {
 
   resend(tab, message) {
     if (message === undefined && tab.chat.pending === "tool") {
-      this.forgetInterrupted(tab.name);
-      if (!this.hasTokens) this.released.add(tab.name + tab.chat.messages.at(-1).parts.at(-1).input.number);
+      const { number } = tab.chat.messages.at(-1).parts.at(-1).input;
+      this.forgetInterrupted(tab.name, number);
+      if (!this.hasTokens) this.released.add(tab.name + number);
     }
     void tab.chat.resend(message);
   }

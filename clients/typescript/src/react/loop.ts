@@ -139,8 +139,9 @@ export class Loop<Message extends UIMessage> {
     const { unanswered } = ledger.owed;
     // A request that was lost may still arrive.
     if (step !== "stop" && failedPost?.outcome !== "lost") ledger.record({ stop: undefined });
-    if (!replying && !failedPost && last?.role === "assistant" && this.tools.openCalls.length === 0)
-      ledger.record({ turn: [] });
+    // Any later reply to the same message is another tab's.
+    if (!replying && !failedPost && last?.role === "assistant")
+      ledger.record({ turn: this.tools.openCalls.length > 0 ? [last.id] : [] });
     if (transcript.some(({ id }) => id === unanswered) && (replying || last?.id !== unanswered))
       ledger.record({ unanswered: undefined });
   }

@@ -20,8 +20,9 @@ export function callsOf(message?: UIMessage): Call[] {
   return message?.parts.filter((part): part is Call => "toolCallId" in part && part.state !== "input-streaming") ?? [];
 }
 
+/** If a route's stream marks no steps, each call may have been one. */
 export function countSteps(message?: UIMessage): number {
-  return message?.parts.filter(({ type }) => type === "step-start").length ?? 0;
+  return message?.parts.filter(({ type }) => type === "step-start").length || callsOf(message).length;
 }
 
 /** Whether the message is a reply that was neither stopped nor has failed. */

@@ -32,6 +32,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   private readonly tools: Tools<Message>;
   private readonly stop: Stop<Message>;
   private readonly loop: Loop<Message>;
+  private readonly transport: Transport<Message>;
   private readonly listeners = new Set<() => void>();
   private state: State<Message>;
   private presence: Presence = "new";
@@ -41,9 +42,9 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const tools = (this.tools = new Tools(context));
     this.stop = new Stop(context);
     this.loop = new Loop(context, tools, this.stop, (error) => this.onPoll(error));
-    const transport = new Transport(context, tools, this.stop, () => this.hangUpIfLeft());
+    this.transport = new Transport(context, tools, this.stop, () => this.hangUpIfLeft());
     // `@ai-sdk/react` may have a copy of `ai` of its own, whose types then differ in name.
-    this.chat = new Chat<Message>(this.chatInit(transport) as never);
+    this.chat = new Chat<Message>(this.chatInit() as never);
     const { queued, stored } = context.log;
     const hasOlder = cursorOf(stored) !== undefined;
     this.state = { queued, unsent: [], pending: undefined, hasCaughtUp: false, hasOlder };
@@ -160,8 +161,8 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     return isBehind && this.loop.lastStep === "outage" && answers.all.length > 0 ? "answer" : undefined;
   }
 
-  private chatInit(transport: Transport<Message>): ChatInit<Message> {
-    const { context } = this;
+  private chatInit(): ChatInit<Message> {
+    const { context, transport } = this;
     return {
       ...this.options,
       // AI SDK 6 subscribes to a new chat's messages only if its ID differs, and each `user` has a new chat.
@@ -194,7 +195,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
 
   /** Without a component, uploads go on, but nobody reads a stream. */
   private hangUpIfLeft(): void {
-    if (this.presence === "left") for (const line of this.context.lines) if (!line.isUploading) line.close();
+    if (this.presence === "left") this.transport.hangUp();
   }
 
   private onPoll(error?: Error): void {

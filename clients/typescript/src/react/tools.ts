@@ -10,8 +10,8 @@ import type { ChatInit, UIMessage } from "ai";
 import { callIn, findCall, isSameCall, nameOf } from "./answers.js";
 import type { Context } from "./context.js";
 import type { CallName } from "./ledger.js";
-import { Call, callsOf, lastOf } from "./messages.js";
-import { ownershipOfLastReply, ownsOpenReply } from "./ownership.js";
+import { Call, callsOf, isWholeReply, lastOf } from "./messages.js";
+import { Ownership, ownershipOfLastReply, ownsOpenReply } from "./ownership.js";
 
 type ToolCallEvent<Message extends UIMessage> = Parameters<NonNullable<ChatInit<Message>["onToolCall"]>>[0];
 
@@ -23,12 +23,14 @@ export class Tools<Message extends UIMessage> {
   private readonly sources = new Map<string, Source>();
   /** The held calls that the user wants to run. */
   private released: CallName[] = [];
+  /** The calls in the response to the tab's own request. */
+  private claimed: CallName[] = [];
 
   constructor(private readonly context: Context<Message>) {}
 
   /** Whether this tab may have requested the reply with which the log ends. */
   get ownsLastReply(): boolean {
-    return ownershipOfLastReply(this.context) !== "other";
+    return this.ownership !== "other";
   }
 
   /** The calls in the log's last reply that await a result, whether or not their tools have run. */
@@ -49,6 +51,11 @@ export class Tools<Message extends UIMessage> {
   release(): void {
     this.released = this.held;
     for (const name of this.released) this.forgetInterrupted(name);
+  }
+
+  claim(calls: CallName[]): void {
+    this.claimed = calls;
+    if (calls.some((name) => this.isNew(name))) this.context.tab.wake();
   }
 
   expect(toolCallId: string, source: Source): void {
@@ -90,10 +97,16 @@ export class Tools<Message extends UIMessage> {
     await Promise.all(runs);
   }
 
+  private get ownership(): Ownership {
+    const last = lastOf(this.context.log.transcript);
+    const isClaimed = this.claimed.some((name) => callIn(last, name)?.state === "input-available");
+    return isClaimed && isWholeReply(last) ? "own" : ownershipOfLastReply(this.context);
+  }
+
   private isHeld(name: CallName): boolean {
     const { ledger, tab } = this.context;
     if (includes(ledger.ranBeforeReload, name)) return true;
-    const isInDoubt = ownershipOfLastReply(this.context) === "in-doubt" && !includes(this.released, name);
+    const isInDoubt = this.ownership === "in-doubt" && !includes(this.released, name);
     return isInDoubt && this.isNew(name) && tab.options.onToolCall !== undefined;
   }
 

@@ -10,6 +10,7 @@ import { countSteps, isSame } from "./messages.js";
 import { FOR_QUEUE, outcomeOf, Post } from "./post.js";
 import type { Stop } from "./stop.js";
 import type { Source, Tools } from "./tools.js";
+import { Witness } from "./witness.js";
 
 type Sent<Message extends UIMessage> = Parameters<ChatTransport<Message>["sendMessages"]>[0];
 type Chunks = ReadableStream<UIMessageChunk>;
@@ -17,6 +18,8 @@ type Chunks = ReadableStream<UIMessageChunk>;
 export class Transport<Message extends UIMessage> implements ChatTransport<Message> {
   readonly resumeStreamIsReplay = true;
   private newest?: Line;
+  /** For the newest request to `turn`, if the page has tools and sends no token. */
+  private witness?: Witness;
 
   constructor(
     private readonly context: Context<Message>,
@@ -30,6 +33,12 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     return this.newest?.hasStreamed ?? false;
   }
 
+  /** Ends every connection but the uploads. */
+  hangUp(): void {
+    this.witness?.dismiss();
+    for (const line of this.context.lines) if (!line.isUploading) line.close();
+  }
+
   async sendMessages(sent: Sent<Message>): Promise<Chunks> {
     const { context } = this;
     const { routes, log, ledger, outbox, answers } = context;
@@ -41,6 +50,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const fields = { ...context.posted(sent.messages), trigger, messageId, ...token };
     const confirmAnswers = answers.post(message);
     const wasInTurn = ledger.owed.turn.includes(message.id);
+    const { postedSteps, proof } = ledger.owed;
     ledger.addRequest(requester, message.id);
     const outgoing = outbox.find(message.id);
     ledger.record({ postedSteps: countSteps(message), proof: outgoing?.isEdit === false ? message.id : undefined });
@@ -71,10 +81,10 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     } catch (error) {
       // The application's `body` may throw before there is a request.
       if (post.outcome === "sending") post.outcome = "rejected";
-      // After a gateway's error, a reply to a message that every tab has is more likely another tab's.
-      const mayHaveArrived = post.outcome === "lost" && (!post.hasResponse || outbox.find(message.id) !== undefined);
-      if (post.outcome !== "accepted" && !mayHaveArrived && !wasInTurn)
-        ledger.record({ turn: ledger.owed.turn.filter((id) => id !== message.id) });
+      // After any response with an error, the next reply may well be another tab's.
+      const mayGetReply = post.outcome === "accepted" || (post.outcome === "lost" && !post.hasResponse);
+      if (!mayGetReply && !wasInTurn) ledger.record({ turn: ledger.owed.turn.filter((id) => id !== message.id) });
+      if (!mayGetReply && post === context.post) ledger.record({ postedSteps, proof });
       post.endedAt = Date.now();
       line.end();
       throw error;
@@ -123,7 +133,8 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       await stopped;
       return this.context.routes.post(given);
     };
-    const response = await line.open(init, send).catch((error) => {
+    const witness = this.replaceWitness(line);
+    const response = await line.open(init, witness ? (given) => witness.open(given, send) : send).catch((error) => {
       post.outcome = line.hasArrived ? "accepted" : "lost";
       throw error;
     });
@@ -134,6 +145,13 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     if ((await response.clone().text()).includes("over_budget")) return response;
     // Another tab has got the turn.
     throw silentEnd();
+  }
+
+  private replaceWitness(line: Line): Witness | undefined {
+    const { post, onToolCall } = this.context.tab.options;
+    this.witness?.dismiss();
+    this.witness = onToolCall && !post ? new Witness(line, (calls) => this.tools.claim(calls)) : undefined;
+    return this.witness;
   }
 
   private addLine(posted?: Line["posted"]): Line {

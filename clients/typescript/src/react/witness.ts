@@ -1,0 +1,61 @@
+// Reads a response of `turn` to its end, even after the tab has ended its line. The response may only be late, as
+// behind a proxy that buffers. Without a token, nothing else may prove that its calls are this tab's.
+
+import type { UIMessage, UIMessageChunk } from "ai";
+
+import type { CallName } from "./ledger.js";
+import type { Line } from "./line.js";
+import { callsOf } from "./messages.js";
+
+export class Witness {
+  private readonly connection = new AbortController();
+  private lineSignal?: AbortSignal | null;
+  private isDismissed = false;
+
+  constructor(
+    private readonly line: Line,
+    private readonly onEnd: (calls: CallName[]) => void,
+  ) {}
+
+  /** Makes the line's request, and returns a copy of the response for the line. */
+  async open(init: RequestInit, send: (init: RequestInit) => Promise<Response>): Promise<Response> {
+    this.lineSignal = init.signal;
+    init.signal?.addEventListener("abort", () => {
+      if (this.isDismissed || !this.line.hasArrived) this.connection.abort();
+    });
+    const response = await send({ ...init, signal: this.connection.signal });
+    const { ok, status, headers } = response;
+    if (!ok || !response.body) return response;
+    const [body, copy] = response.body.tee();
+    // The line reports any failure.
+    this.read(copy.pipeThrough(new TextDecoderStream()).getReader()).catch(() => {});
+    return { ok, status, headers, body } as Response;
+  }
+
+  /** Lets the connection end with its line, since a dead one would stay open for ever. */
+  dismiss(): void {
+    this.isDismissed = true;
+    if (this.lineSignal?.aborted) this.connection.abort();
+  }
+
+  private async read(reader: ReadableStreamDefaultReader<string>): Promise<void> {
+    let events = "";
+    for (let step = await reader.read(); !step.done; step = await reader.read()) events += step.value;
+    if (!this.isDismissed) this.onEnd(callsIn(events, this.line.posted!.message));
+  }
+}
+
+function callsIn(events: string, posted: UIMessage): CallName[] {
+  const chunks = events
+    .split("\n")
+    .filter((event) => /"(start|tool-input-available)"/.test(event))
+    .map((event): UIMessageChunk => JSON.parse(event.slice("data:".length)));
+  const messageId = chunks.find((chunk) => chunk.type === "start")?.messageId ?? posted.id;
+  const earlier = messageId === posted.id ? callsOf(posted) : [];
+  const calls = [...earlier, ...chunks.filter((chunk) => chunk.type === "tool-input-available")];
+  const names = calls.map(({ toolCallId }, at) => {
+    const nth = calls.slice(0, at).filter((call) => call.toolCallId === toolCallId).length;
+    return { messageId, toolCallId, nth };
+  });
+  return names.slice(earlier.length);
+}
