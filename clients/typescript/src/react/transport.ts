@@ -10,7 +10,7 @@ import { countSteps, isSame } from "./messages.js";
 import { FOR_QUEUE, outcomeOf, Post } from "./post.js";
 import type { Stop } from "./stop.js";
 import type { Source, Tools } from "./tools.js";
-import { Witness } from "./witness.js";
+import { ResponseTap } from "./tap.js";
 
 type Sent<Message extends UIMessage> = Parameters<ChatTransport<Message>["sendMessages"]>[0];
 type Chunks = ReadableStream<UIMessageChunk>;
@@ -19,7 +19,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
   readonly resumeStreamIsReplay = true;
   private newest?: Line;
   /** For the newest request to `turn`, if the page has tools and sends no token. */
-  private witness?: Witness;
+  private tap?: ResponseTap;
 
   constructor(
     private readonly context: Context<Message>,
@@ -35,7 +35,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
 
   /** Ends every connection but the uploads. */
   hangUp(): void {
-    this.witness?.dismiss();
+    this.tap?.dismiss();
     for (const line of this.context.lines) if (!line.isUploading) line.close();
   }
 
@@ -133,8 +133,8 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       await stopped;
       return this.context.routes.post(given);
     };
-    const witness = this.replaceWitness(line);
-    const response = await line.open(init, witness ? (given) => witness.open(given, send) : send).catch((error) => {
+    const tap = this.replaceTap(line);
+    const response = await line.open(init, tap ? (given) => tap.open(given, send) : send).catch((error) => {
       post.outcome = line.hasArrived ? "accepted" : "lost";
       throw error;
     });
@@ -147,11 +147,11 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     throw silentEnd();
   }
 
-  private replaceWitness(line: Line): Witness | undefined {
+  private replaceTap(line: Line): ResponseTap | undefined {
     const { post, onToolCall } = this.context.tab.options;
-    this.witness?.dismiss();
-    this.witness = onToolCall && !post ? new Witness(line, (calls) => this.tools.claim(calls)) : undefined;
-    return this.witness;
+    this.tap?.dismiss();
+    this.tap = onToolCall && !post ? new ResponseTap(line, (calls) => this.tools.claim(calls)) : undefined;
+    return this.tap;
   }
 
   private addLine(posted?: Line["posted"]): Line {

@@ -7,7 +7,7 @@ import type { CallName } from "./ledger.js";
 import type { Line } from "./line.js";
 import { callsOf } from "./messages.js";
 
-export class Witness {
+export class ResponseTap {
   private readonly connection = new AbortController();
   private lineSignal?: AbortSignal | null;
   private isDismissed = false;
