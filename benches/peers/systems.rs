@@ -65,7 +65,7 @@ impl System {
             System::Redis => Some(("redis-server", "RUNLEVEL=1 apt-get install redis-server")),
             System::Postgres => Some(("/usr/lib/postgresql", "make tools")),
             System::Etcd { .. } => Some(("etcd", "RUNLEVEL=1 apt-get install etcd-server")),
-            System::JetStream { .. } => Some(("nats-server", "put version 2.10 or later in PATH")),
+            System::JetStream { .. } => Some(("nats-server", "put version 2.15 or later in PATH")),
         }
     }
 

@@ -91,7 +91,10 @@ impl Load<'_> {
             let reading = run.receive(&mut readers, chunks, Reader::stamps);
             tokio::try_join!(run.observe(self.measure, cpu), run.paced(&mut batchers, next, write), reading)
         };
-        let ([(since, before), (until, after)], (), ()) = timeout(length + DRAIN_MAX, running).await??;
+        let Ok(finished) = timeout(length + DRAIN_MAX, running).await else {
+            return Err(format!("the servers fell more than {DRAIN_MAX:?} behind the writers").into());
+        };
+        let ([(since, before), (until, after)], (), ()) = finished?;
         let cores = (after - before).div_duration_f64(until - since);
         let outcome = run.outcome(length);
 
