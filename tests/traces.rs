@@ -125,7 +125,7 @@ async fn a_write_is_followed_through_forward_raft_and_apply() {
     cluster.start_all();
     cluster.wait_ready();
     let view = cluster.client(0).get("/v1/cluster").await.expect(200).json;
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = support::client::http_client().build().unwrap();
     let caller = "00f067aa0ba902b7";
     let append = async |id: &str, traceparent: String| {
         cluster.client(0).create(id).await;
@@ -190,7 +190,7 @@ async fn keys_and_tokens_are_in_no_log_or_trace() {
         jwt::sign(&json!({"alg": "HS256", "kid": "web"}), &claims, secret)
     };
     let credentials = [api_key.to_owned(), secret.to_owned(), token(60.0), token(-60.0), token(9e9)];
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = support::client::http_client().build().unwrap();
     let url = process.url("/v1/conversations/a");
     let mut requests = vec![http.put(&url).bearer_auth(secret)];
     for credential in &credentials {

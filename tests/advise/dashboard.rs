@@ -116,7 +116,7 @@ async fn every_query_of_the_dashboard_brings_data_from_a_cluster_under_load() {
     let users: Vec<_> =
         (0..6).map(|number| tokio::spawn(use_it(cluster.client(number % 3), number))).collect();
 
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = support::client::http_client().build().unwrap();
     let deadline = Instant::now() + DATA_MAX;
     for (title, query) in queries() {
         while let Some(why) = trouble(&http, &prometheus, &filled_in(&query)).await {

@@ -168,7 +168,7 @@ async fn page_url(child: &mut Child, port_file: &Path) -> String {
 }
 
 async fn listed_page(port: &str) -> Option<String> {
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = support::client::http_client().build().unwrap();
     let listed = http.get(format!("http://127.0.0.1:{port}/json/list")).send().await.ok()?;
     let targets: Vec<Value> = listed.json().await.ok()?;
     let page = targets.iter().find(|target| target["type"] == "page")?;

@@ -273,7 +273,7 @@ async fn large_responses_are_compressed_for_distant_clients() {
         let bytes = response.bytes().await.unwrap();
         assert!(coding.is_empty() || bytes.len() < plain.text.len() / 3, "{accepted}: {}", bytes.len());
     }
-    let reader = reqwest::Client::builder().no_proxy().gzip(true).build().unwrap();
+    let reader = support::client::http_client().gzip(true).build().unwrap();
     let url = format!("http://{}/v1/conversations/{}", client.address, client.log(&id));
     assert_eq!(
         reader.get(url).header("via", "1.1 proxy").send().await.unwrap().text().await.unwrap(),
@@ -313,7 +313,7 @@ async fn cleartext_http2_is_served_on_the_same_port() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("h2");
     client.create(&id).await;
-    let h2 = reqwest::Client::builder().no_proxy().http2_prior_knowledge().timeout(PATIENCE).build().unwrap();
+    let h2 = support::client::http_client().http2_prior_knowledge().timeout(PATIENCE).build().unwrap();
     let url = format!("http://{}/v1/conversations/{id}", client.address);
     let posts = (0..50).map(|n| {
         let event = json!({"event": {"role": "user", "content": n.to_string()}});

@@ -315,7 +315,7 @@ async fn a_node_that_is_about_to_stop_asks_clients_to_leave() {
     let url = format!("http://{}/health/live", listener.local_addr().unwrap());
     let stop = CancellationToken::new();
     let serving = tokio::spawn(fastpaca::api::serve(listener, app, stop.clone()));
-    let client = reqwest::Client::new();
+    let client = support::client::http_client().build().unwrap();
     let asked_to_close = async || {
         let response = client.get(&url).send().await.unwrap();
         response.headers().get("connection").map(|value| value.to_str().unwrap().to_owned())

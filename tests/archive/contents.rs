@@ -104,7 +104,7 @@ async fn hostile_content_is_kept_byte_for_byte() {
         large.into_iter().fold(node, |node, name| node.with_env(name, "1MiB"))
     });
     let ids = create_conversations(&world.client, "hostile", 3).await;
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = support::client::http_client().build().unwrap();
     let events = hostile();
     for event in &events {
         let url = world.process.url(&format!("/v1/conversations/{}/events", ids[0]));

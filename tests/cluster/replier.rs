@@ -261,7 +261,7 @@ async fn read(
     mut rng: Rng,
     mut total: watch::Receiver<Option<usize>>,
 ) -> Result<Vec<String>, String> {
-    let http = reqwest::Client::builder().no_proxy().read_timeout(SILENCE_MAX).build().unwrap();
+    let http = support::client::http_client().read_timeout(SILENCE_MAX).build().unwrap();
     let mut chunks = Vec::new();
     while total.borrow_and_update().is_none_or(|total| chunks.len() < total) && total.has_changed().is_ok() {
         let url = format!("http://{}{path}?from={}", rng.pick(&addresses.all()), chunks.len());

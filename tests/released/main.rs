@@ -116,8 +116,8 @@ async fn check_responses(server: &Process, version: &Path, adjust: fn(&mut Value
             continue;
         }
         let request = match asked.get("body") {
-            Some(body) => reqwest::Client::new().post(server.url(&path)).json(body),
-            None => reqwest::Client::new().get(server.url(&path)),
+            Some(body) => support::client::http_client().build().unwrap().post(server.url(&path)).json(body),
+            None => support::client::http_client().build().unwrap().get(server.url(&path)),
         };
         let response = request.send().await.unwrap();
         assert_eq!(u64::from(response.status().as_u16()), asked["status"].as_u64().unwrap_or(200), "{path}");

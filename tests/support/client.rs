@@ -90,6 +90,14 @@ impl fmt::Debug for Response {
     }
 }
 
+/// Starts to build a client for plain HTTP, which uses no proxy.
+pub fn http_client() -> reqwest::ClientBuilder {
+    // The server compiles reqwest with TLS, for object storage. So every client needs a provider of
+    // cryptography, and would read the machine's root certificates unless it is given its own.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder().no_proxy().tls_certs_only([])
+}
+
 impl Client {
     /// A client with its own connections.
     pub fn of(process: &Process) -> Client {
@@ -98,12 +106,7 @@ impl Client {
 
     /// A client of the server at this address, which waits `response_max` for each response.
     pub fn at(address: SocketAddr, response_max: Duration) -> Client {
-        let http = reqwest::Client::builder()
-            .timeout(response_max)
-            .no_proxy()
-            .no_gzip()
-            .build()
-            .expect("plain settings are valid");
+        let http = http_client().timeout(response_max).no_gzip().build().expect("plain settings are valid");
         Client { http, base: format!("http://{address}") }
     }
 

@@ -49,7 +49,7 @@ async fn bytes(server: &Process, path: &str, accept: &str) -> Vec<u8> {
 /// The first frame of every version up to `upto`, from a stream that starts at the beginning. It is read as
 /// server-sent events, since the websocket client of the tests rejects frames over 16 MiB.
 async fn replay(server: &Process, id: &str, upto: u64) -> Vec<Value> {
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let http = support::client::http_client().build().unwrap();
     let url = server.url(&format!("/v1/conversations/{}/stream?cursor=0", encoded(id)));
     let mut response = http.get(url).header("accept", "text/event-stream").send().await.unwrap();
     let (mut text, mut frames): (String, Vec<Value>) = Default::default();
