@@ -4,6 +4,7 @@ import { conversationId, Id } from "./data/ids.js";
 import { digest } from "./data/json.js";
 import { messagesIn, withMessages } from "./data/messages.js";
 import { isFromModel } from "./data/metadata.js";
+import { checkTimeZone, timed } from "./data/times.js";
 import type { Endpoints } from "./endpoints.js";
 import { unlessAborted } from "./http/abort.js";
 import { Owner, OwnerOptions, withoutOwner } from "./http/owner.js";
@@ -95,6 +96,11 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
   summarise?: Summarise | undefined;
   /** With `false`, a rejected model call is retried only if its request was too long. */
   fallback?: boolean | undefined;
+  /**
+   * The user's IANA time zone, such as `Europe/Berlin`. The model then reads when each new user message was sent, in a
+   * line that no page shows. An unknown zone throws a `TypeError`. By default, the model reads no times.
+   */
+  time_zone?: string | null | undefined;
 }
 
 export class Chat {
@@ -125,7 +131,8 @@ export class Chat {
     this.owner = Owner.of(root, id, options);
     this.client = this.owner?.client ?? root;
     this.others = new Others(this.client.http, this.id, options);
-    const [room, { fallback, ...rest }] = splitRoom(withoutOwner(options));
+    const [room, { fallback, time_zone, ...rest }] = splitRoom(withoutOwner(options));
+    checkTimeZone(time_zone);
     ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
     this.create = withDefaults(this.owner?.addTo(this.settings) ?? this.settings, room.context_tokens);
     this.room = this.roomWith({});
@@ -136,7 +143,8 @@ export class Chat {
   append(messages: object[], options: QueueOptions): Promise<Appended | Queued>;
   append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
   append(...given: (object | undefined)[]): Promise<Appended | Queued> {
-    const [messages, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
+    const [list, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
+    const messages = list.map((message) => timed(message, this.options.time_zone));
     const defaults = { format: this.format, create: this.create, estimator: this.estimator };
     const send = (receipt?: string) =>
       this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, receipt, ...options });
@@ -152,8 +160,11 @@ export class Chat {
     { format = this.format, ...options }: ChatSyncOptions = {},
   ): Promise<ChatSynced> {
     if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
-    const send = (list: readonly object[], options: SyncOptions) =>
-      this.client.sync(this.id, list, { create: this.create, estimator: this.estimator, ...options, format });
+    const send = (list: readonly object[], options: SyncOptions) => {
+      // Only the last message can have been sent just now. If it is stored already, it keeps its date.
+      const dated = list.map((message, at) => (at === list.length - 1 ? timed(message, this.options.time_zone) : message));
+      return this.client.sync(this.id, dated, { create: this.create, estimator: this.estimator, ...options, format });
+    };
     return unlessAborted(this.checked(this.base.sync(messages, options, send)), options.signal);
   }
 

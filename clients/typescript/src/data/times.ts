@@ -1,0 +1,54 @@
+// Dates user messages in their sender's time zone. The server turns such a date into a line that only the model reads.
+
+import { hasResult } from "./metadata.js";
+
+/** By zone, in lower case, since a formatter is slow to create. There are about 600 zones. */
+const formatters = new Map<string, Intl.DateTimeFormat>();
+
+/** Throws a `TypeError` if a zone is given and the runtime does not know it. */
+export function checkTimeZone(zone: string | null | undefined): void {
+  if (zone != null) formatterFor(zone);
+}
+
+/**
+ * Returns a copy of a user message with `created_at` and `metadata.window.timed`. The message's own date or flag takes
+ * precedence. Returns other messages unchanged, and all messages if no zone is given.
+ */
+export function timed<Message>(message: Message, zone: string | null | undefined, now = new Date()): Message {
+  if (zone == null || !isFromUser(message)) return message;
+  const { created_at, metadata } = Object(message);
+  return {
+    ...message,
+    created_at: created_at ?? dateIn(zone, now),
+    metadata: { ...metadata, window: { timed: true, ...metadata?.window } },
+  };
+}
+
+/** Formats a moment with the offset that the zone has then, such as `2027-03-26T10:00:00+01:00`. */
+export function dateIn(zone: string, now = new Date()): string {
+  // Some runtimes write an offset of zero as "GMT" alone.
+  const [, sign = "+", hours = "00", minutes = "00"] = /GMT([+-])(\d+):(\d+)/.exec(formatterFor(zone).format(now)) ?? [];
+  const offsetMinutes = (sign === "-" ? -1 : 1) * (60 * Number(hours) + Number(minutes));
+  const wallClock = new Date(now.getTime() + 60_000 * offsetMinutes).toISOString().slice(0, 19);
+  return `${wallClock}${sign}${hours}:${minutes}`;
+}
+
+/** Whether a person wrote a message. Several formats give tool results the role `user` too, and Gemini may omit it. */
+function isFromUser(message: unknown): boolean {
+  const fields = Object(message);
+  const hasUserRole = fields.role ? /^(user|human)$/i.test(fields.role) : "parts" in fields;
+  return hasUserRole && !hasResult(fields);
+}
+
+function formatterFor(zone: string): Intl.DateTimeFormat {
+  const name = String(zone).toLowerCase();
+  let formatter = formatters.get(name);
+  if (formatter) return formatter;
+  try {
+    formatter = new Intl.DateTimeFormat("en-US", { timeZone: zone, timeZoneName: "longOffset" });
+  } catch {
+    throw new TypeError(`unknown time_zone "${String(zone).slice(0, 80)}": use an IANA name such as "Europe/Berlin"`);
+  }
+  formatters.set(name, formatter);
+  return formatter;
+}
