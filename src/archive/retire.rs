@@ -14,8 +14,6 @@ use crate::conversation::{ConversationId, Saved};
 
 /// Conversations that are deleted at a time.
 const PAGE: i64 = 500;
-/// Conversations that an error names.
-const NAMED_MAX: usize = 5;
 
 /// Those of the retired cluster's conversations of which the successor lacks a version, an event or a
 /// summary, unless the retired cluster was erasing them. Each comes with the version of its creation.
@@ -89,12 +87,14 @@ pub async fn retire(
         successor: Uuid::from_u128(successor),
     };
     if !force {
-        let (count, first) = retiring.not_succeeded(was_erased).await?;
-        if count > 0 {
+        let lacking = retiring.not_succeeded(was_erased).await?;
+        if !lacking.is_empty() {
             return Err(format!(
-                "nothing was deleted: {count} conversations have history that the running cluster has not \
-                 archived, such as {first:?}. Wait until its archive has caught up, recover that history \
-                 (docs/archive.md), or discard it with --force"
+                "nothing was deleted: {} conversations have history that the running cluster has not \
+                 archived. Wait until its archive has caught up, recover that history (docs/archive.md), or \
+                 discard it with --force. These are the conversations:\n{}",
+                lacking.len(),
+                lacking.join("\n")
             ));
         }
     }
@@ -114,18 +114,17 @@ struct Retiring<'a> {
 }
 
 impl Retiring<'_> {
-    /// The number of conversations that only the retired cluster has in full, and the first few of them.
+    /// The IDs of the conversations that only the retired cluster has in full.
     async fn not_succeeded(
         &mut self,
         was_erased: impl Fn(&ConversationId, &Saved) -> bool,
-    ) -> Result<(u64, Vec<String>), String> {
+    ) -> Result<Vec<String>, String> {
         let mut after = String::new();
-        let mut count = 0;
-        let mut first = Vec::new();
+        let mut ids = Vec::new();
         loop {
             let page =
                 read::conversations(self.connection, self.retired.as_u128(), &after).await.map_err(text)?;
-            let Some(last) = page.last() else { return Ok((count, first)) };
+            let Some(last) = page.last() else { return Ok(ids) };
             after = last.id.as_str().to_owned();
             let lacking = self.lacking(&page).await.map_err(text)?;
             for archived in &page {
@@ -136,8 +135,7 @@ impl Retiring<'_> {
                 let saved =
                     Saved { first_version: first_version.unsigned_abs(), identity: archived.identity() };
                 if !was_erased(&archived.id, &saved) {
-                    count += 1;
-                    first.extend((first.len() < NAMED_MAX).then(|| id.clone()));
+                    ids.push(id.clone());
                 }
             }
         }

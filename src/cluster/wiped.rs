@@ -32,6 +32,7 @@ impl Wiped {
     pub(super) fn own(&self) -> WipeReport {
         WipeReport {
             forking_ms: Some(self.shards.forking_for().as_millis() as u64),
+            has_archive: Some(self.shards.has_archive()),
             ..self.node.wipe_report()
         }
     }

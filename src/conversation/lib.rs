@@ -33,7 +33,7 @@ mod window;
 pub use codec::{CodecError, Reader, Writer};
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::checkpoints::WriteCheckpoints;
-pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_18, Put};
+pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_19, Put};
 pub use commands::contents::Contents;
 pub use commands::copies::{CopiedRange, Copies, FromBodies};
 pub use commands::dry_run::DryRun;
@@ -115,6 +115,7 @@ pub use restore::{
     Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredCheckpoints, RestoredKeys, RestoredSummary,
     RestoredVersion, ToolLinks,
 };
+pub use retention::absent_archive::AbsentArchive;
 pub use retention::done_erasures::{DoneErasures, DonePortion, ERASURES_KEPT_MS};
 pub use retention::due::Due;
 pub use retention::erasure::{Erasure, ErasureRecord, Erasures, ErasuresDone, MAX_LEFT_WITH};

@@ -11,6 +11,7 @@
 //! - `remote`: calls between nodes.
 //! - `forks`, `writes`, `replies`, `history`, `others` and `reads`: what is done for a request, on this node
 //!   or by asking another one.
+//! - `absent_archive`: an operator's declaration that no archive exists.
 //! - `protocol`: keeps commands from nodes that cannot read them.
 //! - `upkeep`: what leaders do without a request.
 //! - `handle`: [`Shards`] itself. The modules above it add its methods.
@@ -19,6 +20,7 @@
 //!   that within a deadline, and `attached` is what all of them work with.
 //! - `types`: requests, responses and errors.
 
+mod absent_archive;
 mod attach;
 mod blocking;
 mod bodies;
@@ -42,6 +44,7 @@ mod writes;
 
 pub use crate::raft::DiskStatus;
 
+pub use self::absent_archive::DeclarationError;
 pub use self::bodies::archive::ColdStore;
 pub use self::forks::ForkError;
 pub use self::handle::Shards;

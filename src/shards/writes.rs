@@ -12,7 +12,7 @@ use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, Outcome,
-    OverdueConversations, PROTOCOL_18, Rejection, RestoredErasures, Rules, Trims, Watermarks, Write,
+    OverdueConversations, Rejection, RestoredErasures, Rules, Trims, Watermarks, Write,
 };
 use crate::metrics::Metrics;
 use crate::peer::PROTOCOLS;
@@ -95,9 +95,7 @@ impl Shards {
 
     /// Ends overdue conversations of `group`. Returns how many have ended. Safe to repeat after any error.
     pub(super) async fn end(&self, group: u16, mut overdue: OverdueConversations) -> Result<u32, WriteError> {
-        if self.requires_protocol(PROTOCOL_18) {
-            overdue.identify_erased();
-        }
+        overdue.identify_erased();
         match self.replicate(group, overdue.encode()).await? {
             Outcome::Ended { conversations } => Ok(conversations),
             _ => Ok(0),

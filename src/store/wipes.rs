@@ -119,6 +119,9 @@ pub struct WipeReport {
     /// 0 if it has none. Older nodes do not say.
     #[serde(default)]
     pub forking_ms: Option<u64>,
+    /// Whether the node is configured with an archive. Nodes of release 0.7.0 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_archive: Option<bool>,
 }
 
 impl WipeReport {
@@ -246,6 +249,7 @@ impl Wipes {
             waits_for: state.waits_for.clone(),
             held: state.held.iter().map(|(group, file)| (*group, file_name(*file))).collect(),
             forking_ms: None,
+            has_archive: None,
         }
     }
 

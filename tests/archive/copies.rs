@@ -48,7 +48,7 @@ impl Neighbour {
 }
 
 /// Erases or redacts. Returns the path of the erasure.
-async fn erase(client: &Client, what: &str) -> String {
+pub(crate) async fn erase(client: &Client, what: &str) -> String {
     let erased = client.request(Method::DELETE, &format!("/v1/conversations/{what}"), None).await.unwrap();
     format!("/v1/erasures/{}", erased.expect(202).json["erasure"])
 }
@@ -58,7 +58,7 @@ fn events_with(world: &World, word: &str) -> String {
 }
 
 /// Creates a conversation with one message. Returns its text.
-async fn chat(client: &Client, id: &str) -> String {
+pub(crate) async fn chat(client: &Client, id: &str) -> String {
     let said = word();
     client.create(id).await;
     client.append(id, &said).await.expect(201);
@@ -128,7 +128,7 @@ async fn retiring_deletes_no_lost_summary_or_queued_message() {
     new.client.append("joined", "after the queued one").await.expect(201);
     new.caught_up().await;
     let rejected = new.run(&world, &["archive", "retire", &old]);
-    assert!(text(&rejected.stderr).contains(r#"such as ["queued", "summarised"]"#), "{rejected:?}");
+    assert!(text(&rejected.stderr).ends_with(":\nqueued\nsummarised\n"), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,7 +151,7 @@ async fn a_test_copy_deletes_nothing_of_the_live_cluster() {
         let erasure = erase(&copy.client, what).await;
         copy.waits_for(&erasure, &live).await;
         let rejected = copy.run(&world, &["archive", "retire", &live]);
-        assert!(text(&rejected.stderr).contains(r#"such as ["kept"]"#), "{rejected:?}");
+        assert!(text(&rejected.stderr).ends_with(":\nkept\n"), "{rejected:?}");
         world.archive_is_the_log().await;
         erase(&world.client, what).await;
         copy.is_done(&erasure).await;

@@ -157,7 +157,7 @@ async fn a_restore_by_the_manual_keeps_the_living_and_brings_back_nothing_erased
     delete(&client, "reborn?erase=true").await;
     caught_up(&client).await;
     let rejected = operator.try_run(&format!("fastpaca archive retire {old}"));
-    assert!(text(&rejected.stderr).contains(r#"such as ["living", "reborn"]"#), "{rejected:?}");
+    assert!(text(&rejected.stderr).ends_with(":\nliving\nreborn\n"), "{rejected:?}");
     let spare_dir = test_dir();
     let spare = small_node(&spare_dir).start().unwrap();
     let recover = from_manual("archive.md", "spare:4000").replace("http://spare:4000", &spare.url(""));

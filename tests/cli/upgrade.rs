@@ -34,17 +34,13 @@ async fn an_upgrade_that_is_held_does_not_become_final() {
     let view = client.get("/v1/cluster").await.expect(200).json;
     assert_eq!(view["upgrade"], json!({"final_at": null, "waits_for": [], "held_by": ["only"]}));
     assert_eq!(view["nodes"][0]["protocol"][1], previous, "so nothing can require the new version");
-    // The last release cannot read an erasure with an identity.
-    let identities_after_erasing = async |id: &str| {
-        client.create(id).await;
-        succeeds(&mut asking(&server, &["erase", id, "--yes"]));
-        succeeds(&mut asking(&server, &["erasures", "--since", "2026-01-01"])).matches("identity").count()
-    };
-    assert_eq!(identities_after_erasing("held").await, 0);
+    // The last release cannot read this declaration.
+    let declare_absent = || asking(&server, &["archive", "declare-absent"]);
+    assert!(fails(&mut declare_absent(), 1).contains("the upgrade is not final"));
 
     succeeds(&mut asking(&server, &["cluster", "finish-upgrade"]));
     assert!(!status(&server).contains("The upgrade"));
-    assert_eq!(identities_after_erasing("final").await, 1);
+    succeeds(&mut declare_absent());
     assert!(fails(&mut asking(&server, &["cluster", "hold-upgrade"]), 1).contains("final already"));
 }
 

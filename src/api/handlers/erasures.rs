@@ -1,7 +1,8 @@
-//! Reports the progress of an erasure. Any node can serve this.
+//! Reports the progress of an erasure, and accepts an operator's declaration that no archive exists. Any node
+//! can serve both.
 
 use axum::extract::State;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -13,7 +14,7 @@ use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::response;
 use crate::api::wire::time::Time;
-use crate::shards;
+use crate::shards::{self, DeclarationError};
 
 /// The progress of an erasure. A key with a prefix gets only the times, since the number may be another
 /// tenant's.
@@ -39,6 +40,10 @@ struct Erasure {
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     left_with: Option<Vec<String>>,
+    /// True if the erasure is done because an operator declared that no archive exists. Omitted otherwise.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    assumes_no_archive: Option<bool>,
 }
 
 /// What delays an erasure: a `node` and `why` it is not done, the reason why the `archive` still has rows, or
@@ -85,6 +90,7 @@ pub(crate) async fn read(
         done_at: status.done_at_ms.map(Time),
         waits_for: sees_all.then(|| status.waits_for.into_iter().map(Into::into).collect()),
         left_with: sees_all.then_some(status.left_with),
+        assumes_no_archive: status.assumes_no_archive.then_some(true),
     };
     Ok(response::json(StatusCode::OK, &erasure))
 }
@@ -98,4 +104,13 @@ pub(crate) fn read_doc(_: Dialect) -> Operation {
         )
         .responds(200, "Its progress.", body::<Erasure>())
         .fails(&[400, 404])
+}
+
+/// Serves `fastpaca archive declare-absent`.
+pub(crate) async fn declare_archive_absent(State(scope): State<Scope>) -> Result<Response, ApiError> {
+    match scope.app.shards.declare_archive_absent().await {
+        Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
+        Err(DeclarationError::Rejected(why)) => Err(ApiError::ClusterRejects(why)),
+        Err(DeclarationError::Write(error)) => Err(error.into()),
+    }
 }

@@ -124,6 +124,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/internal/lost", Backup, Operator, node_tasks::list_lost),
         route(POST, "/internal/repair", Root, Work, node_tasks::repair),
         route(POST, "/internal/give-up", Root, Work, node_tasks::give_up),
+        route(POST, "/internal/archive-absent", Root, Work, erasures::declare_archive_absent),
         route(POST, "/internal/hold-upgrade", Operate, Operator, node_tasks::hold_upgrade),
         route(POST, "/internal/finish-upgrade", Operate, Operator, node_tasks::finish_upgrade),
     ]

@@ -95,6 +95,8 @@ struct Erasure {
     done_at: Option<String>,
     waits_for: Vec<Obstacle>,
     left_with: Vec<String>,
+    #[serde(default)]
+    assumes_no_archive: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -266,6 +268,9 @@ impl Erasure {
                 show::on_one_line(obstacle.name()),
                 show::on_one_line(why)
             ));
+        }
+        if self.assumes_no_archive {
+            text.push_str("    the archive: not checked, since an operator declared that none exists\n");
         }
         for node in &self.left_with {
             let node = show::on_one_line(node);

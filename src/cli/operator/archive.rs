@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use futures_util::future::{BoxFuture, LocalBoxFuture};
+use http::Method;
 
 use super::backup::erased::{self, Erased};
 use super::digests;
@@ -46,6 +47,11 @@ enum ArchiveCommand {
         #[arg(long)]
         force: bool,
     },
+    /// Declare that the cluster has no archive, so that the erasures which wait for one can finish.
+    ///
+    /// Run it only if the cluster never had an archive, or if that database has been destroyed. It covers
+    /// the erasures made so far. Every member must be reachable, and none may have FASTPACA_POSTGRES_URL.
+    DeclareAbsent,
 }
 
 /// Brings the archive's schema up to date. Returns the text to print.
@@ -58,6 +64,10 @@ pub(crate) async fn run(args: &ArchiveArgs, config: &Config) -> Result<String, F
     let node = Node(args.node.client(config)?);
     match &args.command {
         ArchiveCommand::Verify { conversation } => verify(&node, conversation.as_deref(), config).await,
+        ArchiveCommand::DeclareAbsent => {
+            node.0.patiently(Method::POST, "/internal/archive-absent", Bytes::new()).await?;
+            Ok("the erasures made so far no longer wait for an archive\n".to_owned())
+        }
         ArchiveCommand::Retire { cluster, force } => {
             let successor = node.cluster().await?;
             let mut erased = Erased::default();

@@ -24,10 +24,10 @@ use crate::record::state::Counted;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
-/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.6.0.
-pub const OLDEST_PROTOCOL: u16 = 17;
-/// The peer protocol of all commands, reads and calls that nodes of release 0.6.0 do not know.
-pub const PROTOCOL_18: u16 = 18;
+/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.7.0.
+pub const OLDEST_PROTOCOL: u16 = 18;
+/// The peer protocol of all commands, reads and calls that nodes of release 0.7.0 do not know.
+pub const PROTOCOL_19: u16 = 19;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
@@ -96,7 +96,7 @@ impl Command {
 
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub fn required_protocol(&self) -> u16 {
-        if self.rules >= Rules::Protocol18 { PROTOCOL_18 } else { self.action.required_protocol() }
+        self.action.required_protocol()
     }
 
     /// Whether the command may have another effect under [`Rules::Protocol8`].

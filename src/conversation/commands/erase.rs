@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let done =
-            ErasuresDone { upto_index: 300, at_ms: 1_700_000_000_123, left_with: vec!["node-3".into()] };
+            ErasuresDone { left_with: vec!["node-3".into()], ..ErasuresDone::new(300, 1_700_000_000_123) };
         let encoded = done.encode();
         assert_eq!(&encoded[..], b"\x85\xac\x02\xfb\xd0\x95\xff\xbc\x31\x01\x06node-3");
         for len in 0..encoded.len() {
@@ -321,8 +321,9 @@ mod tests {
         #[test]
         fn done_erasures_survive_encoding(
             upto_index: u64, at_ms: u64, left_with in proptest::collection::vec("[a-z0-9-]{0,20}", 0..9),
+            assumes_no_archive: bool,
         ) {
-            let done = ErasuresDone { upto_index, at_ms, left_with };
+            let done = ErasuresDone { upto_index, at_ms, left_with, assumes_no_archive };
             let decoded = GroupCommand::decode(done.encode(), FrameLocation::default());
             prop_assert_eq!(decoded, Ok(GroupCommand::ErasuresDone(done)));
         }

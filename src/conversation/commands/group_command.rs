@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, Command, OLDEST_PROTOCOL, PROTOCOL_18};
+use super::command::{Action, Command, OLDEST_PROTOCOL, PROTOCOL_19};
 use crate::ConversationId;
 use crate::codec::CodecError;
 use crate::messages::codec::FrameLocation;
 use crate::messages::message::Location;
 use crate::replies::chunks::{self, ChunkWrite};
+use crate::retention::absent_archive::{self, AbsentArchive};
 use crate::retention::erasure::{self, ErasuresDone};
 use crate::retention::overdue::{self, OverdueConversations};
 use crate::retention::restored_erasures::{self, RestoredErasures};
@@ -24,6 +25,7 @@ pub enum GroupCommand {
     Trims(Trims),
     Overdue(OverdueConversations),
     ErasuresDone(ErasuresDone),
+    AbsentArchive(AbsentArchive),
     RestoredErasures(RestoredErasures),
     /// Writes to replies, each with the location of its chunks.
     Chunks(Vec<(ChunkWrite, Location)>),
@@ -35,8 +37,8 @@ impl GroupCommand {
     pub fn required_protocol(&self) -> u16 {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
-            GroupCommand::RestoredErasures(restored) if restored.has_identities() => PROTOCOL_18,
-            GroupCommand::Overdue(overdue) if overdue.identifies_erased() => PROTOCOL_18,
+            GroupCommand::AbsentArchive(_) => PROTOCOL_19,
+            GroupCommand::ErasuresDone(done) if done.assumes_no_archive => PROTOCOL_19,
             GroupCommand::RestoredErasures(_)
             | GroupCommand::Watermarks(_)
             | GroupCommand::Trims(_)
@@ -49,7 +51,9 @@ impl GroupCommand {
     /// Whether this encoded entry is a step of an erasure, a redaction or an expiry.
     pub fn erases(encoded: &Bytes) -> bool {
         match GroupCommand::decode(encoded.clone(), FrameLocation::default()) {
-            Ok(GroupCommand::Overdue(_) | GroupCommand::ErasuresDone(_)) => true,
+            Ok(GroupCommand::Overdue(_) | GroupCommand::ErasuresDone(_) | GroupCommand::AbsentArchive(_)) => {
+                true
+            }
             Ok(GroupCommand::Command(command, _)) => command.action.contents().erases,
             _ => false,
         }
@@ -65,7 +69,10 @@ impl GroupCommand {
             Some(&(overdue::FORMAT | overdue::FORMAT_ERASING | overdue::FORMAT_IDENTIFYING)) => {
                 OverdueConversations::decode(bytes).map(GroupCommand::Overdue)
             }
-            Some(&erasure::FORMAT_DONE) => ErasuresDone::decode(bytes).map(GroupCommand::ErasuresDone),
+            Some(&absent_archive::FORMAT) => AbsentArchive::decode(bytes).map(GroupCommand::AbsentArchive),
+            Some(&(erasure::FORMAT_DONE | erasure::FORMAT_DONE_WITHOUT_ARCHIVE)) => {
+                ErasuresDone::decode(bytes).map(GroupCommand::ErasuresDone)
+            }
             Some(&(restored_erasures::FORMAT | restored_erasures::FORMAT_IDENTIFIED)) => {
                 RestoredErasures::decode(bytes).map(GroupCommand::RestoredErasures)
             }

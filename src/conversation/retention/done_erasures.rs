@@ -3,6 +3,10 @@
 //! An erasure is forgotten 30 days after it is done, and earlier in a group with very many. Open ones are
 //! never forgotten. An id whose erasure is forgotten begins at version 0 again.
 //!
+//! An erasure that is done only because an operator [declared the archive absent](crate::AbsentArchive) is
+//! never forgotten either, so that an archive which returns is still erased. Erasures are forgotten in order,
+//! so the group then also keeps all later ones.
+//!
 //! Replicas decide this alike, because only entries of the log change it.
 
 use bytes::Bytes;
@@ -18,6 +22,8 @@ const KEPT_MAX: u64 = 16_384;
 const PORTIONS_MAX: usize = 128;
 
 const FORMAT: u8 = 1;
+/// Adds the declaration of an absent archive, and a flag for each portion. It came with peer protocol 19.
+const FORMAT_ABSENT_ARCHIVE: u8 = 2;
 
 /// The done erasures of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -30,6 +36,8 @@ pub struct DoneErasures {
     portions: Vec<DonePortion>,
     /// The Raft index of the entry that changed this last.
     changed_index: u64,
+    /// The Raft index of the newest entry that declared the archive absent, or 0.
+    archive_absent_at: u64,
 }
 
 /// Erasures that one entry has marked as done.
@@ -42,6 +50,8 @@ pub struct DonePortion {
     pub at_ms: u64,
     /// Names of nodes that left the cluster before they had wiped their data.
     pub left_with: Vec<String>,
+    /// See [`ErasuresDone::assumes_no_archive`].
+    assumes_no_archive: bool,
 }
 
 impl DoneErasures {
@@ -81,8 +91,29 @@ impl DoneErasures {
         remembered.find(|portion| index <= portion.upto_index)
     }
 
+    /// Applies the entry at Raft index `index`, which declares the archive absent. Changes nothing if a
+    /// snapshot has already brought the effect of this entry.
+    pub fn declare_archive_absent(&mut self, index: u64) {
+        self.archive_absent_at = self.archive_absent_at.max(index);
+        self.changed_index = self.changed_index.max(index);
+    }
+
+    /// Whether the archive was declared absent after the erasure at this Raft index.
+    pub fn is_archive_absent_for(&self, index: u64) -> bool {
+        index < self.archive_absent_at
+    }
+
+    /// Whether the erasure at this Raft index is done because the archive was declared absent.
+    pub fn assumes_no_archive(&self, index: u64) -> bool {
+        self.is_archive_absent_for(index)
+            && self.portion_of(index).is_some_and(|portion| portion.assumes_no_archive)
+    }
+
     /// Whether an entry with this time would forget some erasures.
     pub fn can_forget(&self, now_ms: u64) -> bool {
+        if self.portions.first().is_some_and(|oldest| oldest.assumes_no_archive) {
+            return false;
+        }
         let is_old = |oldest: &DonePortion| oldest.at_ms.saturating_add(ERASURES_KEPT_MS) < now_ms;
         let total: u64 = self.portions.iter().map(|portion| portion.count).sum();
         self.portions.first().is_some_and(is_old) || (total > KEPT_MAX && self.portions.len() > 1)
@@ -96,8 +127,8 @@ impl DoneErasures {
         }
         self.changed_index = index;
         if count > 0 {
-            let ErasuresDone { upto_index, at_ms, left_with } = done.clone();
-            self.portions.push(DonePortion { upto_index, count, at_ms, left_with });
+            let ErasuresDone { upto_index, at_ms, left_with, assumes_no_archive } = done.clone();
+            self.portions.push(DonePortion { upto_index, count, at_ms, left_with, assumes_no_archive });
         }
         while self.can_forget(done.at_ms) {
             let oldest = self.portions.remove(0);
@@ -108,6 +139,7 @@ impl DoneErasures {
             let oldest = self.portions.remove(0);
             let next = &mut self.portions[0];
             next.count += oldest.count;
+            next.assumes_no_archive |= oldest.assumes_no_archive;
             next.left_with.extend(oldest.left_with);
             next.left_with.sort_unstable();
             next.left_with.dedup();
@@ -115,23 +147,32 @@ impl DoneErasures {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut out = Writer::new(FORMAT, 24 + 16 * self.portions.len());
+        let needs_new_format =
+            self.archive_absent_at > 0 || self.portions.iter().any(|portion| portion.assumes_no_archive);
+        let format = if needs_new_format { FORMAT_ABSENT_ARCHIVE } else { FORMAT };
+        let mut out = Writer::new(format, 24 + 16 * self.portions.len());
         out.varint(self.changed_index);
         out.varint(self.forgotten);
         out.varint(self.forgotten_ms);
         out.count(self.portions.len());
-        for DonePortion { upto_index, count, at_ms, left_with } in &self.portions {
+        for DonePortion { upto_index, count, at_ms, left_with, assumes_no_archive } in &self.portions {
             out.varint(*upto_index);
             out.varint(*count);
             out.varint(*at_ms);
             out.count(left_with.len());
             left_with.iter().for_each(|name| out.bytes(name.as_bytes()));
+            if needs_new_format {
+                out.flag(*assumes_no_archive);
+            }
+        }
+        if needs_new_format {
+            out.varint(self.archive_absent_at);
         }
         out.finish()
     }
 
     pub fn decode(bytes: Bytes) -> Result<DoneErasures, CodecError> {
-        let mut input = Reader::new(bytes, FORMAT)?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_ABSENT_ARCHIVE)?;
         let changed_index = input.varint()?;
         let forgotten = input.varint()?;
         let forgotten_ms = input.varint()?;
@@ -139,20 +180,23 @@ impl DoneErasures {
         if count > PORTIONS_MAX {
             return Err(CodecError::Invalid("number of portions"));
         }
-        let portions = (0..count).map(|_| DonePortion::read_from(&mut input)).collect::<Result<_, _>>()?;
+        let portions =
+            (0..count).map(|_| DonePortion::read_from(&mut input, format)).collect::<Result<_, _>>()?;
+        let archive_absent_at = if format == FORMAT_ABSENT_ARCHIVE { input.varint()? } else { 0 };
         input.expect_end()?;
-        Ok(DoneErasures { forgotten, forgotten_ms, portions, changed_index })
+        Ok(DoneErasures { forgotten, forgotten_ms, portions, changed_index, archive_absent_at })
     }
 }
 
 impl DonePortion {
-    fn read_from(input: &mut Reader) -> Result<DonePortion, CodecError> {
+    fn read_from(input: &mut Reader, format: u8) -> Result<DonePortion, CodecError> {
         let upto_index = input.varint()?;
         let count = input.varint()?;
         let at_ms = input.varint()?;
         let names = input.count()?;
         let left_with = (0..names).map(|_| input.text().map(str::to_owned)).collect::<Result<_, _>>()?;
-        Ok(DonePortion { upto_index, count, at_ms, left_with })
+        let assumes_no_archive = format == FORMAT_ABSENT_ARCHIVE && input.flag()?;
+        Ok(DonePortion { upto_index, count, at_ms, left_with, assumes_no_archive })
     }
 }
 
@@ -161,7 +205,7 @@ mod tests {
     use super::*;
 
     fn done(upto_index: u64, at_ms: u64) -> ErasuresDone {
-        ErasuresDone { upto_index, at_ms, left_with: Vec::new() }
+        ErasuresDone::new(upto_index, at_ms)
     }
 
     #[test]
@@ -204,6 +248,26 @@ mod tests {
         assert_eq!((erasures.forgotten(), erasures.portions.len()), (10, PORTIONS_MAX));
         assert!(erasures.portion_of(30).is_some_and(|portion| portion.at_ms >= 3), "it was done by then");
         assert_eq!(DoneErasures::decode(erasures.encode()).as_ref(), Ok(&erasures));
+    }
+
+    #[test]
+    fn erasures_that_assume_no_archive_are_never_forgotten() {
+        let mut erasures = DoneErasures::default();
+        erasures.finish(5, &done(4, 1), 1);
+        erasures.declare_archive_absent(10);
+        assert_eq!([9, 11].map(|index| erasures.is_archive_absent_for(index)), [true, false]);
+        assert!(!erasures.assumes_no_archive(9), "it is not done yet");
+        erasures.finish(12, &ErasuresDone { assumes_no_archive: true, ..done(11, 2) }, 2);
+        assert_eq!([4, 9, 11].map(|index| erasures.assumes_no_archive(index)), [false, true, false]);
+        let encoded = erasures.encode();
+        assert_eq!(&encoded[..], b"\x02\x0c\x00\x00\x02\x04\x01\x01\x00\x00\x0b\x02\x02\x00\x01\x0a");
+        assert_eq!(DoneErasures::decode(encoded).as_ref(), Ok(&erasures));
+
+        for n in 2..1_000 {
+            erasures.finish(10 * n + 1, &done(10 * n, n * ERASURES_KEPT_MS), KEPT_MAX);
+        }
+        assert_eq!((erasures.forgotten(), erasures.portions.len()), (4, PORTIONS_MAX));
+        assert_eq!([9, 20].map(|index| erasures.assumes_no_archive(index)), [true, false]);
     }
 
     #[test]

@@ -114,6 +114,8 @@ pub const MAX_LEFT_WITH: usize = 64;
 
 /// First byte of an encoded [`ErasuresDone`].
 pub(crate) const FORMAT_DONE: u8 = 0x85;
+/// The first byte if the entry assumes that no archive exists. It came with peer protocol 19.
+pub(crate) const FORMAT_DONE_WITHOUT_ARCHIVE: u8 = 0x8d;
 
 /// Says of a group's erasures that no node and no archive holds anything of them any more.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -123,14 +125,25 @@ pub struct ErasuresDone {
     pub at_ms: u64,
     /// Names of nodes that left the cluster before they had wiped their data.
     pub left_with: Vec<String>,
+    /// Some of the erasures are done only because of an [`AbsentArchive`](crate::AbsentArchive) entry.
+    pub assumes_no_archive: bool,
 }
 
 impl ErasuresDone {
+    /// The entry for erasures that all nodes and the archive have confirmed.
+    pub fn new(upto_index: u64, at_ms: u64) -> ErasuresDone {
+        ErasuresDone { upto_index, at_ms, left_with: Vec::new(), assumes_no_archive: false }
+    }
+
+    fn format(assumes_no_archive: bool) -> u8 {
+        if assumes_no_archive { FORMAT_DONE_WITHOUT_ARCHIVE } else { FORMAT_DONE }
+    }
+
     /// # Panics
     /// If it names more than [`MAX_LEFT_WITH`] nodes. Replicas could not read that.
     pub fn encode(&self) -> Bytes {
         assert!(self.left_with.len() <= MAX_LEFT_WITH, "a cluster remembers no more removed nodes");
-        let mut out = Writer::new(FORMAT_DONE, 24);
+        let mut out = Writer::new(Self::format(self.assumes_no_archive), 24);
         out.varint(self.upto_index);
         out.varint(self.at_ms);
         out.count(self.left_with.len());
@@ -139,7 +152,8 @@ impl ErasuresDone {
     }
 
     pub fn decode(bytes: Bytes) -> Result<ErasuresDone, CodecError> {
-        let mut input = Reader::new(bytes, FORMAT_DONE)?;
+        let assumes_no_archive = bytes.first() == Some(&FORMAT_DONE_WITHOUT_ARCHIVE);
+        let mut input = Reader::new(bytes, Self::format(assumes_no_archive))?;
         let upto_index = input.varint()?;
         let at_ms = input.varint()?;
         let count = input.count()?;
@@ -148,6 +162,6 @@ impl ErasuresDone {
         }
         let left_with = (0..count).map(|_| input.text().map(str::to_owned)).collect::<Result<_, _>>()?;
         input.expect_end()?;
-        Ok(ErasuresDone { upto_index, at_ms, left_with })
+        Ok(ErasuresDone { upto_index, at_ms, left_with, assumes_no_archive })
     }
 }

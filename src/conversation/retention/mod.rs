@@ -1,5 +1,6 @@
 //! How content leaves a cluster: erasure, expiry, archiving and trimming.
 
+pub(crate) mod absent_archive;
 pub(crate) mod done_erasures;
 pub(crate) mod due;
 pub(crate) mod erasure;

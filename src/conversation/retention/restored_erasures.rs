@@ -51,7 +51,7 @@ impl RestoredErasures {
         })
     }
 
-    pub(crate) fn has_identities(&self) -> bool {
+    fn has_identities(&self) -> bool {
         self.erasures.iter().any(|erasure| erasure.identity.is_some())
     }
 

@@ -75,7 +75,7 @@ impl Shards {
     }
 
     async fn status_of(&self, replica: &dyn LocalReplica, known: KnownErasure) -> ErasureStatus {
-        let KnownErasure { record, named_at, done } = known;
+        let KnownErasure { record, named_at, done, assumes_no_archive } = known;
         let group = replica.group();
         let erasing = &self.0.erasing;
         let mut status = ErasureStatus {
@@ -85,6 +85,7 @@ impl Shards {
             done_at_ms: None,
             waits_for: Vec::new(),
             left_with: Vec::new(),
+            assumes_no_archive,
         };
         if let Some(done) = done {
             return ErasureStatus { done_at_ms: Some(done.at_ms), left_with: done.left_with, ..status };
@@ -103,7 +104,7 @@ impl Shards {
         }
         // Erasures are done in the order of their entries, so this one also waits for earlier ones.
         let upto_this = open_upto(replica, named_at);
-        let left = erasing.oldest_with_rows(group, &upto_this);
+        let left = erasing.oldest_with_rows(replica, &upto_this);
         status.waits_for.extend(left.map(|(_, why)| Obstacle::Archive { why }));
         status
     }

@@ -248,7 +248,7 @@ fn check(group: u16, entry: GroupCommand) -> Result<(), String> {
         GroupCommand::Overdue(overdue) => {
             overdue.as_slice().iter().all(|conversation| belongs(&conversation.id))
         }
-        GroupCommand::ErasuresDone(_) => true,
+        GroupCommand::ErasuresDone(_) | GroupCommand::AbsentArchive(_) => true,
         GroupCommand::RestoredErasures(restored) => group == u16::from(restored.group),
         // Only the leader joins writes.
         GroupCommand::Chunks(writes) => matches!(&writes[..], [(write, _)] if belongs(&write.id)),

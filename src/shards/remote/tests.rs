@@ -248,6 +248,7 @@ fn the_state_of_an_erasure_survives_a_round_trip() {
             Obstacle::Forks,
         ],
         left_with: vec!["c".into()],
+        assumes_no_archive: true,
     };
     survives(&ErasureResponse::Known(status));
     for response in [

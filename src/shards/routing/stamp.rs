@@ -9,7 +9,7 @@ use super::attempt::Deadline;
 use super::placement::group_of;
 use super::search::Search;
 use crate::clock::{TOLERANCE, later_ms, now_ms};
-use crate::conversation::{Action, Command, GroupCommand, PROTOCOL_18};
+use crate::conversation::{Action, Command, GroupCommand};
 use crate::shards::{Shards, Unavailable};
 
 impl Shards {
@@ -26,9 +26,7 @@ impl Shards {
         if let Some(later_ms) = later_ms() {
             command.count_expiry_from(later_ms);
         }
-        if self.requires_protocol(PROTOCOL_18) {
-            command.identify_erased();
-        }
+        command.identify_erased();
         Ok(command.encode())
     }
 }

@@ -40,6 +40,9 @@ pub struct ErasureStatus {
     pub waits_for: Vec<Obstacle>,
     /// Nodes that were removed from the cluster before they had wiped their files.
     pub left_with: Vec<String>,
+    /// It is done because an operator declared that no archive exists.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub assumes_no_archive: bool,
 }
 
 /// What still has something that was erased.
@@ -62,7 +65,7 @@ pub struct ErasuresQuery {
     pub group: u16,
     /// Only those by entries of the group's log after this index.
     pub after: u64,
-    /// Always 0, and ignored. Nodes of release 0.6.0 leave out what is dated earlier.
+    /// Always 0, and ignored. Nodes of release 0.7.0 require the field.
     pub since_ms: u64,
     /// No leader is needed: a replica responds with what it has applied.
     #[serde(default)]

@@ -63,14 +63,18 @@ impl ErasureUpkeep {
     /// returns it.
     pub(in crate::shards) fn oldest_with_rows(
         &self,
-        group: u16,
+        replica: &dyn LocalReplica,
         erased: &[(u64, ErasureRecord)],
     ) -> Option<(u64, String)> {
         if let Some(archive) = self.archive.get() {
-            return archive.oldest_with_rows(group, erased);
+            return archive.oldest_with_rows(replica.group(), erased);
         }
-        let (at, _) = erased.iter().find(|(_, record)| record.is_archived)?;
-        let why = "the node that leads the conversation's group has no FASTPACA_POSTGRES_URL";
+        // If the store cannot be read, no declaration counts.
+        let done = replica.store().done_erasures().unwrap_or_default();
+        let (at, _) =
+            erased.iter().find(|(at, record)| record.is_archived && !done.is_archive_absent_for(*at))?;
+        let why = "the node that leads the conversation's group has no FASTPACA_POSTGRES_URL. If no \
+                   archive exists, run `fastpaca archive declare-absent`";
         Some((*at, why.to_owned()))
     }
 }
@@ -90,6 +94,11 @@ impl Shards {
     /// the first call counts.
     pub fn ask_archive_by(&self, archive: Arc<dyn AskArchive>) {
         let _ = self.0.erasing.archive.set(archive);
+    }
+
+    /// Whether this node is configured with an archive.
+    pub fn has_archive(&self) -> bool {
+        self.0.erasing.archive.get().is_some()
     }
 
     async fn finish_once(&self, attached: &Attached) {
@@ -134,7 +143,8 @@ impl Shards {
         let settled = replica.store().settled_erasures().ok()??;
         let mut records = replica.store().erasures_from(open.from, RECORDS_MAX).ok()?;
         records.retain(|(at, _)| *at <= wiped.min(settled));
-        let left = self.0.erasing.oldest_with_rows(group, &records);
+        let has_archive = self.has_archive();
+        let left = self.0.erasing.oldest_with_rows(replica, &records);
         let upto = left.map_or(u64::MAX, |(at, _)| at - 1);
         // One entry names the same nodes for all of its erasures.
         let (_, oldest) = records.first()?;
@@ -142,8 +152,9 @@ impl Shards {
         let same = records
             .iter()
             .take_while(|(at, record)| *at <= upto && members.left_since(record.named_ms) == left_with);
+        let assumes_no_archive = !has_archive && same.clone().any(|(_, record)| record.is_archived);
         let upto_index = same.last()?.0;
-        Some(ErasuresDone { upto_index, at_ms: now_ms(), left_with })
+        Some(ErasuresDone { upto_index, at_ms: now_ms(), left_with, assumes_no_archive })
     }
 }
 
@@ -155,5 +166,5 @@ fn forgetting(replica: &dyn LocalReplica) -> Option<ErasuresDone> {
         return None;
     }
     let done = store.done_erasures().ok().filter(|done| done.can_forget(at_ms))?;
-    Some(ErasuresDone { upto_index: done.upto(), at_ms, left_with: Vec::new() })
+    Some(ErasuresDone::new(done.upto(), at_ms))
 }

@@ -63,6 +63,7 @@ impl GroupStore {
             GroupCommand::Watermarks(watermarks) => self.apply_watermarks(at, &watermarks).map(Some),
             GroupCommand::Trims(trims) => self.apply_trims(at, &trims).map(Some),
             GroupCommand::ErasuresDone(done) => self.apply_done(at, &done).map(Some),
+            GroupCommand::AbsentArchive(_) => self.apply_absent_archive(at).map(Some),
             GroupCommand::RestoredErasures(restored) => self.restore_erasures(at, &restored).map(Some),
             GroupCommand::Overdue(overdue) => self.apply_overdue(at, &overdue).map(Some),
             GroupCommand::Chunks(writes) => self.apply_chunks(at, &writes).map(Some),
@@ -225,6 +226,14 @@ impl GroupStore {
         self.may_have_erased.store(state.erasures.has_records(), Ordering::Relaxed);
         self.end_entry(&mut state, at);
         Ok(Outcome::ErasuresDone { erasures })
+    }
+
+    /// Notes that earlier erasures need not wait for an archive. The leader finishes them with a later entry.
+    fn apply_absent_archive(&self, at: Applied) -> Result<Outcome, StoreError> {
+        let mut state = self.begin_entry([])?;
+        state.erasures.declare_archive_absent(at.index);
+        self.end_entry(&mut state, at);
+        Ok(Outcome::ErasuresDone { erasures: 0 })
     }
 
     /// Erases the overdue conversations of one entry. Those that were given more time meanwhile stay.

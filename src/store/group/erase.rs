@@ -39,6 +39,8 @@ pub(crate) struct KnownErasure {
     pub(crate) named_at: u64,
     /// Set once nothing is left of it on any node or in the archive.
     pub(crate) done: Option<DonePortion>,
+    /// See [`DoneErasures::assumes_no_archive`].
+    pub(crate) assumes_no_archive: bool,
 }
 
 impl GroupStore {
@@ -165,8 +167,7 @@ impl GroupStore {
         }
         log.lack_until(restored.forgotten_ms);
         let upto_index = if must_wait { 0 } else { at.index };
-        let erasures =
-            log.finish(at.index, &ErasuresDone { upto_index, at_ms: restored.now_ms, left_with: Vec::new() });
+        let erasures = log.finish(at.index, &ErasuresDone::new(upto_index, restored.now_ms));
         self.may_have_erased.store(log.has_records(), Ordering::Relaxed);
         self.end_entry(&mut state, at);
         Ok(Outcome::ErasuresDone { erasures })
@@ -245,8 +246,10 @@ impl GroupStore {
             record.named_ms = again.named_ms;
             record.is_archived |= again.is_archived;
         }
-        let done = self.lock_readable()?.erasures.done().portion_of(named_at).cloned();
-        Ok(Some(KnownErasure { record, named_at, done }))
+        let all_done = self.done_erasures()?;
+        let done = all_done.portion_of(named_at).cloned();
+        let assumes_no_archive = all_done.assumes_no_archive(index) || all_done.assumes_no_archive(named_at);
+        Ok(Some(KnownErasure { record, named_at, done, assumes_no_archive }))
     }
 
     /// The newest entry that wrote erased data to the log again: the conversation's id, or the redacted

@@ -117,10 +117,7 @@ mod tests {
             }
             match step {
                 5..8 => log.push(command(Action::Erase)),
-                8 => log.push(
-                    ErasuresDone { upto_index: log.len() as u64 / 2, at_ms: 1, left_with: Vec::new() }
-                        .encode(),
-                ),
+                8 => log.push(ErasuresDone::new(log.len() as u64 / 2, 1).encode()),
                 _ => {}
             }
         }

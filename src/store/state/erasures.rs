@@ -141,6 +141,12 @@ impl ErasureLog {
         finished as u32
     }
 
+    /// See [`DoneErasures::declare_archive_absent`].
+    pub(in crate::store) fn declare_archive_absent(&mut self, at: u64) {
+        self.done.declare_archive_absent(at);
+        self.unsaved.done = Some(self.done.clone());
+    }
+
     /// See [`DoneErasures::lack_until`]. Call [`Self::finish`] afterwards, which saves it.
     pub(in crate::store) fn lack_until(&mut self, at_ms: u64) {
         self.done.lack_until(at_ms);
@@ -251,7 +257,7 @@ mod tests {
     }
 
     fn done(upto_index: u64, at_ms: u64) -> ErasuresDone {
-        ErasuresDone { upto_index, at_ms, left_with: Vec::new() }
+        ErasuresDone::new(upto_index, at_ms)
     }
 
     #[test]

@@ -85,6 +85,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /internal/lost", &["backup"]),
     ("POST /internal/repair", &[]),
     ("POST /internal/give-up", &[]),
+    ("POST /internal/archive-absent", &[]),
     ("POST /internal/hold-upgrade", &["operator"]),
     ("POST /internal/finish-upgrade", &["operator"]),
 ];

@@ -104,6 +104,8 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
     },
     GroupCommand::Chunks(_) => Some(Step::Reply),
     GroupCommand::Overdue(_) => Some(Step::Expire),
+    // It is rejected while there is an archive, so `tests/archive/absent.rs` has its round trip.
+    GroupCommand::AbsentArchive(_) => None,
     GroupCommand::Watermarks(_)
     | GroupCommand::Trims(_)
     | GroupCommand::ErasuresDone(_)

@@ -332,7 +332,7 @@ fn a_name_that_comes_late_must_leave_the_disk_again() {
     assert_eq!(generations.store.erasures_from(erased, 2).unwrap().len(), 2);
     assert!(generations.store.shared.wipes.due_at(std::time::Duration::ZERO).is_some());
 
-    let done = |upto_index| ErasuresDone { upto_index, at_ms: 1, left_with: Vec::new() }.encode();
+    let done = |upto_index| ErasuresDone::new(upto_index, 1).encode();
     assert_eq!(generations.apply(done(erased)), Outcome::ErasuresDone { erasures: 1 });
     assert_eq!(generations.store.open_erasures().map(|open| open.from), Some(erased + 1));
     assert_eq!(generations.apply(done(erased + 3)), Outcome::ErasuresDone { erasures: 3 });

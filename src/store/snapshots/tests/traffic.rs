@@ -15,7 +15,7 @@ use crate::store::testing::id;
 pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// How many kinds of entries [`kind_of`] knows.
-pub(super) const KINDS: usize = 34;
+pub(super) const KINDS: usize = 35;
 
 /// A new kind of entry does not compile here until it has a number. [`Traffic`] must then make it.
 pub(super) fn kind_of(entry: &GroupCommand) -> usize {
@@ -27,6 +27,7 @@ pub(super) fn kind_of(entry: &GroupCommand) -> usize {
         GroupCommand::ErasuresDone(_) => return 3,
         GroupCommand::RestoredErasures(_) => return 4,
         GroupCommand::Chunks(_) => return 5,
+        GroupCommand::AbsentArchive(_) => return 34,
     };
     match action {
         Action::Put(_) => 6,
@@ -269,7 +270,11 @@ impl Traffic<'_> {
             2 => Trims::new(3, vec![Trim { id, upto_seq: EVENT_RUN, changes: None, system_seq: None }])
                 .encode(),
             3 => OverdueConversations::new(now_ms, vec![OverdueConversation { id, due_ms: now_ms }]).encode(),
-            4 => ErasuresDone { upto_index: now_ms / 2, at_ms: now_ms, left_with: Vec::new() }.encode(),
+            4 if now_ms.is_multiple_of(3) => AbsentArchive.encode(),
+            4 => {
+                let assumes_no_archive = now_ms.is_multiple_of(5);
+                ErasuresDone { assumes_no_archive, ..ErasuresDone::new(now_ms / 2, now_ms) }.encode()
+            }
             5 => {
                 let identity = now_ms.is_multiple_of(2).then(Default::default);
                 let below_version = 9 * now_ms;
