@@ -1,9 +1,7 @@
 import asyncio
 import inspect
-import itertools
 import os
 import threading
-from collections import defaultdict
 
 import pytest
 from fastpaca import AsyncConversation, AsyncReply
@@ -13,27 +11,6 @@ from support import Proxy
 # No framework may report to its maker.
 os.environ.update(LANGSMITH_TRACING="false", OPENAI_AGENTS_DISABLE_TRACING="1", PYDANTIC_AI_NO_BANNER="1")
 reduce_overhead()
-
-
-def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    """Drops most cases of the matrices with the mark `covering`, unless `SEEDS` asks for a long run."""
-    matrices = defaultdict(list)
-    for item in items:
-        if (mark := item.get_closest_marker("covering")) and "SEEDS" not in os.environ:
-            matrices[item.function, mark.args[0]].append(item)
-    for (_, size), cases in matrices.items():
-        new = {case: set(itertools.combinations(values_of(case), size)) for case in cases}
-        while any(new.values()):
-            covered = new.pop(max(new, key=lambda case: len(new[case])))
-            new = {case: combinations - covered for case, combinations in new.items()}
-        items[:] = [item for item in items if item not in new]
-
-
-def values_of(case: pytest.Function) -> list[str]:
-    """One for each `parametrize`, whose names vary together."""
-    axes = [mark.args[0] for mark in case.iter_markers("parametrize")]
-    names = [[axis] if isinstance(axis, str) else axis for axis in axes]
-    return [repr({name: case.callspec.params[name] for name in axis}) for axis in names]
 
 
 class Driven:

@@ -63,7 +63,6 @@ def tool_round(format, results, *said):
 
 @pytest.mark.parametrize("results", [["secret1"], ["secret1", "Paid."]])
 @pytest.mark.parametrize("format", ["openai-chat", "ai-sdk", "anthropic", "bedrock", "gemini"])
-@pytest.mark.covering(1)
 async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastpaca, chat, world, format, results):
     chat.append(user("Pay."))
     chat.append(tool_round(format, results, "Thanks."), format=format)
@@ -78,7 +77,6 @@ async def test_an_appended_result_that_a_guard_blocks_leaves_no_chat_stuck(fastp
 
 @pytest.mark.parametrize("follows", [None, "Well?"])
 @pytest.mark.parametrize("hook", ["processor", "in_place"])
-@pytest.mark.covering(1)
 async def test_a_mask_of_an_appended_result_outlasts_its_request(fastpaca, world, hook, follows):
     for format in ("openai-chat", "ai-sdk", "anthropic", "bedrock", "gemini"):
         chat = fastpaca.conversation(format, format, token_budget=100_000)
@@ -282,7 +280,6 @@ async def test_a_hook_that_keeps_only_the_newest_message_rewinds_no_reply_to_an_
 
 @pytest.mark.parametrize("way", ["input", "appended", "both"])
 @pytest.mark.parametrize("count", [1, 3, 4])
-@pytest.mark.covering(1)
 async def test_a_hook_that_removes_the_last_reply_takes_no_waiting_message_with_it(fastpaca, chat, count, way):
     def drop(state, runtime):
         *history, _ = state["messages"]

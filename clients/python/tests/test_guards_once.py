@@ -45,7 +45,6 @@ def shifted(text):
 @pytest.mark.parametrize("output_type", [str, int])
 @pytest.mark.parametrize("action", ["masks", "blocks", "is down"])
 @pytest.mark.parametrize("reads", ["the last part", "all"])
-@pytest.mark.covering(2)
 async def test_the_results_of_a_streams_last_response_wait_for_the_hooks(fastpaca, chat, reads, action, output_type):
     async def stream(messages, _):
         inputs.append(pydantic_ai.words(messages))
@@ -219,7 +218,6 @@ async def test_a_text_that_one_agent_has_masked_still_meets_the_next_agents_mask
 @pytest.mark.parametrize(("call", "failures"), [("k0", 1), ("k0", 3), ("k1", 3)])
 @pytest.mark.parametrize("follows", [None, "Well?"])
 @pytest.mark.parametrize(("kind", "guard"), MASKS[3:6])
-@pytest.mark.covering(2)
 async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind, guard, follows, call, failures):
     app = kind(world, guard, fastpaca, redact_guarded=True)
     app.guard = lambda text: f"<data>{text}</data>" if "Receipt" in str(text) else text
@@ -237,7 +235,6 @@ async def test_a_failed_runs_result_is_wrapped_once(fastpaca, chat, world, kind,
 @pytest.mark.parametrize("call", ["k0", "k1"])
 @pytest.mark.parametrize("remembers", ["one run", "all runs"])
 @pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
-@pytest.mark.covering(2)
 async def test_a_hook_that_replaces_repetitions_destroys_no_result_of_a_failed_run(
     fastpaca, chat, world, kind, guard, remembers, call
 ):
@@ -289,7 +286,6 @@ async def test_a_hook_that_hides_every_result_still_destroys_a_failed_runs(fastp
 
 @pytest.mark.parametrize("follows", [None, "Well?"])
 @pytest.mark.parametrize("redacts", [False, True])
-@pytest.mark.covering(1)
 async def test_a_checkpoint_keeps_the_masked_result_of_a_failed_run(fastpaca, chat, world, redacts, follows):
     def wrap(text):
         is_result = text in ("Receipt", ERASED, "<data>Receipt</data>")
@@ -377,7 +373,6 @@ class OneCallByAttribute(AgentMiddleware):
 @pytest.mark.parametrize(
     "limit", [OneCall(), OneCallByAttribute(), ModelCallLimitMiddleware(run_limit=1, exit_behavior="error")]
 )
-@pytest.mark.covering(1)
 async def test_a_langchain_limit_of_one_call_ends_only_its_own_run(fastpaca, chat, build, limit):
     shop = build(fastpaca, limit).will(calls("pay"))
     with pytest.raises((BlockedError, ModelCallLimitExceededError)):

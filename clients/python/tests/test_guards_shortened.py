@@ -36,7 +36,6 @@ def log(chat):
 @pytest.mark.parametrize("call", ["k0", "k1"])
 @pytest.mark.parametrize("is_down", [False, True])
 @pytest.mark.parametrize(("kind", "guard"), MASKS[:2] + MASKS[3:6])
-@pytest.mark.covering(2)
 async def test_a_mask_of_a_shortened_result_loses_none_of_the_rest(fastpaca, chat, world, kind, guard, is_down, call):
     def time_out():
         if world.paid() and is_down:
@@ -82,7 +81,6 @@ async def test_a_shortened_result_is_wrapped_once(fastpaca, chat, world):
 @pytest.mark.parametrize("call", ["k0", "k1"])
 @pytest.mark.parametrize("action", ["masks", "blocks"])
 @pytest.mark.parametrize("hook", ["processor", "before_model_request", "in_place"])
-@pytest.mark.covering(2)
 async def test_a_larger_window_shows_no_middle_that_a_guard_objects_to(fastpaca, chat, world, hook, action, call):
     app = PydanticAI(world, f"{hook} {action}", fastpaca, **SMALL)
     pays(world, call, middle="secret2")
@@ -98,7 +96,6 @@ async def test_a_larger_window_shows_no_middle_that_a_guard_objects_to(fastpaca,
 @pytest.mark.parametrize("call", ["k0", "k1"])
 @pytest.mark.parametrize("head", ["", "secret1"])
 @pytest.mark.parametrize("failure", ["once", "always", "skips", "is cancelled"])
-@pytest.mark.covering(2)
 async def test_a_hook_that_fails_at_a_whole_result_destroys_none_of_it(fastpaca, chat, world, failure, head, call):
     def guard(text):
         if len(text) > 20_000 and next(failures):

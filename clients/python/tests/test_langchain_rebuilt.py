@@ -55,7 +55,6 @@ def test_rebuilt_messages_are_stored_once(fastpaca, chat, hook, types, build):
 @pytest.mark.parametrize("build", [Shop, in_memory])
 @pytest.mark.parametrize("fails", [False, True])
 @pytest.mark.parametrize(("types", "last"), [("tool", 0), ("tool human ai", 0), ("tool human ai", 3)])
-@pytest.mark.covering(2)
 def test_a_rebuilt_result_is_edited(fastpaca, types, last, fails, build):
     shop = build(fastpaca, rebuilding("before_model", types, last))
     shop.ask("Hello.")
@@ -142,7 +141,6 @@ def test_an_edit_of_the_state_keeps_what_others_have_appended_and_can_be_undone(
 
 @pytest.mark.parametrize("way", ["ask", "ask without input", "reply", "reply without input"])
 @pytest.mark.parametrize("changed", ["One.", "Rude."])
-@pytest.mark.covering(1)
 def test_a_hook_that_edits_an_earlier_message_takes_no_waiting_one_with_it(fastpaca, chat, changed, way):
     def soften(state, runtime):
         return {"messages": [x.model_copy(update={"content": "***"}) for x in state["messages"] if x.text in words]}

@@ -221,7 +221,6 @@ INPUTS = {
 
 @pytest.mark.parametrize("durability", ["async", "exit"])
 @pytest.mark.parametrize("form", INPUTS)
-@pytest.mark.covering(1)
 def test_a_redaction_reaches_every_checkpoint(fastpaca, form, durability):
     shop = Agent(fastpaca, padding=f" {SECRET}")
     call = {"id": "c0", "name": "pay", "args": f'{{"note": "{SECRET}"}}', "index": 0}
