@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from datetime import datetime
+from datetime import datetime, tzinfo
 from typing import Any, Literal, TypedDict
 
 Json = dict[str, Any]
@@ -69,7 +69,9 @@ class OwnerOption(TypedDict, total=False):
 
 
 class ConversationOptions(ChatOptions, OwnerOption, total=False):
-    pass
+    time_zone: str | tzinfo | None
+    """The user's time zone, such as `"Europe/Berlin"`. The model then reads when each new user message was sent, in a
+    line that no page shows. An unknown zone raises `ValueError`. By default, the model reads no times."""
 
 
 class PutOptions(Settings, total=False):

@@ -1,0 +1,90 @@
+"""The option `time_zone`: dates user messages, so that the model knows when each one was sent.
+
+A *timed* message has a `created_at` with the user's UTC offset, and the flag `metadata.window.timed`. The model reads
+a line such as `[Sent Friday 2027-03-26 10:00 +01:00]` before the message. That line is never stored. The server writes
+it into requests, and adapters write it into their framework's messages, so both must use the same wording.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime, timedelta, timezone, tzinfo
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from .._types import Json
+from .messages import has_result, with_metadata
+
+# `strftime` would use the language of the process's locale.
+WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
+LINE = re.compile(r"\[Sent \w+day \d{4}-\d\d-\d\d ")
+# Python 3.10's `fromisoformat` reads only a few of the ISO 8601 forms that the server accepts.
+ISO_DATE = re.compile(
+    r"""(?P<year>\d{4}) -? (?P<month>\d\d) -? (?P<day>\d\d)
+    ( [T ] (?P<hour>\d\d) (:? (?P<minute>\d\d) [\d:.,]*)?
+      ( Z | (?P<sign>[+-]) (?P<offset_hours>\d\d) (:? (?P<offset_minutes>\d\d) [\d:]*)? )?
+    )?
+    ( \[ .* \] )?""",
+    re.VERBOSE | re.IGNORECASE,
+)
+EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+# The server reads a larger Unix time as milliseconds.
+UNIX_SECONDS_MAX = 10**11
+
+
+def zone_of(time_zone: str | tzinfo | None) -> tzinfo | None:
+    """Validates the option `time_zone`. Raises `ValueError` for an unknown zone, and returns `None` for `None`."""
+    if time_zone is None or isinstance(time_zone, tzinfo):
+        return time_zone
+    try:
+        return ZoneInfo(time_zone)
+    except (ZoneInfoNotFoundError, ValueError, TypeError, OSError):
+        raise ValueError(f"unknown time_zone {time_zone!r:.80}: use an IANA name such as 'Europe/Berlin'") from None
+
+
+def timed(message: Json, zone: tzinfo | None) -> Json:
+    """Returns a copy of a user message with the current time and the flag. Its own date or flag takes precedence.
+
+    Returns other messages unchanged, and all messages if there is no zone.
+    """
+    if zone is None or not is_from_user(message):
+        return message
+    date = message.get("created_at")
+    if date is None:
+        date = datetime.now(zone).replace(microsecond=0)
+    if isinstance(date, datetime):
+        date = date.astimezone(zone).isoformat()
+    window = (message.get("metadata") or {}).get("window") or {}
+    return with_metadata(message, window={"timed": True, **window}) | {"created_at": date}
+
+
+def is_from_user(message: Json) -> bool:
+    """Whether a person wrote a message. Several formats give tool results the role `user`, and Gemini may omit it."""
+    role = message.get("role")
+    has_user_role = str(role).lower() in ("user", "human") if role else "parts" in message
+    return has_user_role and not has_result(message)
+
+
+def line_of(event: Json) -> str | None:
+    """Returns the line that the model reads before a stored message, or `None` if the message is not timed."""
+    window = (event.get("metadata") or {}).get("window")
+    is_timed = isinstance(window, dict) and window.get("timed") is True
+    if not is_timed or event.get("role") != "user":
+        return None
+    try:
+        date = parse_date(event.get("created_at"))
+    except (ValueError, OverflowError):
+        return None
+    offset = f"{date:%z}"
+    return f"[Sent {WEEKDAYS[date.weekday()]} {date.date()} {date:%H:%M} {offset[:3]}:{offset[3:]}]"
+
+
+def parse_date(value: object) -> datetime:
+    """Reads a `created_at` to the minute, and keeps its offset. A date without an offset is in UTC."""
+    if isinstance(value, int | float) and not isinstance(value, bool):
+        return EPOCH + timedelta(seconds=value / 1000 if value > UNIX_SECONDS_MAX else value)
+    if not isinstance(value, str) or value.isdigit() or not (found := ISO_DATE.fullmatch(value)):
+        raise ValueError(f"{value!r:.80} is not a date")
+    fields = found.groupdict(default="0")
+    offset = timedelta(hours=int(fields["offset_hours"]), minutes=int(fields["offset_minutes"]))
+    year, month, day, hour, minute = (int(fields[name]) for name in ("year", "month", "day", "hour", "minute"))
+    return datetime(year, month, day, hour, minute, tzinfo=timezone(-offset if fields["sign"] == "-" else offset))
