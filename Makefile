@@ -46,7 +46,7 @@ chaos: ## Run clients and operators under overlapping faults, with new seeds for
 	$(if $(SERVER),,.ci/check/tests --no-run --test=cli)
 	python3 tests/chaos $(or $(SERVER),target/debug/fastpaca) $(or $(SEED),--search 600)
 
-soak: tools ## The long fault suite: 30 cycles of every fault, half an hour of chaos tests, and an upgrade of the last release and back.
+soak: tools ## The long fault suite: 30 cycles of every fault, half an hour of chaos tests, many seeds of the packages, and an upgrade of the last release and back.
 	.ci/check/soak
 
 tools: ## As root on Debian, install the programs that the tests call, such as Postgres and Chromium.
@@ -88,7 +88,7 @@ test-provider: ## Run a few chats against a real model, which its provider bills
 	.ci/check/provider $(or $(SERVER),target/debug/fastpaca) '$(MODEL)' $(OPTIONS)
 
 site: ## Build the documentation site in target/site/html. SITE_URL=URL says where it will be served.
-	PATH=$$(.ci/install/npm-packages) && "$$(.ci/install/python-packages docs/site/requirements.txt site-python)" docs/site/build.py $(or $(SITE_URL),http://localhost:8000/)
+	"$$(.ci/install/python-packages docs/site/requirements.txt site-python)" docs/site/build.py $(or $(SITE_URL),http://localhost:8000/)
 
 drill: ## Three containers under load: kill, cut off, replace, restart. Nothing may be lost. Needs root, Docker, debootstrap, python3.
 	docker/test/drill

@@ -1,7 +1,8 @@
-// Prints the reference of the package in Markdown, from its signatures and comments. `make site` runs it.
+// Prints the reference of the package in Markdown, from its signatures and comments. `.ci/check/references` runs it.
+// Fails if a public option has no comment.
 
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { join, relative } from "node:path";
 import { SyntaxKind } from "typescript/ast";
 import { API, SignatureKind, SymbolFlags, TypeFormatFlags } from "typescript/sync";
 
@@ -13,9 +14,12 @@ const program = api.createProgram(Object.values(exports).map(sourceOf), { strict
 const { checker } = program.getProject();
 
 const HIDDEN = [SyntaxKind.PrivateKeyword, SyntaxKind.ProtectedKeyword];
+const OPTION_KINDS = [SyntaxKind.PropertySignature, SyntaxKind.MethodSignature];
 const isHidden = (node) => node.modifiers?.some(({ kind }) => HIDDEN.includes(kind)) || isInternal(node);
 const isInternal = (node) => node.jsDoc?.some((comment) => comment.getText().includes("@internal"));
 const isOwn = ({ path }) => !path.includes("node_modules");
+const isValue = ({ flags }) => Boolean(flags & SymbolFlags.Value);
+const byName = (a, b) => a.name.localeCompare(b.name, "en");
 
 /** Includes the members that the type inherits, unless they are from another package. */
 function membersOf(symbol) {
@@ -25,32 +29,84 @@ function membersOf(symbol) {
     .filter(({ declarations }) => !declarations.some((node) => isHidden(node.resolve())));
 }
 
-function signaturesOf(symbol, kind) {
+function signaturesOf(symbol, kind = SignatureKind.Call) {
   return checker
     .getSignaturesOfType(checker.getTypeOfSymbol(symbol), kind)
-    .filter(({ declaration }) => declaration && !isHidden(declaration.resolve()))
-    .map((signature) => checker.signatureToString(signature, undefined, TypeFormatFlags.NoTruncation))
-    .map((signature) => signature.replace(/^(new )?/, `$1${symbol.name}`).replaceAll(" | undefined", ""))
-    .join("\n");
+    .filter(({ declaration }) => declaration && !isHidden(declaration.resolve()));
 }
 
-/** As it is written in the source. */
+/** Returns the properties of a parameter's type that this package declares. An instance of a class has no options. */
+function optionsOf(type) {
+  if (type.isUnionType()) return type.getTypes().flatMap(optionsOf);
+  const isOption = (node) => isOwn(node) && OPTION_KINDS.includes(node.resolve().kind) && !isHidden(node.resolve());
+  return checker.getPropertiesOfType(type).filter(({ declarations }) => declarations.some(isOption));
+}
+
+/** Returns a symbol's declaration as it is written in the source. */
 const textOf = ({ declarations }) => declarations[0].resolve().getText().replaceAll(" | undefined", "");
 const commentOf = (symbol) => checker.getDocumentationCommentOfSymbol(symbol);
+// The manual's tests would run a block that is marked `ts`.
+const codeBlock = (code) => code && ["```typescript", code, "```"].join("\n");
+const oneLine = (text) => text.trim().replace(/\s+/g, " ");
 
-function printSection(heading, code, symbol) {
-  const block = code && ["```ts", code, "```"].join("\n");
-  for (const text of [heading, block, commentOf(symbol)]) if (text) console.log(`${text}\n`);
+/** Returns the file and line of a symbol's declaration. */
+function placeOf({ declarations }) {
+  const node = declarations.find(isOwn).resolve();
+  const { fileName, text } = node.getSourceFile();
+  return `${relative(folder, fileName)}:${text.slice(0, node.end).split("\n").length}`;
+}
+
+function print(...blocks) {
+  for (const block of blocks) if (block) console.log(`\n${block}`);
+}
+
+/** Prints the tags `@param`, `@returns`, `@throws` and `@example` of a declaration. */
+function printTags(node) {
+  const comment = (node.jsDoc?.[0].getText() ?? "").replace(/^\/\*\* ?|\s*\*\/$|^ *\* ?/gm, "");
+  for (const tag of comment.split(/^@/m).slice(1)) {
+    const [, name, text] = /^(\w+)\s*(.*)/s.exec(tag.trim());
+    if (name === "param") print(oneLine(text).replace(/^\S+/, "`$&`:"));
+    if (name === "returns") print(`Returns: ${oneLine(text)}`);
+    if (name === "throws") print(`Throws: ${oneLine(text)}`);
+    if (name === "example") print(codeBlock(text.replace(/^```\w*$/gm, "").trim()));
+  }
+}
+
+/** Lists the options of a function, except those of an exported interface, which has its own section. */
+function printOptions(signatures) {
+  const entries = new Set();
+  for (const parameter of signatures.flatMap((signature) => signature.getParameters())) {
+    const type = checker.getNonNullableType(checker.getTypeOfSymbol(parameter));
+    const hasSection = exportedNames.has(type.getSymbol()?.name);
+    for (const option of optionsOf(type)) {
+      const comment = commentOf(option);
+      if (!comment) undescribed.add(`${placeOf(option)}: ${option.name}`);
+      if (!hasSection) entries.add(`- \`${option.name}\`: ${oneLine(comment)}`);
+    }
+  }
+  print([...entries].join("\n"));
+}
+
+function printFunction(heading, symbol, signatures) {
+  const lines = signatures
+    .map((signature) => checker.signatureToString(signature, undefined, TypeFormatFlags.NoTruncation))
+    .map((signature) => signature.replace(/^(new )?/, `$1${symbol.name}`).replaceAll(" | undefined", ""));
+  print(heading, codeBlock(lines.join("\n")), commentOf(symbol));
+  for (const { declaration } of signatures) printTags(declaration.resolve());
+  printOptions(signatures);
 }
 
 function printClass(symbol) {
-  printSection(`### ${symbol.name}`, signaturesOf(symbol, SignatureKind.Construct), symbol);
-  const [constructor] = checker.getSignaturesOfType(checker.getTypeOfSymbol(symbol), SignatureKind.Construct);
-  const comment = constructor?.declaration?.resolve().jsDoc?.[0].getText() ?? "";
-  for (const [, name, text] of comment.matchAll(/@param (\S+) (.*)/g)) console.log(`\`${name}\`: ${text}\n`);
-  for (const member of membersOf(symbol).toSorted((a, b) => a.name.localeCompare(b.name))) {
-    const type = () => `${member.name}: ${checker.typeToString(checker.getTypeOfSymbol(member))}`;
-    printSection(`#### ${symbol.name}.${member.name}`, signaturesOf(member, SignatureKind.Call) || type(), member);
+  printFunction(`### ${symbol.name}`, symbol, signaturesOf(symbol, SignatureKind.Construct));
+  for (const member of membersOf(symbol).toSorted(byName)) {
+    const heading = `#### ${symbol.name}.${member.name}`;
+    const signatures = signaturesOf(member);
+    if (signatures.length > 0) {
+      printFunction(heading, member, signatures);
+    } else {
+      const type = checker.typeToString(checker.getTypeOfSymbol(member));
+      print(heading, codeBlock(`${member.name}: ${type}`), commentOf(member));
+    }
   }
 }
 
@@ -59,21 +115,30 @@ function printInterface(symbol) {
     ...(commentOf(member).match(/.+/g) ?? []).map((line) => `// ${line}`),
     textOf(member),
   ]);
-  printSection(`### ${symbol.name}`, lines.join("\n"), symbol);
+  print(`### ${symbol.name}`, commentOf(symbol), codeBlock(lines.join("\n")));
 }
 
-const isValue = ({ flags }) => Boolean(flags & SymbolFlags.Value);
-for (const [entry, files] of Object.entries(exports)) {
-  console.log(`## fastpaca${entry.slice(1)}\n`);
-  const symbols = checker
+/** Returns the exports of one entry point: first the classes and functions, then the types. */
+function exportsOf(files) {
+  return checker
     .getExportsOfModule(checker.getSymbolOfSourceFile(sourceOf(files)))
     .map((symbol) => (symbol.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(symbol) : symbol))
-    .toSorted((a, b) => isValue(b) - isValue(a) || a.name.localeCompare(b.name));
-  for (const symbol of symbols) {
+    .toSorted((a, b) => isValue(b) - isValue(a) || byName(a, b));
+}
+
+const exportedNames = new Set(Object.values(exports).flatMap((files) => exportsOf(files).map(({ name }) => name)));
+const undescribed = new Set();
+for (const [entry, files] of Object.entries(exports)) {
+  print(`## fastpaca${entry.slice(1)}`);
+  for (const symbol of exportsOf(files)) {
     if (symbol.flags & SymbolFlags.Class) printClass(symbol);
     else if (symbol.flags & SymbolFlags.Interface) printInterface(symbol);
-    else if (isValue(symbol)) printSection(`### ${symbol.name}`, signaturesOf(symbol, SignatureKind.Call), symbol);
-    else printSection(`### ${symbol.name}`, textOf(symbol), symbol);
+    else if (isValue(symbol)) printFunction(`### ${symbol.name}`, symbol, signaturesOf(symbol));
+    else print(`### ${symbol.name}`, codeBlock(textOf(symbol)), commentOf(symbol));
   }
 }
 api.close();
+if (undescribed.size > 0) {
+  console.error(["These options of the TypeScript package need a comment:", ...[...undescribed].sort()].join("\n  "));
+  process.exitCode = 1;
+}

@@ -1,8 +1,12 @@
-"""Prints the reference of the Python package in Markdown, from its signatures and docstrings."""
+"""Prints the reference of the Python package in Markdown, from its signatures and docstrings.
+
+Fails if a public option has no description. An option is a parameter that has a default or is keyword-only, which needs
+an entry under `Args:`, or a key of `**options`, which needs a docstring below it.
+"""
 
 import re
+import sys
 from collections.abc import Iterator
-from itertools import takewhile
 from pathlib import Path
 
 import griffe
@@ -13,13 +17,16 @@ Kind = griffe.ParameterKind
 STARS = {Kind.var_positional: "*", Kind.var_keyword: "**"}
 LINE_MAX = 85
 
+# The full names of the options that have no description.
+undescribed: set[str] = set()
+
 
 def resolved(item: griffe.Object | griffe.Alias) -> griffe.Object:
     return item.final_target if isinstance(item, griffe.Alias) else item
 
 
 def members(owner: griffe.Class) -> dict[str, griffe.Object]:
-    """Those of base classes first."""
+    """The members of a class, beginning with the inherited ones."""
     return {name: resolved(item) for each in [*reversed(owner.mro()), owner] for name, item in each.members.items()}
 
 
@@ -27,35 +34,60 @@ def is_typed_dict(item: griffe.Class) -> bool:
     return any(str(base) == "TypedDict" for each in [item, *item.mro()] for base in each.bases)
 
 
-def keys(typed_dict: griffe.Class, suffix: str = "") -> Iterator[str]:
-    """Each key with its type, after the comment that stands above it in the source."""
+def code_block(code: str) -> str:
+    # The manual's tests would run a block that is marked `python`.
+    return f"```py\n{code}\n```"
+
+
+def entry(term: str, description: str) -> str:
+    return f"- {term}: {' '.join(description.split())}"
+
+
+def key_entries(typed_dict: griffe.Class) -> Iterator[str]:
     for name, key in members(typed_dict).items():
-        assert isinstance(key, griffe.Attribute) and key.lineno
-        above = (line.strip() for line in reversed(key.module.lines[: key.lineno - 1]))
-        yield from reversed(list(takewhile(lambda line: line.startswith("#"), above)))
-        yield f"{name}: {key.annotation}{suffix}"
+        assert isinstance(key, griffe.Attribute)
+        if key.docstring and key.docstring.value:
+            yield entry(f"`{name}` (`{key.annotation}`)", key.docstring.value)
+        else:
+            undescribed.add(key.path)
+
+
+def unpacked(function: griffe.Function, parameter: griffe.Parameter) -> griffe.Class | None:
+    """The class `Options`, if the parameter is `**options: Unpack[Options]`."""
+    annotation = parameter.annotation
+    if not (isinstance(annotation, griffe.ExprSubscript) and annotation.canonical_name == "Unpack"):
+        return None
+    assert isinstance(annotation.slice, griffe.Expr)
+    options = resolved(function.modules_collection[annotation.slice.canonical_path])
+    assert isinstance(options, griffe.Class)
+    return options
+
+
+def parameter_entries(function: griffe.Function, descriptions: dict[str, str]) -> Iterator[str]:
+    for each in function.parameters:
+        is_option = each.default is not None or each.kind is Kind.keyword_only
+        if options := unpacked(function, each):
+            yield from key_entries(options)
+        elif description := descriptions.get(each.name):
+            yield entry(f"`{each.name}`", description)
+        elif is_option and each.kind not in STARS:
+            undescribed.add(f"{function.path}({each.name})")
 
 
 def parameters(function: griffe.Function) -> Iterator[str]:
-    """`**options: Unpack[Options]` is spelled out as keyword arguments."""
     has_star = False
     for each in function.parameters:
         if each.name in ("self", "cls"):
             continue
-        annotation = each.annotation
-        options = None
-        if isinstance(annotation, griffe.ExprSubscript) and annotation.canonical_name == "Unpack":
-            assert isinstance(annotation.slice, griffe.Expr)
-            options = resolved(function.modules_collection[annotation.slice.canonical_path])
-        if not has_star and (options or each.kind is Kind.keyword_only):
+        if each.kind is Kind.keyword_only and not has_star:
             yield "*,"
-        has_star |= bool(options) or each.kind in (Kind.keyword_only, Kind.var_positional)
-        if isinstance(options, griffe.Class):
-            yield from keys(options, " = ...,")
+        has_star |= each.kind in (Kind.keyword_only, Kind.var_positional)
+        if unpacked(function, each):
+            yield f"**{each.name},"
         elif each.kind in STARS:
-            yield f"{STARS[each.kind]}{each.name}: {annotation},"
+            yield f"{STARS[each.kind]}{each.name}: {each.annotation},"
         else:
-            yield f"{each.name}: {annotation}{f' = {each.default}' if each.default else ''},"
+            yield f"{each.name}: {each.annotation}{f' = {each.default}' if each.default else ''},"
 
 
 def signature(name: str, function: griffe.Function) -> str:
@@ -63,14 +95,38 @@ def signature(name: str, function: griffe.Function) -> str:
     result = "" if function.name == "__init__" else f" -> {function.returns}"
     start = f"async {name}(" if "async" in function.labels else f"{name}("
     short = f"{start}{' '.join(lines).rstrip(',')}){result}"
-    if len(short) <= LINE_MAX and "#" not in short:
+    if len(short) <= LINE_MAX:
         return short
     return "\n".join([start, *(f"    {line}" for line in lines), f"){result}"])
 
 
+def paragraph(part: griffe.DocstringSection) -> str:
+    """Converts a part of a Google-style docstring, other than its `Args:`."""
+    match part:
+        case griffe.DocstringSectionText():
+            return part.value
+        case griffe.DocstringSectionRaises():
+            return "\n\n".join(f"Raises `{error.annotation}`: {error.description}" for error in part.value)
+        case griffe.DocstringSectionReturns():
+            return "Returns: " + " ".join(result.description for result in part.value)
+        case griffe.DocstringSectionAdmonition(title="Example"):
+            return code_block(part.value.description)
+    raise ValueError(f"the reference cannot show this part of a docstring: {part.as_dict()}")
+
+
 def section(heading: str, code: str, *documented: griffe.Object) -> str:
-    texts = [item.docstring.value for item in documented if item.docstring]
-    return "\n\n".join([heading, *([f"```py\n{code}\n```"] if code else []), *texts])
+    """The heading, the code, the docstrings, and the parameters if the last of `documented` is a function."""
+    blocks = [heading, code and code_block(code)]
+    descriptions: dict[str, str] = {}
+    for docstring in filter(None, (item.docstring for item in documented)):
+        for part in docstring.parse("google", warnings=False):
+            if isinstance(part, griffe.DocstringSectionParameters):
+                descriptions |= {each.name.lstrip("*"): each.description for each in part.value}
+            else:
+                blocks.append(paragraph(part))
+    if isinstance(function := documented[-1], griffe.Function):
+        blocks.append("\n".join(parameter_entries(function, descriptions)))
+    return "\n\n".join(filter(None, blocks))
 
 
 def class_sections(item: griffe.Class, twin: griffe.Class | None, *, is_adapter: bool) -> Iterator[str]:
@@ -102,7 +158,7 @@ def module_sections(module: griffe.Module) -> Iterator[str]:
         if name.startswith("Async"):
             continue
         if isinstance(item, griffe.Class) and is_typed_dict(item):
-            types.append(section(f"### {name}", "\n".join(keys(item)), item))
+            types.append(section(f"### {name}", "", item) + "\n\n" + "\n".join(key_entries(item)))
         elif isinstance(item, griffe.Class):
             twin = exports.get(f"Async{name}")
             yield from class_sections(
@@ -119,4 +175,7 @@ if __name__ == "__main__":
     package = griffe.load("fastpaca", search_paths=[SOURCE], allow_inspection=False)
     for module in [package, *(package[name] for name in ADAPTERS)]:
         assert isinstance(module, griffe.Module)
-        print(*module_sections(module), sep="\n\n", end="\n\n")
+        for text in module_sections(module):
+            print(f"\n{text}")
+    if undescribed:
+        sys.exit("\n  ".join(["These options of the Python package need a description:", *sorted(undescribed)]))
