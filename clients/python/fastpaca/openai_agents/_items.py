@@ -245,11 +245,16 @@ def without_stale_ids(found: Found, next_seq: int | None = 1) -> Found:
     """OpenAI rejects an item's ID without the reasoning that has led to it, and reasoning without its item.
 
     So from a gap in the log to the next reasoning, a response loses its IDs, and the reasoning right before them.
+
+    A copied or imported response, which has a `created_at`, may have lost its reasoning without leaving a gap. So the
+    start of such a response counts as a gap too.
     """
     kept: Found = []
     is_stale = False
     for event, item in found:
         follows = event and event["seq"] == next_seq
+        if event and "created_at" in event and not (kept and is_models(kept[-1][1])):
+            follows = False
         next_seq = event["seq"] + 1 if event and "to_seq" not in event else None
         is_stale = (is_stale or not follows) and is_models(item) and item.get("type") != "reasoning"
         while is_stale and kept and has_own_id(*kept[-1], "rs_"):
