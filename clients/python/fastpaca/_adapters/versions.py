@@ -11,6 +11,7 @@ import asyncio
 import contextvars
 import functools
 import importlib.metadata
+import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -32,22 +33,33 @@ def installed(package: str) -> str:
     try:
         return importlib.metadata.version(package)
     except importlib.metadata.PackageNotFoundError:
-        return "(no version)"
+        return "(not installed)"
+
+
+def release(version: str) -> list[int]:
+    """Returns the numbers of a version, for comparisons. A missing package has none, so it counts as too old."""
+    return [int(number) for number in re.findall(r"\d+", version)[:3]]
 
 
 def unsupported(packages: Sequence[str], cause: object) -> str:
+    """Returns an error message that names the installed versions, the cause, and the versions to install."""
     found = ", ".join(f"{package} {installed(package)}" for package in packages)
+    problem = f"Fastpaca's adapter does not work with {found}: {cause}."
+    too_old = [package for package in packages if release(installed(package)) < release(TESTED[package][0])]
+    if too_old:
+        required = " ".join(f"'{package}>={TESTED[package][0]}'" for package in too_old)
+        return f"{problem} Install {required}"
     working = " ".join(f"'{package}>={TESTED[package][0]},<={TESTED[package][1]}'" for package in packages)
-    return f"Fastpaca's adapter does not work with {found}: {cause}. Upgrade fastpaca, or install {working}"
+    return f"{problem} Upgrade fastpaca, or install {working}"
 
 
 @contextmanager
 def importing(packages: Sequence[str]) -> Iterator[None]:
-    """Names the versions that work if a private name has moved."""
+    """Surrounds the imports of a framework, and adds the versions to install to an `ImportError`."""
     try:
         yield
     except ImportError as error:
-        raise ImportError(unsupported(packages, error)) from error
+        raise type(error)(unsupported(packages, error), name=error.name) from error
 
 
 def assume(holds: object, assumption: str) -> None:

@@ -13,6 +13,10 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
+# Imported first: if the framework is missing or too old, this module names the version to install.
+from . import _framework
+
+# isort: split
 from langchain_core.messages import BaseMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import (
@@ -36,7 +40,6 @@ from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
-from . import _framework
 from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint
 from ._thread import Place, Thread, config_of
 

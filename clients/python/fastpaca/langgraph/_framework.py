@@ -6,16 +6,6 @@ import secrets
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
-from langchain_core.runnables import RunnableConfig
-from langgraph.checkpoint.base import Checkpoint
-from langgraph.checkpoint.memory import InMemorySaver
-from langgraph.checkpoint.serde import types
-from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
-from langgraph.graph import START, StateGraph
-from langgraph.types import interrupt
-from langsmith import tracing_context
-
 from .._adapters.versions import assume, importing, verify
 
 __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry", "TranscriptRef", "TranscriptWrite"]
@@ -23,9 +13,18 @@ __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry
 PACKAGES = ("langgraph", "langgraph-checkpoint")
 
 with importing(PACKAGES):
+    from langchain_core.runnables import RunnableConfig
     from langgraph.channels.delta import DeltaChannel
+    from langgraph.checkpoint.base import Checkpoint
+    from langgraph.checkpoint.memory import InMemorySaver
+    from langgraph.checkpoint.serde import types
+    from langgraph.checkpoint.serde.base import SerializerProtocol
+    from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
     from langgraph.checkpoint.serde.types import ERROR, INTERRUPT
     from langgraph.checkpoint.serde.types import _DeltaSnapshot as DeltaSnapshot
+    from langgraph.graph import START, StateGraph
+    from langgraph.types import interrupt
+    from langsmith import tracing_context
 
     if TYPE_CHECKING or any("Transcript" in name for name in vars(types)):
         from langgraph.checkpoint.serde.types import _Transcript as Transcript

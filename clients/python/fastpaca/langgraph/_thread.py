@@ -17,7 +17,6 @@ from langgraph.checkpoint.base import (
     CheckpointTuple,
     DeltaChannelHistory,
     PendingWrite,
-    writes_sort_key,
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
@@ -109,7 +108,8 @@ class Saved:
             task = node.detail.task_id
             for (index, channel), value in zip(node.detail.targets, node.children, strict=True):
                 if index < 0 or (task, index) not in writes:
-                    writes[task, index] = writes_sort_key(node.detail.task_path, task, index), channel, value
+                    writes[task, index] = (node.detail.task_path, task, index), channel, value
+        # LangGraph applies the writes of a step in this order: by the task's path, its ID and the write's index.
         return [(order[1], channel, value) for order, channel, value in sorted(writes.values(), key=lambda w: w[0])]
 
     def pruned(self, channels: Collection[str]) -> dict[str, Node]:

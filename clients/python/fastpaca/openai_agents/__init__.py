@@ -13,6 +13,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
+# Imported first: if the framework is missing or too old, this module names the version to install.
+from . import _framework
+
+# isort: split
 from agents import (
     Agent,
     FunctionTool,
@@ -43,7 +47,6 @@ from .._recall import other_chats, this_chat
 from .._reply import AsyncReply
 from .._runtime import Work
 from .._types import ConversationOptions, Json, ReplyOptions
-from . import _framework
 from . import _items as convert
 from ._input import Input
 from ._log import SessionLog, saving

@@ -5,12 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, cast
 
-import agents
-from agents import Agent, FunctionTool, Handoff, ItemHelpers, RunContextWrapper, RunHooks, RunState
-from agents.run import CallModelData, ModelInputData
-from agents.tool_context import ToolContext
-from openai.types.responses import ResponseFunctionToolCall
-
 from .._adapters.versions import assume, importing, verify
 from .._types import Json
 
@@ -19,9 +13,14 @@ __all__ = ["await_session_mutation", "get_handoffs", "get_output_schema"]
 PACKAGES = ("openai-agents",)
 
 with importing(PACKAGES):
+    import agents
+    from agents import Agent, FunctionTool, Handoff, ItemHelpers, RunContextWrapper, RunHooks, RunState
     from agents.memory.session import await_session_mutation
+    from agents.run import CallModelData, ModelInputData
     from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
     from agents.run_internal.turn_preparation import get_handoffs, get_output_schema
+    from agents.tool_context import ToolContext
+    from openai.types.responses import ResponseFunctionToolCall
 
 # All hooks of a run, including those that are newer than this package.
 HOOKS = [name for name in dir(RunHooks()) if name.startswith("on_")]

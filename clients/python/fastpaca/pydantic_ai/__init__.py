@@ -12,6 +12,10 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypedDict, cast
 
+# Imported first: if the framework is missing or too old, this module names the version to install.
+from . import _framework
+
+# isort: split
 from pydantic_ai import (
     AgentRunResult,
     AgentRunResultEvent,
@@ -37,7 +41,6 @@ from .._endpoints import OMITTED
 from .._recall import other_chats, this_chat
 from .._runtime import Work, resolved
 from .._types import ChatOptions, ConversationOptions, OwnerOption, ReplyOptions
-from . import _framework
 from ._hooks import RunHistory, Setup, lacks_input, run_key
 from ._messages import FRAMEWORK, to_messages
 from ._turn import since
