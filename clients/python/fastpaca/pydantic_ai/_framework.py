@@ -9,26 +9,25 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import Any
 
-from pydantic_ai import Agent, RetryModelRequest, RunContext, Tool, ToolDefinition, UserPromptNode
-from pydantic_ai import messages as m
-from pydantic_ai.capabilities import (
-    AbstractCapability,
-    CapabilityOrdering,
-    CombinedCapability,
-    Hooks,
-    ProcessHistory,
-    WrapModelRequestHandler,
-    WrapperCapability,
-)
-from pydantic_ai.models import ModelRequestContext
-from pydantic_ai.models.function import FunctionModel
-
 from .._adapters.versions import assume, importing, unsupported, verify
 
 PACKAGES = ("pydantic-ai-slim",)
 
 with importing(PACKAGES):
+    from pydantic_ai import Agent, RetryModelRequest, RunContext, Tool, ToolDefinition, UserPromptNode
+    from pydantic_ai import messages as m
     from pydantic_ai._tool_execution import build_tool_return_part, tool_user_parts
+    from pydantic_ai.capabilities import (
+        AbstractCapability,
+        CapabilityOrdering,
+        CombinedCapability,
+        Hooks,
+        ProcessHistory,
+        WrapModelRequestHandler,
+        WrapperCapability,
+    )
+    from pydantic_ai.models import ModelRequestContext
+    from pydantic_ai.models.function import FunctionModel
 
 # The result that Pydantic AI gives to the call of an output tool.
 FINAL_RESULT = "Final result processed."
@@ -118,10 +117,18 @@ def guards_of(ctx: RunContext[Any]) -> list[AbstractCapability[Any]]:
 
 
 def wraps_run(capability: AbstractCapability[Any]) -> bool:
-    hook: object = type(capability).wrap_run
-    if isinstance(capability, Hooks) and hook is Hooks.wrap_run:
-        return bool(capability._get("wrap_run"))
-    return hook not in (AbstractCapability.wrap_run, WrapperCapability.wrap_run)
+    return has_hook(capability, "wrap_run")
+
+
+def has_hooks_before_tools(ctx: RunContext[Any]) -> bool:
+    return any(has_hook(each, name) for each in guards_of(ctx) for name in ("wrap_tool_execute", "before_tool_execute"))
+
+
+def has_hook(capability: AbstractCapability[Any], name: str) -> bool:
+    hook = getattr(type(capability), name)
+    if isinstance(capability, Hooks) and hook is getattr(Hooks, name):
+        return bool(capability._get(name))
+    return hook not in (getattr(AbstractCapability, name), getattr(WrapperCapability, name))
 
 
 def source_of(error: BaseException) -> Source:

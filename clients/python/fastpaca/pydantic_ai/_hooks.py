@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar
@@ -31,6 +31,7 @@ from pydantic_ai.capabilities import (
     WrapToolExecuteHandler,
 )
 from pydantic_ai.models import ModelRequestContext
+from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from .._adapters import Chat, Run, Store, guards
 from .._adapters.cancellation import to_the_end
@@ -41,6 +42,7 @@ from .._model_call.recovery import Recovery
 from .._recall import other_chats
 from .._recall.excerpts import bypassing
 from .._runtime import Work, setting
+from .._types import Json
 from . import _framework as framework
 from ._call import describe, enable_cache, places
 from ._framework import Source
@@ -88,6 +90,17 @@ class Outgoing(NamedTuple):
     # The parts of that message, and copies of all parts, before the hooks have run.
     last_parts: list[object]
     parts: list[object]
+
+
+@dataclass
+class CheckedToolset(WrapperToolset[Any]):
+    """Calls `check` right before each tool starts, which is after the hooks of all capabilities."""
+
+    check: Callable[[RunContext[Any]], Awaitable[None]]
+
+    async def call_tool(self, name: str, tool_args: Json, ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
+        await self.check(ctx)
+        return await super().call_tool(name, tool_args, ctx, tool)
 
 
 class RunHistory(AbstractCapability[Any]):
@@ -333,6 +346,15 @@ class RunHistory(AbstractCapability[Any]):
         if not isinstance(result, ToolDenied):
             await self._do(self._recorder.after_tool(call, as_request(result)))
         return result
+
+    def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any] | None:
+        # Only the instance that `for_run` returns has a conversation.
+        return CheckedToolset(toolset, self._check_not_stopped) if self.chat_id else None
+
+    async def _check_not_stopped(self, ctx: RunContext[Any]) -> None:
+        """Repeats the check of `wrap_tool_execute`, because the user may stop the reply while other hooks run."""
+        if self.is_running and framework.has_hooks_before_tools(ctx):
+            await self._do(self._recorder.writer.run.check())
 
     async def after_tool_execute(self, ctx: RunContext[Any], *, call: m.ToolCallPart, result: Any, **_: Any) -> Any:
         self._returned[call.tool_call_id] = result
