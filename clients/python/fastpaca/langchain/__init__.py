@@ -11,6 +11,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import suppress
 from typing import Annotated, Any, TypeVar
 
+# Imported first: if the framework is missing or too old, this module names the version to install.
+from . import _framework
+
+# isort: split
 from langchain.agents.middleware import (
     AgentMiddleware,
     AgentState,
@@ -20,8 +24,9 @@ from langchain.agents.middleware import (
     PIIDetectionError,
 )
 from langchain.agents.middleware.types import PrivateStateAttr, hook_config
+from langchain_core.language_models import LanguageModelInput
 from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
-from langchain_core.runnables import RunnableConfig
+from langchain_core.runnables import Runnable, RunnableConfig
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.channels.untracked_value import UntrackedValue
 from langgraph.prebuilt.tool_node import ToolCallRequest
@@ -40,7 +45,7 @@ from .._http.errors import ignoring
 from .._recall import other_chats, this_chat
 from .._runtime import Work, finish
 from .._types import ConversationOptions, OwnerOption, ReplyOptions
-from . import _framework, _trials
+from . import _node, _trials
 from ._call import Call, repaired_state
 from ._framework import shown
 from ._graph import Graph, listed
@@ -54,7 +59,7 @@ __all__ = ["FastpacaMiddleware"]
 T = TypeVar("T")
 Agent = Pregel[Any, Any, Any, Any]
 START_HOOKS = ("before_agent", "abefore_agent")
-OWN_GRAPH = 'This tool needs an agent with FastpacaMiddleware. For your own graph, see "Use LangGraph" in the manual.'
+OWN_GRAPH = "This tool needs an agent with FastpacaMiddleware, or a node that calls the middleware's `invoke`."
 
 
 class State(AgentState[Any]):
@@ -107,6 +112,63 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             cls._has_own_start = True
             for name, hook in hooks.items():
                 setattr(cls, name, hook)
+
+    def invoke(
+        self,
+        model: Runnable[LanguageModelInput, AIMessage],
+        messages: LanguageModelInput,
+        config: RunnableConfig | None = None,
+        *,
+        send: LanguageModelInput | None = None,
+        save: bool = True,
+    ) -> AIMessage:
+        """Replaces `model.invoke(messages)` in a node of your own graph, or in an `@entrypoint` or a `@task`.
+
+        Stores the new messages, calls the model with the window, and stores and returns the model's reply.
+
+        ```python
+        def call_model(state):
+            return {"messages": [history.invoke(model, [system, *state["messages"]])]}
+        ```
+
+        Args:
+            model: A chat model, or the result of its `bind_tools`.
+            messages: The thread's messages. System messages are sent, but not stored.
+            config: The model's config, as for `model.invoke`. Defaults to the config of the running node.
+            send: `messages` with changes for this call only, such as retrieved context. Defaults to `messages`.
+            save: Whether to store the reply. Pass `False` if the reply may not join the state. Defaults to `True`.
+
+        Raises:
+            TypeError: `model` is another runnable, such as a chain.
+            ValueError: The run has no `thread_id`, or a parallel node uses the same conversation.
+        """
+        return finish(self._node(blocks=True).invoke(model, messages, config, send, save))
+
+    async def ainvoke(
+        self,
+        model: Runnable[LanguageModelInput, AIMessage],
+        messages: LanguageModelInput,
+        config: RunnableConfig | None = None,
+        *,
+        send: LanguageModelInput | None = None,
+        save: bool = True,
+    ) -> AIMessage:
+        """The asynchronous version of `invoke`. On Python 3.10, pass the node's `config`."""
+        return await self._node(blocks=False).invoke(model, messages, config, send, save)
+
+    def save(self, state: Any) -> None:
+        """Stores the messages that your own graph has added or changed since its last `invoke`.
+
+        Add this method as the graph's last node, or call it in a node. Otherwise the next `invoke` stores them.
+
+        Args:
+            state: The graph's state, which must contain `messages`, or a list of the thread's messages.
+        """
+        finish(self._node(blocks=True).save(state))
+
+    async def asave(self, state: Any) -> None:
+        """The asynchronous version of `save`."""
+        await self._node(blocks=False).save(state)
 
     def reply(
         self,
@@ -187,7 +249,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
         async def recall(chat: Chat, arguments: Json) -> str:
             result = await chat.recall_others(arguments, max_tokens=max_tokens)
-            if calling.get() is None:
+            if calling.get() is None and not _node.has_called_tool(chat.id):
                 sent = {"type": "tool-result", "toolName": other_chats.NAME, "output": result}
                 chat.warn_of_references([sent], OWN_GRAPH)
             return result
@@ -270,10 +332,15 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             raise ValueError("name the conversation, as in invoke(..., {'configurable': {'thread_id': 'chat-1'}})")
         return self._store.id_of(thread)
 
+    def _node(self, *, blocks: bool) -> _node.Node:
+        return _node.Node(self._id, self._hook_in, blocks)
+
     def _hook(self, state: Mapping[str, Any], runtime: Any, *, blocks: bool) -> Hook | None:
-        """`None` in a subagent."""
-        id = self._id(runtime.execution_info and runtime.execution_info.thread_id)
-        if calling.get() == id:
+        return self._hook_in(self._id(runtime.execution_info and runtime.execution_info.thread_id), state, blocks)
+
+    def _hook_in(self, id: str, state: Mapping[str, Any], blocks: bool) -> Hook | None:
+        """Prepares a step in the conversation `id`. Returns `None` in a subagent, whose messages are not stored."""
+        if calling.get() == id or _node.is_subagent(id, state["messages"]):
             return None
         checkpointer = _framework.checkpointer()
         saver = store_of(checkpointer)
@@ -288,7 +355,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         config = _framework.config()
         metadata = config.get("configurable", {}).get("conversation_metadata")
         step = Step(self._chat_of(config), Graph(id, state, bool(checkpointer), before_hooks), metadata)
-        return Hook(self._store, step, state, blocks)
+        return Hook(self._store, step, state, blocks, _framework.position())
 
     async def _prepare(
         self, chat: Chat, agent: Agent, input: Any, config: RunnableConfig, options: ReplyOptions, blocks: bool

@@ -12,6 +12,7 @@ from typing import Any
 from langchain.agents.middleware import ExtendedModelResponse, ModelRequest, ModelResponse
 from langchain.agents.structured_output import AutoStrategy, ProviderStrategy, ToolStrategy
 from langchain_core.messages import AIMessage, BaseMessage, SystemMessage, ToolMessage
+from langchain_core.tools import BaseTool
 from langchain_core.utils.function_calling import convert_to_openai_tool
 from langgraph.errors import GraphBubbleUp
 from langgraph.types import Command
@@ -54,7 +55,7 @@ class Call:
     def __init__(self, hook: Hook, request: ModelRequest[Any]) -> None:
         self._hook = hook
         self._step = hook.step
-        tools = [tool for tool in request.tools if getattr(tool, "name", None) != other_chats.NAME]
+        tools = [tool for tool in request.tools if name_of(tool) != other_chats.NAME]
         if hook.store.has_others and len(tools) < len(request.tools) and not hook.step.chat.offers_recall():
             request = request.override(tools=tools)
         self._request = request
@@ -65,6 +66,8 @@ class Call:
         self._output = Output()
         self._receipt: str | None = None
         self._mark: Mark = {}
+        # The events of the window that the last attempt has sent.
+        self.window: list[Json] = []
         self._sent: list[Any] = []
         self._sent_count = 0
         self._may_cache = False
@@ -109,7 +112,9 @@ class Call:
 
     async def _retry(self, error: Exception) -> ModelRequest[Any] | None:
         """A shorter or plainer request, or `None` if there is none that could help, or readers have output."""
-        skips = unsafe_steps(self._request.messages, self._step.graph) + ["uncached"] * (not self._may_cache)
+        skips = unsafe_steps(self._request.messages, self._step.graph)
+        if not self._may_cache:
+            skips.append("uncached")
         shape = shape_of(self._system)
         window = await self._step.chat.retry(self._recovery, error, self._receipt, self._described, shape, skips=skips)
         return await self._with(window) if window and not self._output.has_begun else None
@@ -122,10 +127,10 @@ class Call:
 
     async def _end(self, response: ModelResponse[Any]) -> MarkedResponse:
         await self._recovery.succeeded()
-        # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
-        if (added := self._sent[self._sent_count :]) or self._step.graph.has_checkpointer:
-            await self._step.check()
-        if added:
+        # A stopped run ends here. Otherwise later hooks would act on a response that is never stored, and the run's
+        # checkpoints would hide those of newer runs.
+        await self._step.check()
+        if added := self._sent[self._sent_count :]:
             # LangChain takes what middleware appends to the request's own list into the graph's state.
             self._request.messages.extend(added)
             self._mark |= await self._step.extend(added)
@@ -170,6 +175,7 @@ class Call:
         requested = as_requested(messages, self._request.messages, step.graph)
         receipt = changed(receipt_of(window)) if requested is not messages else receipt_of(window)
         self._receipt = window.get("receipt")
+        self.window = window["messages"]
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
         return system, Layout.of(window).arrange(paired(requested, step.graph.messages), Messages())
 
@@ -182,6 +188,11 @@ class MarkedResponse(ExtendedModelResponse[Any]):
 
     def __setattr__(self, name: str, value: Any) -> None:
         object.__setattr__(self.model_response if name in RESPONSE_FIELDS else self, name, value)
+
+
+def name_of(tool: BaseTool | Json) -> str | None:
+    """Returns the name of a tool. `bind_tools` turns a tool into a dictionary in its provider's format."""
+    return tool.get("function", tool).get("name") if isinstance(tool, dict) else getattr(tool, "name", None)
 
 
 def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_tokens: int | None) -> ModelCall:

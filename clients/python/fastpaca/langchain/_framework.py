@@ -2,30 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import uuid
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
-
-from langchain.agents import create_agent
-from langchain.agents.middleware import AgentMiddleware, SummarizationMiddleware
-from langchain_core.language_models import BaseChatModel
-from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
-from langchain_core.outputs import ChatGeneration, ChatResult
-from langchain_core.runnables import Runnable
-from langchain_core.runnables.config import var_child_runnable_config
-from langchain_core.tools import BaseTool, StructuredTool
-from langgraph.checkpoint.memory import InMemorySaver
-from langgraph.constants import TAG_HIDDEN
-from langgraph.graph import START, MessagesState, StateGraph
-from langsmith import tracing_context
 
 from .._adapters.versions import assume, importing, unsupported, verify
 from .._types import Json
 
 PACKAGES = ("langchain", "langchain-core", "langgraph")
+# A key in the metadata of a node's model call: whether a reply streams the text of that call.
+IS_STREAMED = "fastpaca_streamed"
 
 with importing(PACKAGES):
-    from langgraph.constants import CONFIG_KEY_CHECKPOINTER
+    from langchain.agents import create_agent
+    from langchain.agents.middleware import AgentMiddleware, ExtendedModelResponse, SummarizationMiddleware
+    from langchain_core.language_models import BaseChatModel
+    from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
+    from langchain_core.outputs import ChatGeneration, ChatResult
+    from langchain_core.runnables import Runnable
+    from langchain_core.runnables.config import var_child_runnable_config
+    from langchain_core.tools import BaseTool, StructuredTool
+    from langgraph.checkpoint.memory import InMemorySaver
+    from langgraph.constants import CONFIG_KEY_CHECKPOINTER, TAG_HIDDEN
+    from langgraph.graph import START, MessagesState, StateGraph
+    from langgraph.prebuilt import ToolNode
     from langgraph.pregel._messages import StreamMessagesHandler
+    from langsmith import tracing_context
 
 
 def check() -> None:
@@ -53,6 +55,31 @@ def current_run() -> Any:
     if (loop := loop_of(config())) is None:
         raise RuntimeError(unsupported(PACKAGES, "it cannot pass a queued message through the guards"))
     return loop
+
+
+class Task(NamedTuple):
+    """A node that is running, and LangGraph's loop for its graph."""
+
+    loop: Any
+    node: str
+
+    def runs_tools(self) -> bool:
+        runnable = getattr(self.loop.nodes.get(self.node), "bound", None)
+        return self.node == "tools" or isinstance(runnable, ToolNode)
+
+    def last_message(self) -> object:
+        """Returns the last of the `messages` in the graph's state, or `None`."""
+        channel = self.loop.channels.get("messages")
+        messages = channel.get() if channel is not None and channel.is_available() else None
+        return messages[-1] if isinstance(messages, list) and messages else None
+
+
+def tasks() -> Iterator[Task]:
+    """Yields the node that is running, and then the nodes of the graphs around it, from the inside out."""
+    given = config()
+    while (loop := loop_of(given)) is not None:
+        yield Task(loop, given.get("metadata", {}).get("langgraph_node"))
+        given = loop.config
 
 
 def hooks(*kinds: str) -> list[Runnable[Any, Any]]:
@@ -102,6 +129,12 @@ def position() -> Position:
     return Position(own, {graph: id for graph, id in given.get("checkpoint_map", {}).items() if graph != own})
 
 
+def position_of_call() -> Position:
+    """Returns a new position inside the running node, as if that node had started an agent."""
+    given = config()["configurable"]
+    return Position(f"{given['checkpoint_ns']}|{uuid.uuid4()}", given["checkpoint_map"])
+
+
 def traced(model: object, settings: Mapping[str, Any]) -> Json:
     """Every integration reports its model and its output limit under the same names, whatever its fields are called."""
     return dict(getattr(model, "_get_ls_params", dict)(**settings))
@@ -124,7 +157,8 @@ def shown(item: Any) -> AIMessage | None:
     """The message of a stream's item, unless it comes from a tool, a subagent or a model that middleware has called."""
     namespace, (message, source) = item
     nodes = [part.partition(":")[0] for part in namespace] + [source["langgraph_node"]]
-    is_internal = "tools" in nodes or (nodes[-1] != "model" and "ls_model_type" in source)
+    is_streamed = source.get(IS_STREAMED, nodes[-1] == "model" or "ls_model_type" not in source)
+    is_internal = "tools" in nodes or not is_streamed
     return message if isinstance(message, AIMessage) and message.text and not is_internal else None
 
 
@@ -168,10 +202,12 @@ async def probe_hooks(model: BaseChatModel) -> None:
             assume(request.runtime.execution_info.thread_id == "probe", "a run reveals its thread")
             assume(checkpointer() is saver, "a run reveals its checkpointer")
             assume(list(here.steps) == [""] and here.task_in("").startswith("agent:"), "a run reveals its parent")
+            assume([task.node for task in tasks()] == ["model", "agent"], "a run reveals the nodes around it")
+            assume(all(task.last_message() for task in tasks()), "a run reveals the states around it")
             assume(len(hooks("before_model")) == 1, "a run reveals its guards")
             assume(all(hasattr(current_run(), name) for name in ("stop", "stream", "tasks")), "a run reveals its steps")
             messages = request.messages if "tool" in steps else [HumanMessage("window")]
-            return await handler(request.override(messages=messages))
+            return ExtendedModelResponse(await handler(request.override(messages=messages)))
 
         async def awrap_tool_call(self, request: Any, handler: Any) -> Any:
             assume(request.state["messages"][-1].tool_calls, "a tool's state has its call")

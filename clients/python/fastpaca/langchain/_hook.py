@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from .._adapters import Store
 from .._runtime import Work
+from ._framework import Position
 from ._parallel import alone
 from ._step import Step
 
@@ -23,6 +24,7 @@ class Hook(NamedTuple):
     step: Step
     state: Mapping[str, Any]
     blocks: bool
+    position: Position
 
     async def run(self, work: Work[T]) -> T:
         """Requests go through here. The application's code is called outside, on the run's own thread or loop."""
@@ -31,8 +33,13 @@ class Hook(NamedTuple):
     @contextmanager
     def storing(self, *, is_end: bool = False) -> Iterator[None]:
         id = self.step.chat.id
-        with alone(id, self.step.graph.messages, is_end=is_end), self.store.outage(id).shared():
+        with alone(id, self.position, self.step.graph.messages, is_end=is_end), self.store.outage(id).shared():
             yield
+
+    def note_end(self) -> None:
+        """Records that this caller has finished, so that a task that follows it does not count as parallel."""
+        with self.storing(is_end=True):
+            pass
 
 
 async def run_work(store: Store, blocks: bool, work: Work[T]) -> T:

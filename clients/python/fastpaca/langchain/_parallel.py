@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from langchain_core.messages import BaseMessage
 from langgraph.errors import GraphBubbleUp
 
-from ._framework import Position, position
+from ._framework import Position
 
 # Bounds the memory that remembers the agents of recent steps.
 STEPS_MAX = 10_000
@@ -48,9 +48,10 @@ mutex = threading.Lock()
 
 
 @contextmanager
-def alone(conversation: str, messages: Sequence[BaseMessage], *, is_end: bool = False) -> Iterator[None]:
+def alone(
+    conversation: str, here: Position, messages: Sequence[BaseMessage], *, is_end: bool = False
+) -> Iterator[None]:
     """Surrounds each hook that stores messages. Raises `ValueError` at the first hook of a parallel agent."""
-    here = position()
     if not here.steps:
         yield
         return
@@ -60,7 +61,7 @@ def alone(conversation: str, messages: Sequence[BaseMessage], *, is_end: bool = 
             del agents[next(iter(agents))]
         if here.namespace not in siblings and any(each.excludes(here, messages) for each in siblings.values()):
             raise ValueError(
-                f"two agents run in parallel in the conversation {conversation!r}, which has a single transcript. "
+                f"two agents or nodes run in parallel in {conversation!r}, which has a single transcript. "
                 "Give each one a FastpacaMiddleware with its own `prefix`, or run them without the middleware"
             )
         agent = siblings.setdefault(here.namespace, Agent(here))

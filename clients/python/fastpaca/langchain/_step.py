@@ -58,14 +58,16 @@ class Step(Run):
         self.leaves_waiting = False
         # Whether `save` has rewound or edited events, which gives the later ones new seqs.
         self.has_gone_back = False
+        # Whether a graph's own node is saving its output, as opposed to a hook of an agent.
+        self.is_node_output = False
 
     @property
     def _must_begin(self) -> bool:
         return self.reply is not None and not self.has_begun
 
     async def discard_text(self, text: str = "") -> None:
-        # LangGraph streams a node's text before it starts the next node, so none is still to arrive.
-        await super().discard_text()
+        # LangGraph streams a node's text before it starts the next node, so only the running node's can be late.
+        await super().discard_text(text if self.is_node_output else "")
 
     async def save(self, *, is_end: bool = False) -> None:
         """Makes the log end like the graph's messages. Repeating it does nothing."""
@@ -334,8 +336,9 @@ class Step(Run):
 
     def _events_of(self, new: list[BaseMessage], is_end: bool) -> list[Json]:
         after_input = len(list(itertools.takewhile(lambda message: not is_user(message), reversed(new))))
-        # At the end, no model has got the input, so a guard has blocked it.
-        new = new[len(new) - after_input :] if is_end else new
+        if is_end and not self.is_node_output:
+            # Input that is still new at the end of an agent's run has reached no model, so a guard has blocked it.
+            new = new[len(new) - after_input :]
         events = list(map(to_event, new))
         # What follows the input before a model is called comes from a hook.
         if self.leaves_waiting or (self.graph.is_first and self.calls_model):
