@@ -20,6 +20,8 @@ from fastpaca.pydantic_ai import FastpacaHistory
 from langchain.agents import create_agent
 from langchain.chat_models import init_chat_model
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode, tools_condition
 from prompts import MODELS
 from provider import Provider, Says
 from pydantic_ai.models.anthropic import AnthropicModel
@@ -103,11 +105,14 @@ class LangChain(App):
     def saver(self):
         return None
 
+    def chat_model(self):
+        options = {"base_url": self.url, "api_key": "none", "max_tokens": OUTPUT_TOKENS, "thinking": THINKING}
+        return init_chat_model(f"anthropic:{self.model}", **options)
+
     def build(self):
         self.history = FastpacaMiddleware(self.fp, **self.options)
-        options = {"base_url": self.url, "api_key": "none", "max_tokens": OUTPUT_TOKENS, "thinking": THINKING}
         self.agent = create_agent(
-            init_chat_model(f"anthropic:{self.model}", **options),
+            self.chat_model(),
             [self.history.recall_others_tool(), self.fetch],
             middleware=[self.history, *self.hooks],
             checkpointer=self.saver(),
@@ -133,6 +138,17 @@ class LangChainWithSaver(LangChain):
 class LangChainWithOwnSaver(LangChain):
     def saver(self):
         return InMemorySaver()
+
+
+class OwnGraph(LangChain):
+    def build(self):
+        self.history = FastpacaMiddleware(self.fp, **self.options)
+        tools = [self.history.recall_others_tool(), self.fetch]
+        model = self.chat_model().bind_tools(tools)
+        builder = StateGraph(MessagesState).add_node(ToolNode(tools))
+        builder.add_node("ask", lambda state: {"messages": [self.history.invoke(model, state["messages"])]})
+        builder.add_edge(START, "ask").add_edge("tools", "ask").add_conditional_edges("ask", tools_condition)
+        self.agent = builder.compile(InMemorySaver())
 
 
 class PydanticAI(App):

@@ -6,6 +6,7 @@ import copy
 import functools
 from collections.abc import Callable, Collection, Hashable, Iterable
 from contextlib import aclosing
+from datetime import tzinfo
 from typing import Any, TypeVar
 
 from .._conversation import AsyncConversation
@@ -30,6 +31,8 @@ class Chat(AsyncConversation[Any]):
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
     has_trials = True
+    # The run's `time_zone`. The handle's own option stays unset, since it would also date the old messages of a write.
+    zone: tzinfo | None = None
     # The newest message of the probe that this handle has announced. One model call may read its window repeatedly.
     announced_seq: int | None = None
     _last_read: tuple[ModelCall, str | None, Json | None] | None = None

@@ -20,6 +20,7 @@ from .._runtime import setting
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
 from .chat import Chat
+from .times import with_timed_input
 
 EVENTS_MAX = 1_000
 # How the ID of a reply to a queued message begins. Once that reply has begun, nothing else shows that it was queued.
@@ -73,7 +74,7 @@ class Run:
 
         Raises `moved_on` instead if others have appended messages since the version `alone_since`.
         """
-        history = History.of(events)
+        history = History.of(with_timed_input(events, self.chat.zone))
         await self._settle(history.messages[history.unchanged(self.base) if self.base else 0 :])
         for attempt in range(1, ATTEMPTS_MAX + 1):
             options: SyncOptions = {"format": self._format, "metadata": self._metadata, "rewind": rewind}
@@ -112,6 +113,7 @@ class Run:
     async def _append(self, events: Sequence[Json], options: Json) -> Appended | None:
         given: AppendOptions = {"format": self._format, "metadata": self._metadata, "if_replying": self.if_replying()}
         given.update(options)  # type: ignore[typeddict-item]
+        events = with_timed_input(events, self.chat.zone)
         for start in range(0, len(events), EVENTS_MAX):
             appended = await self.chat.append(list(events[start : start + EVENTS_MAX]), **given)
             given.update({"rewind_to": None, "if_version": None, "idempotency_key": None})

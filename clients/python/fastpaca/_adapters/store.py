@@ -17,6 +17,7 @@ from .._blocking import Fastpaca, Reply
 from .._client import AsyncFastpaca
 from .._conversation import Summarise
 from .._data.ids import adapters_id, id_prefix
+from .._data.times import zone_of
 from .._http import Refused, patient, present
 from .._http.outage import Outage
 from .._http.owner import has_owner
@@ -64,7 +65,8 @@ class Store:
         self.client = client._inner if isinstance(client, Fastpaca) else client
         self.prefix = id_prefix(prefix)
         self.keeps_messages = keeps_messages
-        self._options = options
+        self._options = options.copy()
+        self._zone = zone_of(self._options.pop("time_zone", None))
         self._owner = required_owner(options)
         self._scopes = {name: values_of(options, name) for name in ("others", "others_except")}
         self._summarise = summarise
@@ -94,8 +96,13 @@ class Store:
         clients_with_tool.add(self.client)
 
     def configured(self, config: Mapping[str, Any]) -> Json:
-        """A LangGraph run's `configurable`. Unless recall across chats is in use, `others` is the application's key."""
-        given = config.get("configurable", {})
+        """Returns the options in a LangGraph run's `configurable`. Raises `ValueError` for an unknown time zone.
+
+        Applications may have keys of their own named `others` or `time_zone`. So these keys count only if the adapter
+        uses that feature.
+        """
+        given = dict(config.get("configurable", {}))
+        given["time_zone"] = zone_of(given.get("time_zone")) if self._zone else None
         return {name: value for name, value in given.items() if self.has_others or name not in self._scopes}
 
     def owner(self, of_run: Mapping[str, Any] | None) -> Json:
@@ -123,6 +130,7 @@ class Store:
         chat.redacts_guarded = self._redact_guarded
         chat.guard_errors = self.guard_errors
         chat.has_trials = self.has_trials
+        chat.zone = zone_of(of_run.get("time_zone")) or self._zone
         return chat
 
     def share_owner_check(self, chat: Chat) -> None:

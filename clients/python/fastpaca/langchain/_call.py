@@ -17,19 +17,22 @@ from langchain_core.utils.function_calling import convert_to_openai_tool
 from langgraph.errors import GraphBubbleUp
 from langgraph.types import Command
 
-from .._adapters.events import digest
+from .._adapters.events import digest, with_sources
 from .._adapters.langchain_messages import (
     MARK,
     base_of,
     call_ids,
+    from_event,
     from_events,
     is_instruction,
+    is_user,
     joined,
     jsonable,
     paired,
     to_parts,
 )
 from .._adapters.roles import Layout
+from .._adapters.times import time_line, with_line
 from .._http import Refused, present
 from .._model_call.receipts import changed, receipt_of
 from .._recall import other_chats, quotes
@@ -177,7 +180,8 @@ class Call:
         self._receipt = window.get("receipt")
         self.window = window["messages"]
         self._mark = step.mark(window["messages"]) | {"model": self._described["model"], "window": receipt}
-        return system, Layout.of(window).arrange(paired(requested, step.graph.messages), Messages())
+        timed = with_times(requested, stored, window["messages"])
+        return system, Layout.of(window).arrange(paired(timed, step.graph.messages), Messages())
 
 
 class MarkedResponse(ExtendedModelResponse[Any]):
@@ -272,6 +276,23 @@ def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], gra
         elif key in requested:
             result += [*added.pop(key, []), stored if requested[key] == state[key] else requested[key]]
     return result + added.get(None, [])
+
+
+def with_times(requested: list[BaseMessage], stored: list[BaseMessage], window: list[Json]) -> list[BaseMessage]:
+    """Replaces each timed user message with a copy that begins with its time. `stored` is the converted `window`."""
+    if not any(map(time_line, window)):
+        return requested
+    sources = [event for event, messages in with_sources(window, from_event) for _ in messages]
+    lines = {id(message): time_line(event) for message, event in zip(stored, sources, strict=True)}
+    # Earlier middleware may have replaced a message with a changed one that has the same ID.
+    lines_by_id = {message.id: lines[id(message)] for message in stored}
+    timed = []
+    for message in requested:
+        line = lines.get(id(message), message.id and lines_by_id.get(message.id))
+        if line and is_user(message):
+            message = message.model_copy(update={"content": with_line(line, message.content, "text")})
+        timed.append(message)
+    return timed
 
 
 def unsafe_steps(messages: Sequence[BaseMessage], graph: Graph) -> list[str]:

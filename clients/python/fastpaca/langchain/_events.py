@@ -8,8 +8,9 @@ from langchain_core.messages import BaseMessage
 
 from .._adapters import events as shared
 from .._adapters.langchain_messages import ERASED, FRAMEWORK, UNGUARDED, call_ids, to_event, to_parts
+from .._adapters.times import time_line
 from .._adapters.tool_parts import has_calls, has_results
-from .._data.messages import is_note
+from .._data.messages import is_note, with_window
 from .._types import Json
 
 
@@ -68,6 +69,8 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
     if is_guarded or (not shared.is_whole(FRAMEWORK, saves[-1]) and (not own or form in own)):
         return {name: value for name, value in saves[-1].items() if name not in shared.LOG_FIELDS}
     event = to_event(message)
+    if time_line(saves[-1]):
+        event = with_window(event, timed=True) | {"created_at": saves[-1]["created_at"]}
     return {"parts": event.pop("content"), "sent_format": "ai-sdk", "sent_as": "content", **event}
 
 

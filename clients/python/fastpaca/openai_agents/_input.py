@@ -23,6 +23,7 @@ from agents.run import CallModelData, ModelInputData
 from .._adapters import Run
 from .._adapters.events import is_marker, is_rewritten, is_shortened
 from .._adapters.roles import Layout
+from .._adapters.times import with_timed_input
 from .._data.cache import clone
 from .._http import Probe
 from .._model_call.receipts import Receipt, changed, receipt_of
@@ -36,6 +37,7 @@ from ._framework import replayed
 from ._items import call_id, fingerprint, identity, is_result, is_user
 from ._log import SessionLog, View
 from ._roles import laid_out, leading_summaries, with_summaries
+from ._times import with_times
 
 # The metadata of a result that the model must read before its turn is finished. Other results may be a final output.
 AWAITS_MODEL = {"openai_agents": {"awaits_model": True}}
@@ -72,6 +74,8 @@ class Input:
         self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
         self._window: Json = {}
         self._shown: list[Json] = []
+        # The items that the next call's input is made from, with the events that contain their times.
+        self._sources: convert.Found = []
         # Whether the SDK asks `retry` after a rejection.
         self.can_retry = False
         # The cache breakpoints that the adapter adds, and those of the next attempt. The run's settings have that list.
@@ -127,9 +131,13 @@ class Input:
         self.log.view = None
         self.view = view
         self._new = new
+        self._note_sources(view.found, new)
         self.is_new = bool(new)
         self._unavailable.clear()
         self._has_history = self.agent_starts = True
+
+    def _note_sources(self, stored: convert.Found, unsaved: list[Json]) -> None:
+        self._sources = [*stored, *zip(with_timed_input(unsaved, self._chat.zone), unsaved, strict=True)]
 
     async def _is_retry(self, view: View, stored: list[Json], combined: list[Json], added: list[Json]) -> bool:
         """Whether the input repeats the user messages of an unfinished turn, which the model gets too."""
@@ -155,7 +163,8 @@ class Input:
         described: ModelCall = {}
         self.probed = None
         # Without receipts, the server could not drop the reasoning that is bound to an erased excerpt.
-        if (self.log.store.context_tokens or self._chat.has_others) and (is_due or self.agent_starts):
+        needs_window = self.log.store.context_tokens or self._chat.has_others or self._chat.zone
+        if needs_window and (is_due or self.agent_starts):
             described = await describe(call, self.config)
             is_due = True
             self.agent_starts = False
@@ -177,13 +186,16 @@ class Input:
         return Layout.of(self._window) if self._window else self.view.layout
 
     async def _outgoing(self, items: list[Json]) -> list[Json]:
-        """Expands the references to other chats, and arranges the roles."""
+        """Adds the times of messages, expands the references to other chats, and arranges the roles."""
         run = self.log.store.run
         expansion = self._chat.expansion(in_json, self._window.get("messages", []), self._unavailable)
         if await run(expansion.needs_new_window(items)):
             items = await self._read_again(items)
         layout = self._layout()
         self._unarranged = items
+        # An agent that is a tool inherits the filter. Its calls are not fitted, and its input is not the user's.
+        if self._fitted or not self._chat.zone:
+            items = with_times(items, self._sources)
         items = await run(expansion.of(items))
         self._arranged = laid_out(items, self._instructions, layout) if layout.rule or layout.needs_opening else items
         if self._chat.has_others and self._fitted:
@@ -256,6 +268,7 @@ class Input:
         # Until the input is saved, this is about the previous run.
         self._chat.check_budget(None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)
+        self._note_sources(shown, unsaved)
         self._window = window
         self.marks[:] = [] if window.get("uncached") else self.own_marks
         self._shown = [item for _, item in shown]

@@ -13,13 +13,14 @@ from .._adapters import Chat
 from .._adapters.events import TEXT_DIGEST, is_rewritten, is_shortened, text_digest, text_of
 from .._adapters.files import files_of, is_url
 from .._adapters.run import EVENTS_MAX
+from .._adapters.times import time_line
 from .._adapters.tool_parts import has_calls, has_results
 from .._data.cache import derived
 from .._data.messages import is_models, is_note, with_metadata
 from .._http import Refused
 from .._types import Json
 
-# Items, each with its event unless the server has translated it from another format.
+# Items, each with its event. An item that the server has translated from another format has none, unless it is timed.
 Found = list[tuple[Json | None, Json]]
 
 FRAMEWORK = "openai_agents"
@@ -121,7 +122,7 @@ async def with_events(chat: Chat, events: list[Json]) -> Found:
         if any(derived(event, is_foreign) for event in group):
             query = {"format": "openai-responses", "from_seq": group[0]["seq"], "to_seq": group[-1]["seq"]}
             translated = await chat.read("transcript", **query)
-            found += [(None, item) for item in translated["request"]["input"]]
+            found += with_timed_events(group, translated["request"]["input"])
             continue
         for event in group:
             if is_rewritten(event):
@@ -135,6 +136,16 @@ async def with_events(chat: Chat, events: list[Json]) -> Found:
                 found.pop()
             found.append((event, item))
     return found
+
+
+def with_timed_events(events: list[Json], translated: list[Json]) -> Found:
+    """Pairs the translated user messages with their events, in order, if those are timed."""
+    sent = [event for event in events if is_user(event) and (text_of(event["parts"]) or not has_results(event))]
+    positions = [at for at, item in enumerate(translated) if is_user(item)]
+    timed = {}
+    if len(sent) == len(positions):
+        timed = {at: event for at, event in zip(positions, sent, strict=True) if time_line(event)}
+    return [(timed.get(at), item) for at, item in enumerate(translated)]
 
 
 def ordinary_item(event: Json) -> Json | None:

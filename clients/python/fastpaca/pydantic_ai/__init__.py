@@ -10,6 +10,7 @@ import copy
 import functools
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
+from datetime import tzinfo
 from typing import Any, TypedDict, cast
 
 # Imported first: if the framework is missing or too old, this module names the version to install.
@@ -50,6 +51,7 @@ __all__ = ["FastpacaHistory", "RunOptions"]
 OnResult = Callable[[AgentRunResult[Any]], object]
 OfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any]]
 OptionalOfRun = Mapping[str, Any] | Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
+TimeZone = str | tzinfo | None
 Prompt = str | Sequence[m.UserContent] | None
 
 
@@ -98,10 +100,11 @@ class FastpacaHistory(AbstractCapability[Any]):
         owned_by: OfRun = OMITTED,
         others: OptionalOfRun = OMITTED,
         others_except: OptionalOfRun = OMITTED,
+        time_zone: TimeZone | Callable[[RunContext[Any]], TimeZone] = None,
         **options: Unpack[ChatOptions],
     ) -> None:
         _framework.check()
-        given = {"owned_by": owned_by, "others": others, "others_except": others_except}
+        given = {"owned_by": owned_by, "others": others, "others_except": others_except, "time_zone": time_zone}
         # `None` is valid only beside the owner, which may depend on the run.
         of_run = {name: x for name, x in given.items() if callable(x) or (x is None and callable(owned_by))}
         fixed = {name: value for name, value in given.items() if value is not OMITTED and name not in of_run}

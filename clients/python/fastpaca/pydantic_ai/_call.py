@@ -1,8 +1,10 @@
-"""Describes Pydantic AI's next model request to the server, and turns on Claude's prompt cache for it."""
+"""Describes Pydantic AI's next model request to the server, and adds messages' times and prompt caching to it."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import chain
 from typing import Any
 
@@ -10,10 +12,12 @@ from pydantic_ai import ModelSettings
 from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
+from .._adapters.events import with_sources
 from .._adapters.store import Store
+from .._adapters.times import time_line, with_line
 from .._recall.excerpts import Place
 from .._types import Json, ModelCall
-from ._messages import FROM_LOG
+from ._messages import FROM_LOG, prompts_of, to_message
 
 
 def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -> ModelCall:
@@ -46,6 +50,27 @@ def places(messages: list[m.ModelMessage]) -> Iterator[Place]:
             yield Place(vars(part), "content", False)
         elif part.part_kind == "tool-return":
             yield Place(vars(part), "content", True, part.tool_name)
+
+
+def with_times(messages: list[m.ModelMessage], window: list[Json]) -> list[m.ModelMessage]:
+    """Returns a copy of the messages in which each timed prompt begins with its time."""
+    if not any(map(time_line, window)):
+        return messages
+    # A timestamp identifies a prompt. The messages of one append share theirs, and are matched from the newest.
+    lines = defaultdict(list)
+    for event, stored in with_sources(window, to_message):
+        for prompt in prompts_of([stored] if stored else []):
+            lines[prompt.timestamp].append(time_line(event))
+    timed = {}
+    for prompt in reversed(prompts_of(messages)):
+        if lines[prompt.timestamp] and (line := lines[prompt.timestamp].pop()):
+            timed[id(prompt)] = replace(prompt, content=with_line(line, prompt.content, None))
+    return [
+        replace(message, parts=[timed.get(id(part), part) for part in message.parts])
+        if isinstance(message, m.ModelRequest)
+        else message
+        for message in messages
+    ]
 
 
 def enable_cache(request: ModelRequestContext, store: Store) -> bool:

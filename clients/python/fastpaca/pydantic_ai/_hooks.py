@@ -44,7 +44,7 @@ from .._recall.excerpts import bypassing
 from .._runtime import Work, setting
 from .._types import Json
 from . import _framework as framework
-from ._call import describe, enable_cache, places
+from ._call import describe, enable_cache, places, with_times
 from ._framework import Source
 from ._guards import Screen
 from ._loads import loaded, without_old_removals
@@ -67,7 +67,7 @@ class Setup:
 
     store: Store
     metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
-    # The options `owned_by`, `others` and `others_except`, as far as they depend on the run.
+    # The options `owned_by`, `others`, `others_except` and `time_zone`, if they depend on the run.
     of_run: Mapping[str, Any]
     runs: dict[object, RunHistory] = field(default_factory=dict)
 
@@ -263,6 +263,7 @@ class RunHistory(AbstractCapability[Any]):
             self._prepared = request_context.messages
         # A step costs a task or a thread, and most requests have nothing to expand.
         sent = await self._do(expansion.of(self._prepared)) if expansion.references(self._prepared) else self._prepared
+        sent = with_times(sent, self._recorder.window.events)
         request_context.messages = without_old_removals(sent, offered)
         lay_out(request_context, self._recorder.window.layout)
         if not self._recorder.window.is_uncached:

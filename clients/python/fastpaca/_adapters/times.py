@@ -1,0 +1,45 @@
+"""The option `time_zone` in adapters: dates a run's input, and adds the line with that date to the model's copy."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import tzinfo
+from typing import Any
+
+from .._data.cache import derived
+from .._data.messages import is_models
+from .._data.times import line_of, timed
+from .._types import Json
+
+
+def with_timed_input(events: Sequence[Json], zone: tzinfo | None) -> Sequence[Json]:
+    """Dates the last user message of a write, unless a reply follows it. Earlier messages may be old history."""
+    if zone is None:
+        return events
+    for at, event in reversed(list(enumerate(events))):
+        # An event in the stored form is an old message that returns after a rewind.
+        if is_models(event) or "sent_format" in event:
+            break
+        if event.get("role") == "user":
+            return [*events[:at], timed(event, zone), *events[at + 1 :]]
+    return events
+
+
+def time_line(event: Json | None) -> str | None:
+    """Returns the line that the model reads before this event, or `None` if the event is not timed."""
+    return derived(event, line_of) if event and "created_at" in event else None
+
+
+def with_line(line: str, content: str | Sequence[Any], text_type: str | None) -> str | list[Any]:
+    """Returns a message's content with the line at its start, where the server would put it.
+
+    `text_type` is the type of the framework's text blocks, or `None` if its texts are plain strings.
+    """
+    if isinstance(content, str):
+        return f"{line}\n{content}"
+    first = content[0] if content else None
+    if isinstance(first, str):
+        return [f"{line}\n{first}", *content[1:]]
+    if isinstance(first, dict) and first.get("type") == text_type:
+        return [first | {"text": f"{line}\n{first['text']}"}, *content[1:]]
+    return [{"type": text_type, "text": line} if text_type else line, *content]

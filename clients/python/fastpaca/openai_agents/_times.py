@@ -1,0 +1,40 @@
+"""Adds the times of user messages to the input of a model call of the OpenAI Agents SDK.
+
+A user's item has no ID, and two messages can have the same text. So the whole input is aligned with the items that it
+was made from, as in a diff.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from difflib import SequenceMatcher
+
+from .._adapters.times import time_line, with_line
+from .._types import Json
+from ._items import Found, fingerprint, is_user
+
+
+def with_times(items: list[Json], sources: Found) -> list[Json]:
+    """Replaces each timed user message with a copy that begins with its time."""
+    lines = [time_line(event) for event, _ in sources]
+    if not any(lines):
+        return items
+    timed = list(items)
+    for source, at in aligned([item for _, item in sources], items):
+        if (line := lines[source]) and is_user(items[at]):
+            timed[at] = items[at] | {"content": with_line(line, items[at]["content"], "input_text")}
+    return timed
+
+
+def aligned(old: list[Json], new: list[Json]) -> Iterable[tuple[int, int]]:
+    """Returns the position in each list of the items that a filter has kept, or has changed in place."""
+    if old == new[: len(old)]:
+        return enumerate(range(len(old)))
+    # Filters usually keep the newest items, so the lists are compared from their ends.
+    old_keys = list(map(fingerprint, reversed(old)))
+    new_keys = list(map(fingerprint, reversed(new)))
+    pairs = []
+    for _, old_start, old_end, new_start, new_end in SequenceMatcher(None, old_keys, new_keys, False).get_opcodes():
+        if old_end - old_start == new_end - new_start:
+            pairs += [(-1 - old_start - step, -1 - new_start - step) for step in range(old_end - old_start)]
+    return pairs
