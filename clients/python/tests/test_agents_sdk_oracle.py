@@ -34,7 +34,7 @@ from agents.run import ModelInputData
 from agents.testing import ModelStep, ScriptedModel, assistant_message, function_call
 from fastpaca import AsyncFastpaca, Refused
 from fastpaca.openai_agents import FastpacaSession
-from fastpaca.openai_agents._run import INTERRUPTED
+from fastpaca.openai_agents._items import INTERRUPTED
 from openai.types.responses import ResponseReasoningItem
 from support import PADDING, assert_window_of, unpadded
 

@@ -26,7 +26,7 @@ from agents.extensions.handoff_filters import remove_all_tools
 from agents.testing import ModelStep, ScriptedModel, assistant_message, function_call
 from fastpaca import Refused
 from fastpaca.openai_agents import FastpacaSession
-from fastpaca.openai_agents._run import INTERRUPTED
+from fastpaca.openai_agents._items import INTERRUPTED
 from openai.types import responses
 from openai.types.responses import ResponseTextDeltaEvent
 

@@ -33,6 +33,8 @@ class Chat(AsyncConversation[Any]):
     has_trials = True
     # The run's `time_zone`. The handle's own option stays unset, since it would also date the old messages of a write.
     zone: tzinfo | None = None
+    # Whether windows keep a tool call that a user message has interrupted. The adapter must then add a result.
+    keeps_interrupted = True
     # The newest message of the probe that this handle has announced. One model call may read its window repeatedly.
     announced_seq: int | None = None
     _last_read: tuple[ModelCall, str | None, Json | None] | None = None
@@ -236,8 +238,9 @@ class Chat(AsyncConversation[Any]):
         """Reads a window, of which only the messages that this process lacks are sent. They must not be changed."""
         cache = self._client._cache
         last = cache.get(self.id)
+        query = query | {"delta": last.delta, "keep_interrupted": self.keeps_interrupted or None}
         try:
-            window, content, *_ = await self._window(call, query | {"delta": last.delta}, may_summarise=may_summarise)
+            window, content, *_ = await self._window(call, query, may_summarise=may_summarise)
         except Refused as rejection:
             if rejection.code == "not_found":
                 cache.forget(self.id)

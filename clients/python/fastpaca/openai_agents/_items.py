@@ -32,6 +32,7 @@ ROLES = ("user", "assistant", "system", "developer")
 CONTENT_TYPES = ("input_text", "input_image", "input_file", "input_audio", "output_text", "refusal")
 # The note that holds an item which the server cannot read, such as an encrypted one.
 OPAQUE = "data-agents-item"
+INTERRUPTED = "Interrupted: the run ended before this call had a result."
 
 
 def fingerprint(item: Json) -> str:
@@ -63,6 +64,38 @@ def without_orphans(items: list[Json]) -> list[Json]:
     """Providers reject a result whose call is missing."""
     calls = {item.get("call_id") for item in items if not is_result(item)}
     return [item for item in items if not is_result(item) or not item.get("call_id") or item["call_id"] in calls]
+
+
+def interrupted_result(call: Json) -> Json | None:
+    """Returns a result that reports a call as interrupted, or `None` if such a call cannot have one."""
+    if call["type"] not in ("function_call", "custom_tool_call") or call.get("async"):
+        return None
+    return {"type": f"{call['type']}_output", "call_id": call["call_id"], "output": INTERRUPTED}
+
+
+def with_interrupted_results(found: Found) -> Found:
+    """Adds a result to each call that a user message has interrupted. Drops the call if it cannot have one."""
+    answered = set()
+    completed = list(found)
+    next_user = None
+    for at in reversed(range(len(found))):
+        item = found[at][1]
+        if is_user(item):
+            next_user = at
+        elif not (call := call_id(item)):
+            continue
+        elif is_result(item):
+            answered.add(call)
+        elif call in answered:
+            # Some models give every call the same ID.
+            answered.remove(call)
+        elif next_user is not None and not item.get("async"):
+            if result := interrupted_result(item):
+                completed.insert(next_user, (None, result))
+            else:
+                del completed[at]
+                next_user -= 1
+    return completed
 
 
 def to_event(item: Json) -> Json:
@@ -241,8 +274,8 @@ async def window_items(chat: Chat, window: Json) -> Found:
     messages = window["messages"]
     items = cast(list[Json], [derived(event, ordinary_item) for event in messages])
     if all(items) and all(is_models(b) for a, b in pairwise(items) if a.get("type") == "reasoning"):
-        return without_stale_ids(list(zip(messages, items, strict=True)))
-    found = without_stale_ids(await with_events(chat, await rejoined(chat, messages)))
+        return without_stale_ids(with_interrupted_results(list(zip(messages, items, strict=True))))
+    found = without_stale_ids(with_interrupted_results(await with_events(chat, await rejoined(chat, messages))))
     # `omitted` does not count the old results that the policy `auto` cuts.
     if any(event is None for event, _ in found) and (window.get("omitted") or any(map(is_shortened, messages))):
         # The transcript has whole calls and results where the window has shortened them.

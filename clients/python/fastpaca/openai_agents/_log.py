@@ -49,6 +49,8 @@ class SessionLog:
     def __init__(self, store: Store, id: str) -> None:
         self.store = store
         self.chat = store.conversation(id)
+        # A plain `Runner` hides interrupted calls, as with the SDK's own sessions. `AgentRun` reports them.
+        self.chat.keeps_interrupted = False
         # The fingerprints of what was read or saved, as opposed to what a filter has written.
         self.stored: set[str] = set()
         # For `Input`: the fingerprints of what was saved, in order, and the last read, until a run begins with it.

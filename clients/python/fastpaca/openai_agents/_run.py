@@ -34,7 +34,7 @@ from ._call import has_recovery, model_name, run_settings
 from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reasoning_ids, paused_response, result_item
 from ._guards import Screen
 from ._input import AWAITS_MODEL, Input
-from ._items import call_id, identity, is_hosted, is_item, is_result, to_item
+from ._items import call_id, identity, interrupted_result, is_hosted, is_item, is_result, to_item
 from ._log import SessionLog, View, is_final, saving
 
 if TYPE_CHECKING:
@@ -44,7 +44,6 @@ T = TypeVar("T")
 RunInput = str | list[TResponseInputItem] | RunState[Any]
 OnResult = Callable[[RunResultStreaming], object]
 
-INTERRUPTED = "Interrupted: the run ended before this call had a result."
 # The note that says that an approved tool may have started.
 RESUMED = "data-agents-resumed"
 
@@ -86,6 +85,7 @@ class AgentRun(RunHooks[Any]):
         self._session = session
         self._log = log
         self._chat = log.chat
+        self._chat.keeps_interrupted = True
         self._outage = Outage()
         self._metadata = metadata
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
@@ -193,11 +193,7 @@ class AgentRun(RunHooks[Any]):
         last = await self._call(self._last_round())
         # The SDK would hide these calls from the model, which might then repeat them.
         calls = last.open_calls(new)
-        results = [
-            {"type": f"{call['type']}_output", "call_id": call["call_id"], "output": INTERRUPTED}
-            for call in calls
-            if call["type"] in ("function_call", "custom_tool_call") and not call.get("async")
-        ]
+        results = list(filter(None, map(interrupted_result, calls)))
         if results:
             self._history = None
             await self._store(results, awaits_model=True)

@@ -26,6 +26,7 @@ with importing(PACKAGES):
         WrapModelRequestHandler,
         WrapperCapability,
     )
+    from pydantic_ai.messages import _repair_dangling_tool_calls
     from pydantic_ai.models import ModelRequestContext
     from pydantic_ai.models.function import FunctionModel
 
@@ -183,6 +184,11 @@ def result_request(ctx: RunContext[Any], call: m.ToolCallPart, tool: ToolDefinit
     result, content = build_tool_return_part(value, call=call, tool_kind=tool.tool_kind)[:2]
     added = tool_user_parts(ctx.tool_manager, call, content) if content and ctx.tool_manager else []
     return m.ModelRequest([result, *(part for part in added if isinstance(part, m.UserPromptPart))], run_id=ctx.run_id)
+
+
+def with_interrupted_results(messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
+    """Reports each call without a result as interrupted, as Pydantic AI does after all hooks have run."""
+    return _repair_dangling_tool_calls(messages, repair_last_response=True)
 
 
 def detached(ctx: RunContext[Any], **changes: Any) -> RunContext[Any]:

@@ -9,6 +9,7 @@ from pydantic_ai import messages as m
 from pydantic_ai.models import ModelRequestContext
 
 from .._adapters.roles import Layout, opened
+from ._framework import with_interrupted_results
 from ._messages import FROM_LOG, merged
 
 
@@ -50,7 +51,7 @@ def lay_out(request: ModelRequestContext, layout: Layout) -> None:
             request.messages = merged(opened(request.messages, Parts()))
         return
     single: list[m.ModelMessage] = []
-    for message in request.messages:
+    for message in with_interrupted_results(request.messages):
         if isinstance(message, m.ModelRequest):
             single += [replace(message, parts=[part]) for part in message.parts]
         else:

@@ -342,7 +342,7 @@ class Recorder:
         # No hook has accepted the user messages and the data among the rest.
         events += filterfalse(is_user, unsaved.events([without(message, is_data) for message in unsaved.messages]))
         if has_reached_tools:
-            # A call without a result leaves the window, so the model would not learn that its tool may have run.
+            # Stored results close the round, and tell every later reader that its tools may have run.
             events += unsaved.events([unsaved.round.interrupted()])
         return events
 
