@@ -145,7 +145,7 @@ class OwnGraph(LangChain):
         self.history = FastpacaMiddleware(self.fp, **self.options)
         tools = [self.history.recall_others_tool(), self.fetch]
         model = self.chat_model().bind_tools(tools)
-        builder = StateGraph(MessagesState).add_node(ToolNode(tools))
+        builder = StateGraph(MessagesState).add_node(ToolNode(tools, wrap_tool_call=self.history.wrap_tool_call))
         builder.add_node("ask", lambda state: {"messages": [self.history.invoke(model, state["messages"])]})
         builder.add_edge(START, "ask").add_edge("tools", "ask").add_conditional_edges("ask", tools_condition)
         self.agent = builder.compile(InMemorySaver())

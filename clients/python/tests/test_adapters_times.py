@@ -137,6 +137,7 @@ def test_a_filter_of_the_agents_sdk_neither_sees_nor_moves_the_times(fastpaca, n
             pass
 
     agent = scripted.OpenAIAgents(fastpaca, time_zone="Europe/Berlin")
+    agent.calls = []
     for text in ("Yes", "Yes", "PIN"):
         asyncio.run(run(text))
         next_day()

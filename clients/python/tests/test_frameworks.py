@@ -7,6 +7,7 @@ import random
 
 import pytest
 from agents_under_test import LangChain, OpenAIAgents, PydanticAI
+from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai import (
@@ -222,3 +223,14 @@ def test_pydantic_ai_keeps_what_the_model_has_loaded(fastpaca, load):
     agent = Agent(model, system_prompt="Be brief.", tools=tools, capabilities=[FastpacaHistory(fastpaca), *billing])
     outputs = [asyncio.run(agent.run(text, conversation_id="chat")).output for text in (load, "Hello.", "refund")]
     assert outputs[-1] == "refunded"
+
+
+def test_a_guests_copy_has_no_id_whose_reasoning_is_missing(fastpaca, chat):
+    text = {"type": "output_text", "text": "Seven.", "annotations": []}
+    reply = {"type": "message", "id": "msg_1", "role": "assistant", "content": [text]}
+    reasoning = {"type": "reasoning", "id": "rs_1", "summary": [], "encrypted_content": "c2ln"}
+    asyncio.run(FastpacaSession("chat", fastpaca).add_items([{"role": "user", "content": "Count."}, reasoning, reply]))
+    for id, view, ids in [("guest", {}, [None, None]), ("colleague", {"see": "all"}, [None, "rs_1", "msg_1"])]:
+        fastpaca.conversation(id).continue_shared("chat", **chat.fingerprint(), **view)
+        for limit in (None, 10):
+            assert [item.get("id") for item in asyncio.run(FastpacaSession(id, fastpaca).get_items(limit))] == ids

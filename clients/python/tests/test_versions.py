@@ -1,8 +1,10 @@
 """What happens on a version of a framework that was not tested."""
 
 import asyncio
+import importlib
 import os
 import re
+import sys
 import typing
 from pathlib import Path
 
@@ -104,3 +106,21 @@ def test_every_hook_of_the_agents_sdk_is_decided_on():
 def test_every_method_of_a_checkpointer_is_decided_on():
     inherited = {name for name in vars(BaseCheckpointSaver) if name[0] != "_" and name not in vars(FastpacaSaver)}
     assert inherited == {"get", "aget", "config_specs", "serde", "with_allowlist"}
+
+
+@pytest.mark.parametrize(
+    ("package", "adapter", "missing"),
+    [
+        ("langchain", "langchain", "langchain.agents.middleware"),
+        ("langgraph-checkpoint", "langgraph", "langgraph.checkpoint.base"),
+        ("openai-agents", "openai_agents", "agents"),
+        ("pydantic-ai-slim", "pydantic_ai", "pydantic_ai.capabilities"),
+    ],
+)
+def test_a_version_that_is_too_old_to_import_names_the_one_to_install(monkeypatch, package, adapter, missing):
+    monkeypatch.setattr(versions, "installed", lambda name: "0.3.0" if name == package else "99.0")
+    monkeypatch.setitem(sys.modules, missing, None)
+    monkeypatch.delitem(sys.modules, f"fastpaca.{adapter}")
+    monkeypatch.delitem(sys.modules, f"fastpaca.{adapter}._framework")
+    with pytest.raises(ImportError, match=f"{package} 0.3.0.*Install '{package}>={versions.TESTED[package][0]}'$"):
+        importlib.import_module(f"fastpaca.{adapter}")
