@@ -63,15 +63,15 @@ def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
     """
     found = []
     for event in unseen(events):
-        is_said = event["role"] == "user" and not (is_note(event) or event.get("taken_back") or "to_seq" in event)
-        if not is_said or is_input(framework, event):
+        is_from_user = event["role"] == "user" and not (is_note(event) or event.get("taken_back") or "to_seq" in event)
+        if not is_from_user or is_input(framework, event):
             continue
         results = [part for part in event["parts"] if part["type"] in RESULTS]
-        said = [part for part in event["parts"] if part["type"] not in RESULTS]
+        content = [part for part in event["parts"] if part["type"] not in RESULTS]
         if not results:
             found.append(event)
-        elif text_of(said) or files_of(said):
-            found.append(event | {"parts": said, RESULTS_APART: results})
+        elif text_of(content) or files_of(content):
+            found.append(event | {"parts": content, RESULTS_APART: results})
     return found
 
 

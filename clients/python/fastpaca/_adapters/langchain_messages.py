@@ -175,8 +175,9 @@ def rebuilt_reply(words: str, original: Json, has_reasoning: bool, **fields: Any
     blocks = original.get("content", []) if has_reasoning else []
     blocks = [block for block in blocks if isinstance(block, dict) and block.get("type") in REASONING_BLOCKS]
     signatures = {name: value for name, value in original.get("additional_kwargs", {}).items() if name == SIGNATURES}
-    content: Any = blocks + [shared.text(words)] * bool(words) if blocks else words
-    return AIMessage(content, additional_kwargs=signatures, **fields)
+    if blocks and words:
+        blocks.append(shared.text(words))
+    return AIMessage(blocks or words, additional_kwargs=signatures, **fields)
 
 
 def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[BaseMessage]:

@@ -65,11 +65,15 @@ def unpassed(events: Iterable[Json], passed: Collection[str]) -> list[Json]:
 
 
 async def try_messages(
-    hooks: Hooks[T], history: list[T], waiting: Sequence[tuple[Json, Sequence[T]]], said: Sequence[T], greeting: T
+    hooks: Hooks[T],
+    history: list[T],
+    waiting: Sequence[tuple[Json, Sequence[T]]],
+    user_messages: Sequence[T],
+    greeting: T,
 ) -> Findings:
     """Tries each waiting event's message after the `history` and the messages that have passed.
 
-    `said` are the conversation's user messages, including the waiting ones and the run's own.
+    `user_messages` are the conversation's user messages, including the waiting ones and the run's own.
     """
     found = Findings()
     history = list(history)
@@ -82,7 +86,7 @@ async def try_messages(
         given = hooks.parts(messages[0])
         left = await hooks.ask(history, messages[0])
         if isinstance(left, Stop):
-            others = [other for other in said if hooks.parts(other) != given]
+            others = [other for other in user_messages if hooks.parts(other) != given]
             # The newest may still wait, and a guard of the topic may block it as well as the greeting.
             passed = [other for other in others if hooks.parts(other) not in pending]
             known = [*others[-1:], *(other for other in passed[-1:] if other is not others[-1])]

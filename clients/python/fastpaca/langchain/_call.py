@@ -139,17 +139,21 @@ class Call:
             self._mark |= await self._step.extend(added)
             self._mark["window"] = changed(self._mark["window"])
         result = list(response.result)
-        # Later middleware may have made a message of the provider's error.
-        for quote in filter(None, map(str, self._output.errors if self._step.chat.has_sent_excerpts else ())):
-            for message in result:
-                if quote in message.text:
-                    message.content = message.text.replace(quote, quotes.OMITTED)
+        if self._step.chat.has_sent_excerpts:
+            self._conceal_errors(result)
         if result:
             mark = self._mark if call_ids(result[0]) else self._mark | {"unguarded": digest(to_parts(result[0]))}
             metadata = {**result[0].response_metadata, MARK: mark}
             result[0] = result[0].model_copy(update={"response_metadata": metadata})
         update = {"fastpaca_stored": self._mark, "fastpaca_running": True}
         return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
+
+    def _conceal_errors(self, messages: list[BaseMessage]) -> None:
+        """Removes a provider's error that later middleware has put into a message, since it may quote excerpts."""
+        for quote in filter(None, map(str, self._output.errors)):
+            for message in messages:
+                if quote in message.text:
+                    message.content = message.text.replace(quote, quotes.OMITTED)
 
     async def _read(self) -> Json:
         return await self._step.chat.read_window(self._described, shape_of(self._system))

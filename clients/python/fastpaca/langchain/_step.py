@@ -110,7 +110,8 @@ class Step(Run):
         if list(map(role_of, graph.tail)) != ["assistant"] or not self._is_own_mark():
             return None
         event = to_event(graph.messages[-1])
-        event["metadata"][FRAMEWORK] |= {"ends_turn": True} if is_end else {}
+        if is_end:
+            event["metadata"][FRAMEWORK]["ends_turn"] = True
         return await self._append_if_new(event, if_version=graph.mark["version"])
 
     async def extend(self, added: Sequence[BaseMessage]) -> Mark:
@@ -343,7 +344,8 @@ class Step(Run):
         # What follows the input before a model is called comes from a hook.
         if self.leaves_waiting or (self.graph.is_first and self.calls_model):
             for at in range(len(new) - after_input, len(new)):
-                events[at]["metadata"][FRAMEWORK] |= {guards.BY_HOOK: True} if is_by_hook(new[at]) else {}
+                if is_by_hook(new[at]):
+                    events[at]["metadata"][FRAMEWORK][guards.BY_HOOK] = True
         if is_end and events:
             events[-1]["metadata"][FRAMEWORK]["ends_turn"] = True
         return events

@@ -2,7 +2,7 @@
 
 These see only the graph's state. It lacks the user messages that no run has brought, and the last results of a run that
 has failed. A trial uses a copy of the state, so no checkpoint has a text that a guard would hide. The rest of the
-adapter calls only the functions above `Screen`.
+adapter calls only the functions above `GuardRunner`.
 """
 
 from __future__ import annotations
@@ -60,28 +60,28 @@ def may_bring_input(messages: Sequence[BaseMessage]) -> bool:
 
 async def bring_input(hook: Hook) -> Json | None:
     """At the start of a run without input: the update that makes the newest message that has passed its input."""
-    screen = Screen(hook)
+    runner = GuardRunner(hook)
     update = None
     with hook.storing():
-        if await hook.run(screen.take_turn()):
-            if refusal := await screen.run():
+        if await hook.run(runner.take_turn()):
+            if refusal := await runner.run():
                 return {"messages": refusal, "jump_to": "end"}
-            update = {"messages": await hook.run(screen.newest())}
+            update = {"messages": await hook.run(runner.newest())}
     _framework.hide_step()
     return update
 
 
 async def before_model(hook: Hook, window: Json) -> list[BaseMessage] | None:
     """`None` if nothing has waited. Otherwise the window is outdated, and any messages are the hooks' own response."""
-    screen = Screen(hook)
-    if screen.may_find(window["messages"]) and await hook.run(screen.find()):
-        return await screen.run(window)
+    runner = GuardRunner(hook)
+    if runner.may_find(window["messages"]) and await hook.run(runner.find()):
+        return await runner.run(window)
     return None
 
 
 async def leaves_waiting(hook: Hook) -> bool:
     """A hook that responds in the model's place, as at a limit, may have kept later guards from a waiting message."""
-    return any(map(is_by_hook, hook.step.graph.messages[-1:])) and await hook.run(Screen(hook).find())
+    return any(map(is_by_hook, hook.step.graph.messages[-1:])) and await hook.run(GuardRunner(hook).find())
 
 
 def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
@@ -104,7 +104,7 @@ def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:
     return {OVERTAKEN: results} if results else None
 
 
-class Screen:
+class GuardRunner:
     """The trials of one step. If `find` returns true, `run` them."""
 
     format: Format = "ai-sdk"
@@ -207,8 +207,10 @@ class Screen:
             self._found.undecided = await self._try_results(state_for_results)
         if self._waiting and not self._found.undecided:
             waiting = [(event, from_events([event])) for event in self._waiting]
-            said = [message for message in from_events(self._window) if is_user(message)]
-            self._found = await trials.try_messages(self, self._history(), waiting, said, HumanMessage(trials.GREETING))
+            user_messages = [message for message in from_events(self._window) if is_user(message)]
+            self._found = await trials.try_messages(
+                self, self._history(), waiting, user_messages, HumanMessage(trials.GREETING)
+            )
 
     def _unpassed(self, events: list[Json]) -> list[Json]:
         if not (waiting := guards.unguarded(FRAMEWORK, events)):

@@ -72,7 +72,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         if isinstance(client, Fastpaca | AsyncFastpaca):
             self._store = Store(client, None, settings, prefix, keeps_messages=False)
         elif prefix or settings:
-            raise ValueError("give `prefix` and the settings to the middleware: the saver has the same ones")
+            raise ValueError("The saver inherits `prefix` and the settings. Pass them to `FastpacaMiddleware` instead.")
         elif store := store_of(client):
             self._store = store
         else:

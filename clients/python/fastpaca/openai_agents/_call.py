@@ -113,4 +113,5 @@ def model_name(agent: Agent[Any], config: Json) -> str:
         return model
     # Importing the class would need LiteLLM.
     is_litellm = any(kind.__name__ == "LitellmModel" for kind in type(model).__mro__)
-    return "litellm/" * is_litellm + str(getattr(model, "model", ""))
+    name = str(getattr(model, "model", ""))
+    return f"litellm/{name}" if is_litellm else name

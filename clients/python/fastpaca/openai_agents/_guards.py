@@ -22,7 +22,7 @@ from ._input import Input
 from ._items import FRAMEWORK, call_id, is_result, is_user, parts_of
 
 
-class Screen:
+class GuardRunner:
     """For one run, whose input callback it wraps. `do` runs work that waits for the server."""
 
     format: Format = "openai-responses"
@@ -51,8 +51,10 @@ class Screen:
         if not (has_hooks and (waiting := await self._do(waiting_items(self._chat)))):
             return False
         history = await self._do(items_before(self._chat, waiting[0][0]["seq"]))
-        said = list(filter(is_user, [*history, *(item for _, items in waiting for item in items), *input]))
-        found = await trials.try_messages(self, history, waiting, said, convert.message_item("user", trials.GREETING))
+        user_messages = list(filter(is_user, [*history, *(item for _, items in waiting for item in items), *input]))
+        found = await trials.try_messages(
+            self, history, waiting, user_messages, convert.message_item("user", trials.GREETING)
+        )
         await self._do(guards.carry_out(self._chat, found.verdicts))
         if stop := found.stop(has_input=self._has_input):
             raise stop.error or guards.nothing_left(self._chat)

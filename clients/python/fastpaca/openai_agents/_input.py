@@ -123,8 +123,8 @@ class Input:
 
     def is_plain(self, new: list[Json]) -> bool:
         """Whether `combine` would only join the history and this input, if the last turn has finished."""
-        is_said = all(isinstance(item, dict) and is_user(item) for item in new)
-        return self.callback is None and self.limit is None and is_said and "/files/" not in str(new)
+        is_from_user = all(isinstance(item, dict) and is_user(item) for item in new)
+        return self.callback is None and self.limit is None and is_from_user and "/files/" not in str(new)
 
     def begin(self, view: View, new: list[Json]) -> None:
         """Notes a run's history and input. For a plain input, it takes the place of `combine`."""
@@ -232,7 +232,8 @@ class Input:
         recovery = self._recovery = self._recovery or self._chat.recovery()
         # A filter that hides something in tool results would not find them once they are text.
         skips = [] if self.receipt(sent) == receipt_of(self._window) else ["text"]
-        skips += [] if self.own_marks else ["uncached"]
+        if not self.own_marks:
+            skips.append("uncached")
         retrying = self._chat.retry(recovery, error, self._window.get("receipt"), described, skips=skips)
         if (window := await self.log.store.run(retrying)) is None:
             return None

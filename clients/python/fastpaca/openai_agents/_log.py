@@ -145,8 +145,8 @@ class SessionLog:
 
 
 def ends_turn(items: list[Json]) -> bool:
-    is_said = bool(items) and items[-1].get("role") == "assistant" and items[-1].get("type") == "message"
-    return is_said and not any(convert.call_id(item) or convert.is_user(item) for item in items)
+    ends_with_reply = bool(items) and items[-1].get("role") == "assistant" and items[-1].get("type") == "message"
+    return ends_with_reply and not any(convert.call_id(item) or convert.is_user(item) for item in items)
 
 
 def is_reply(found: convert.Found) -> bool:

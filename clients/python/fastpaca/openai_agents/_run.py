@@ -32,7 +32,7 @@ from .._runtime import Work, resolved
 from .._types import Json
 from ._call import has_recovery, model_name, run_settings
 from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reasoning_ids, paused_response, result_item
-from ._guards import Screen
+from ._guards import GuardRunner
 from ._input import AWAITS_MODEL, Input
 from ._items import call_id, identity, interrupted_result, is_hosted, is_item, is_result, to_item
 from ._log import SessionLog, View, is_final, saving
@@ -95,7 +95,7 @@ class AgentRun(RunHooks[Any]):
         config = options.get("run_config") or {}
         self._config: Json = vars(config) if isinstance(config, RunConfig) else config
         self._input = Input(log, session.session_settings, self._config, self._save)
-        self._screen = Screen(self._input, agent, options.get("context"), self._call)
+        self._guards = GuardRunner(self._input, agent, options.get("context"), self._call)
         changes = self._input.callbacks()
         if log.store.context_tokens:
             settings, self._input.marks = run_settings(agent, self._config, log.store, self._recover)
@@ -143,7 +143,7 @@ class AgentRun(RunHooks[Any]):
             raise
         except Exception as error:
             is_before_model = self._sent is None and not self._before_tools
-            await await_session_mutation(self._screen.after_error(error, is_before_model=is_before_model))
+            await await_session_mutation(self._guards.after_error(error, is_before_model=is_before_model))
             # If the SDK could not retry an overflow, the next run fits.
             with suppress(Exception):
                 await self._recover(error)
@@ -180,7 +180,7 @@ class AgentRun(RunHooks[Any]):
         self._history = await self.get_items(self._input.limit)
         view = self._log.view or View([])
         if not (view.is_finished or await await_session_mutation(self._close_round(new))):
-            if await self._screen.before_run(new):
+            if await self._guards.before_run(new):
                 self._history = None
         elif self._input.is_plain(new):
             # After a finished turn, no input is a retry. For any callback, the SDK would copy and index the history.
@@ -297,7 +297,7 @@ class AgentRun(RunHooks[Any]):
 
     async def text(self, agent: Agent[Any], input: RunInput, on_result: OnResult | None) -> AsyncGenerator[str, None]:
         """The model's text. A stop stores what a reply has, so text waits for the guardrails that may reject it."""
-        input_guardrails = 0 if isinstance(input, RunState) else len(self._screen.input_guardrails)
+        input_guardrails = 0 if isinstance(input, RunState) else len(self._guards.input_guardrails)
         held = list[str]()
         async with (
             self.streamed(agent, input) as result,
@@ -311,7 +311,7 @@ class AgentRun(RunHooks[Any]):
                     elif event.type == "raw_response_event" and event.data.type == "response.output_text.delta":
                         held.append(event.data.delta)
                     passed = sum(not each.output.tripwire_triggered for each in result.input_guardrail_results)
-                    while held and passed >= input_guardrails and not self._screen.guards_output(agent):
+                    while held and passed >= input_guardrails and not self._guards.guards_output(agent):
                         yield held.pop(0)
             except GeneratorExit:
                 # Otherwise closing the events would wait for the end of the run.
@@ -338,7 +338,7 @@ class AgentRun(RunHooks[Any]):
             return await self._session.get_items(limit)
 
     async def add_items(self, items: list[TResponseInputItem]) -> None:
-        await await_session_mutation(self._screen.before_saving(cast(list[Json], items)))
+        await await_session_mutation(self._guards.before_saving(cast(list[Json], items)))
         await self._save(cast(list[Json], items), is_early=False)
         self._mark_started(True)
 
@@ -372,7 +372,7 @@ class AgentRun(RunHooks[Any]):
         await self._hooks.on_llm_end(context, agent, response)
         self._before_tools = cast(list[Json], response.to_input_items())
         self._saved = set()
-        self._screen.unchecked = {}
+        self._guards.unchecked = {}
         self._awaits_model = agent.tool_use_behavior == "run_llm_again"
         self._receipt = self._input.receipt(self._sent or [])
         self._sent = None
@@ -384,7 +384,7 @@ class AgentRun(RunHooks[Any]):
             if item.get("type") == "reasoning" and self._reasoning_ids == "omit":
                 item.pop("id", None)
         # The SDK saves nothing when such an agent pauses, but an approval is only valid for a call in the log.
-        if self._screen.guards_results(agent) and any(map(call_id, self._before_tools)):
+        if self._guards.guards_results(agent) and any(map(call_id, self._before_tools)):
             await self._save(self._before_tools)
 
     async def on_tool_start(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool) -> None:
@@ -399,8 +399,8 @@ class AgentRun(RunHooks[Any]):
             # An error message does not fit the tool's schema. The SDK saves it later.
             with suppress(agents.UserError):
                 item = result_item(tool, call, result)
-                if self._screen.guards_results(agent):
-                    self._screen.unchecked[call.call_id] = item["output"]
+                if self._guards.guards_results(agent):
+                    self._guards.unchecked[call.call_id] = item["output"]
                 await self._save([item])
         await self._hooks.on_tool_end(context, agent, tool, result)
 

@@ -46,7 +46,7 @@ from .._types import Json
 from . import _framework as framework
 from ._call import describe, enable_cache, places, with_times
 from ._framework import Source
-from ._guards import Screen
+from ._guards import GuardRunner
 from ._loads import loaded, without_old_removals
 from ._messages import FRAMEWORK, copies, prompts_of, say_the_same, storable
 from ._roles import lay_out
@@ -108,7 +108,7 @@ class RunHistory(AbstractCapability[Any]):
 
     _chat: Chat
     _recorder: Recorder
-    _screen: Screen
+    _guards: GuardRunner
     _recovery: Recovery
 
     def __init__(self, setup: Setup, ordering: Callable[[], CapabilityOrdering], id: str = "") -> None:
@@ -151,11 +151,11 @@ class RunHistory(AbstractCapability[Any]):
             await self._setup.store.run(claim_in_run(Run(self._chat), FRAMEWORK))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
         self._recorder = recorder = Recorder(Run(self._chat, metadata=metadata), ctx.run_id, ctx.conversation_id)
-        self._screen = Screen(recorder.writer, recorder.changes, recorder.request, self._do)
+        self._guards = GuardRunner(recorder.writer, recorder.changes, recorder.request, self._do)
         self.is_running = True
         self._setup.runs[run_key(ctx)] = self
         try:
-            await self._screen.before_run(ctx)
+            await self._guards.before_run(ctx)
             result = await handler()
         except BaseException as error:
             try:
@@ -225,7 +225,7 @@ class RunHistory(AbstractCapability[Any]):
         call = describe(request_context, ctx.messages)
         self._recorder.unsaved.loaded = loaded(ctx)
         await self._do(self._recorder.before_hooks(ctx.messages, framework.has_processors(ctx), call))
-        await self._screen.before_hooks(ctx, request_context)
+        await self._guards.before_hooks(ctx, request_context)
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = Outgoing(list(request), ctx.messages[-1], storable(request[-1:]), copies(storable(request)))
         try:
@@ -235,7 +235,7 @@ class RunHistory(AbstractCapability[Any]):
             return response
         except Exception as error:
             if not (self._prepared or self._retry) or framework.is_from_preparing(error):
-                await self._screen.after_error(ctx, request_context, error, prepares=self._prepared is not None)
+                await self._guards.after_error(ctx, request_context, error, prepares=self._prepared is not None)
             raise
         finally:
             self._outgoing = None
@@ -272,16 +272,16 @@ class RunHistory(AbstractCapability[Any]):
 
     async def _after_hooks(self, ctx: RunContext[Any], request: ModelRequestContext, outgoing: Outgoing) -> Drift:
         messages = ctx.messages
-        self._screen.undo_repeats([*request.messages, *messages[after_last_response(messages) :]])
+        self._guards.undo_repeats([*request.messages, *messages[after_last_response(messages) :]])
         if storable(outgoing.messages[-1:]) != outgoing.last_parts:
             # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
             messages = [outgoing.messages[-1] if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
-        made = await self._screen.after_hooks(ctx, request, outgoing.messages, messages)
+        made = await self._guards.after_hooks(ctx, request, outgoing.messages, messages)
         drift = await self._do(self._recorder.after_hooks(messages, call, made))
         # `run_stream` runs tools before this request ends.
         self._recorder.unsaved.skip_sent(ctx.messages)
-        return Drift.ADDED if await self._screen.before_model(ctx, request) else drift
+        return Drift.ADDED if await self._guards.before_model(ctx, request) else drift
 
     async def _with_last_window(
         self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift, may_repeat: bool
@@ -297,10 +297,10 @@ class RunHistory(AbstractCapability[Any]):
         # The window may have changed only because it now has the hooks' own masks.
         if drift in (Drift.CHANGED, Drift.ADDED) and not say_the_same(storable(request.messages), expected):
             if may_repeat:
-                request = await self._screen.repeat(ctx, request, window)
+                request = await self._guards.repeat(ctx, request, window)
             else:
                 # Only the hooks' own result has their masks. If it is too long, the retry gets the new window.
-                request.messages = [*request.messages, *self._screen.joined()]
+                request.messages = [*request.messages, *self._guards.joined()]
         # Hooks that have changed only the new input have changed the log too.
         recorder.window.is_rewritten = not say_the_same(storable(request.messages), expected)
         return request

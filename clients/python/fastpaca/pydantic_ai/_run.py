@@ -23,7 +23,7 @@ from .._model_call.recovery import Recovery
 from .._types import Json, ModelCall
 from . import _messages as convert
 from ._framework import Source, is_blocked_by
-from ._guards import Changes, Made
+from ._guards import Changes, HookOutput
 from ._loads import last_loaded, load_parts, preamble_id
 from ._messages import FRAMEWORK, FROM_LOG, is_data, is_input, prompts_of, results_of, storable, timestamps
 from ._turn import ENDS_RUN, after_last_response, find_turn, is_user
@@ -176,7 +176,7 @@ class Recorder:
             may_be_stored = self.writer.turn.is_repeated or self.writer.has_written
             unsaved.drop_stored(timestamps(self.window.kept()) if may_be_stored else set())
 
-    async def after_hooks(self, messages: list[m.ModelMessage], call: ModelCall, made: Made) -> Drift:
+    async def after_hooks(self, messages: list[m.ModelMessage], call: ModelCall, made: HookOutput) -> Drift:
         """Stores the input as the hooks have left it, and what they have `made` of stored messages."""
         writer = self.writer
         seen = self.window.kept_events()
@@ -201,7 +201,8 @@ class Recorder:
         window = self.window
         # A guard that hides something in tool results would not find them once they are text.
         skips = ["text"] if window.is_rewritten else []
-        skips += [] if is_cached else ["uncached"]
+        if not is_cached:
+            skips.append("uncached")
         plainer = await self._chat.retry(recovery, error, window.receipt.get("receipt"), *window.read_for, skips=skips)
         if not plainer:
             return None
@@ -236,13 +237,13 @@ class Recorder:
         has_begun = self.unsaved.take(messages) or writer.has_written or writer.is_claimed
         try:
             if error is None:
-                if await self.changes.store(Made(messages)):
+                if await self.changes.store(HookOutput(messages)):
                     writer.version = None
                 await writer.write_last(self._final_events())
             elif has_begun and self._failure is None:
                 is_blocked = is_blocked_by(error, source, self._chat.guard_errors)
                 await writer.write_last(await self._interrupted(is_blocked or source is Source.RUN, is_blocked))
-                await self.changes.store(Made(messages))
+                await self.changes.store(HookOutput(messages))
                 is_reader = is_blocked and source is not Source.HOOK
                 if is_reader and self.changes.has_new_results and isinstance(error, Exception):
                     # Code that reads events cannot be asked which result it has met.

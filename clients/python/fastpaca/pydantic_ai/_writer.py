@@ -159,13 +159,13 @@ class Writer:
         asked = [event for event in window if is_user(event) and "to_seq" not in event]
         if not asked or is_finished(window[-1]) or any(not is_user(event) for event in events):
             return False
-        question = asked[-1]
+        user_message = asked[-1]
         replaces = self.turn.replaces
-        if replaces and replaces["seq"] != question["seq"]:
+        if replaces and replaces["seq"] != user_message["seq"]:
             return False
-        if events and (len(events) > 1 or not shared.says(FRAMEWORK, events[0]["content"], question)):
+        if events and (len(events) > 1 or not shared.says(FRAMEWORK, events[0]["content"], user_message)):
             return False
-        if self.turn.message_id not in (None, question.get("id")):
+        if self.turn.message_id not in (None, user_message.get("id")):
             return False
         if self.run.if_replying() == "stop" and await self._chat.stop():
             raise moved_on(self._chat)

@@ -22,7 +22,7 @@ from .pieces import Key, Piece, form, is_cut, is_nearer, only, pieces, skips_mas
 Messages = Sequence[m.ModelMessage]
 
 
-class Made(NamedTuple):
+class HookOutput(NamedTuple):
     """What hooks have made of the run's `own` messages, whose changes count last, and in `lists` of a `window`."""
 
     own: Messages
@@ -50,9 +50,10 @@ class Changes:
     def note(self, messages: Messages, *, are_stored: bool = False) -> None:
         for key, piece in pieces(self._recent(messages)):
             self._known.setdefault(key, set()).add(form(piece))
-            self._stored.update([key] * are_stored)
+            if are_stored:
+                self._stored.add(key)
 
-    async def store(self, made: Made) -> bool:
+    async def store(self, made: HookOutput) -> bool:
         """Returns whether it has edited an event."""
         in_window, in_run = self._changed(*made.lists), self._changed(made.own)
         if not ((found := in_window + in_run) or made.whole):
@@ -73,7 +74,7 @@ class Changes:
             self._known[key].add(form(piece))
         return bool(verdicts)
 
-    def _replacements(self, log: Logged, changed: dict[Key, Piece], made: Made) -> dict[int, Replacement]:
+    def _replacements(self, log: Logged, changed: dict[Key, Piece], made: HookOutput) -> dict[int, Replacement]:
         """By the `id` of the old messages."""
         olds = [(key, old) for key, old in pieces(log.messages) if key in changed]
         new = {id(old): changed[key] for key, old in olds}

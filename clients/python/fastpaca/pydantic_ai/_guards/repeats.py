@@ -27,9 +27,11 @@ Messages = Sequence[m.ModelMessage]
 
 def drop_repeats(messages: Messages, waiting: list[Json], has_prompt: bool) -> None:
     """Takes out of the waiting messages what the real hooks have added although their trial had added it."""
+    if not waiting:
+        return
     texts = [text_of(event["parts"]) for event in waiting]
     times = set(map(time_of, waiting))
-    for part in prompts_of(messages[after_last_response(messages) :]) if waiting else ():
+    for part in prompts_of(messages[after_last_response(messages) :]):
         if part.timestamp in times or not has_prompt:
             left = words(part)
             stored = max((text for text in texts if text in left), key=len, default="")

@@ -110,8 +110,10 @@ class Trial:
         history = to_messages([event for event in window if event["seq"] < events[0]["seq"]], id)
         waiting = [(event, to_messages([event], id)) for event in events]
         prompts = prompts_of([*history, *(message for _, messages in waiting for message in messages)])
-        said = [asking(content) for content in (*(prompt.content for prompt in prompts), self.ctx.prompt) if content]
-        return await trials.try_messages(self, history, waiting, said, asking(trials.GREETING))
+        user_messages = [
+            asking(content) for content in (*(prompt.content for prompt in prompts), self.ctx.prompt) if content
+        ]
+        return await trials.try_messages(self, history, waiting, user_messages, asking(trials.GREETING))
 
     async def of_results(self, round: LastRound, *, are_new: bool) -> dict[str, Stop]:
         """The calls whose results are why the hooks have failed at this request. `are_new`: they are this run's."""
@@ -184,8 +186,9 @@ class Trial:
         for guard in self.around_request:
             with suppress(*RESPONSES):
                 request = await guard.before_model_request(ctx, request)
-        for guard in self.around_request if self.prepares else ():
-            request = await guard.prepare_model_request(ctx, request)
+        if self.prepares:
+            for guard in self.around_request:
+                request = await guard.prepare_model_request(ctx, request)
         raise Passed
 
 

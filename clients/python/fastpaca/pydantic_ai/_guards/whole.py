@@ -55,8 +55,10 @@ class WholeResults:
     async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:
         """A hook may cap a text's length, or replace a result that it has met before. Neither is a mask."""
         losses = {call: loss for call, x in masked.items() if (loss := length(self._whole[call]) - length(x)) > 0}
+        if not losses:
+            return set()
         # One stop may be a timeout. A hook that parses results stops at every stand-in.
-        for _ in range(2 if losses else 0):
+        for _ in range(2):
             if not isinstance(left := await self._ask(blocked | set(losses)), Stop):
                 return {id for id, loss in losses.items() if length(self._stand_ins[id]) - length(left[id]) > loss / 2}
         return set()

@@ -23,7 +23,7 @@ from .._framework import Source, guards_of, has_processors, run_guards, source_o
 from .._messages import FRAMEWORK, call_of, prompt_parts, prompts_of, results_of, time_of, to_messages
 from .._turn import after_last_response
 from .._writer import Writer
-from .changes import Changes, Made
+from .changes import Changes, HookOutput
 from .edits import Logged, Replacement
 from .pieces import form
 from .repeats import drop_repeats, keeping_guarded, taken_for_repeats, unwrap_repeats
@@ -36,7 +36,7 @@ Messages = list[m.ModelMessage]
 Do = Callable[[Work[Any]], Awaitable[Any]]
 
 
-class Screen:
+class GuardRunner:
     """For one run, which calls the public methods in their order."""
 
     def __init__(self, writer: Writer, changes: Changes, request_for: Callable[[Messages], Messages], do: Do) -> None:
@@ -113,7 +113,9 @@ class Screen:
         if self._tried or self._has_earlier_results:
             unwrap_repeats(messages, self._window.kept())
 
-    async def after_hooks(self, ctx: Context, request: ModelRequestContext, given: Messages, own: Messages) -> Made:
+    async def after_hooks(
+        self, ctx: Context, request: ModelRequestContext, given: Messages, own: Messages
+    ) -> HookOutput:
         """What the hooks have made of the `given` request, also in place, and of the run's `own` messages."""
         window = self._window
         trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
@@ -132,7 +134,7 @@ class Screen:
         self._tried |= set(whole)
         # A processor replaces the run's messages by what it has made of the window.
         lists, own = ([given, own], []) if has_processors(ctx) else ([given], own)
-        return Made(own, window.kept_events(), lists, whole, doubted)
+        return HookOutput(own, window.kept_events(), lists, whole, doubted)
 
     async def before_model(self, ctx: Context, request: ModelRequestContext) -> bool:
         """Tries the messages that have joined since the hooks began. Returns whether the window has changed."""
@@ -164,7 +166,8 @@ class Screen:
         is_admitted = not self._unadmitted(ctx, turn)
         found = await Trial(ctx, (), hooks, hooks, request).of_messages(self._window.events, self._unpassed(turn))
         self._passed |= found.passed
-        self._admitted |= found.passed if is_admitted else set()
+        if is_admitted:
+            self._admitted |= found.passed
         stop = await self._carry_out(ctx, turn, found.verdicts)
         if found.undecided:
             await self._find_blocked(ctx, request, prepares=False)
@@ -228,13 +231,15 @@ class Screen:
             passed = round.withholding(set(blocked))
             whole = await self._try_whole(trial, passed, left)
             doubted = await taken_for_repeats(trial, passed, left) if self._chat.redacts_guarded else set()
-            made = Made([], window.events, [with_results_of(calls - set(blocked), left)], whole, doubted)
+            made = HookOutput([], window.events, [with_results_of(calls - set(blocked), left)], whole, doubted)
             await self._do(self._store_tried(ctx, given, made, blocked))
             self._tried |= calls
             # An edit gives the later messages new timestamps.
             follow_verdicts(ctx.messages[-1], before, window.events, [])
 
-    async def _store_tried(self, ctx: Context, given: Messages, made: Made, blocked: dict[str, guards.Stop]) -> None:
+    async def _store_tried(
+        self, ctx: Context, given: Messages, made: HookOutput, blocked: dict[str, guards.Stop]
+    ) -> None:
         changes = Changes(self._chat, ctx.run_id, self._window)
         changes.note(given, are_stored=True)
         changes.blocked = blocked
@@ -295,8 +300,10 @@ def masks_of(given: list[m.UserPromptPart], messages: Messages, *, is_end: bool 
     pairs = list(zip(given, left, strict=True)) if len(given) == len(left) else []
     changed = [(old.content, new.content) for old, new in pairs if old.content != new.content]
     has_moved = any(new == old for _, new in changed for old, _ in changed)
+    if has_moved:
+        return {}
     masks = {}
-    for old, new in [] if has_moved else pairs:
+    for old, new in pairs:
         if new.timestamp == old.timestamp or new.timestamp not in times:
             new.timestamp = old.timestamp
             masks[form(old)] = new
