@@ -64,25 +64,37 @@ OWN_GRAPH = "This tool needs an agent with FastpacaMiddleware, or a node that ca
 
 class State(AgentState[Any]):
     fastpaca_stored: NotRequired[Annotated[Json, PrivateStateAttr]]
-    # The IDs of results that a run's input has followed before any model had seen them.
+    # The IDs of a failed run's tool results that no model had seen when the next user message arrived.
     fastpaca_overtaken: NotRequired[Annotated[list[str], PrivateStateAttr]]
     # Whether this run has called the model. Checkpoints do not keep it.
     fastpaca_running: NotRequired[Annotated[bool, UntrackedValue, PrivateStateAttr]]
 
 
 class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
-    """Stores each thread as the conversation `prefix + thread_id`, which is created with `settings`.
+    """Stores the messages of an agent or a graph, and keeps each model call within the model's context.
 
-    With `context_tokens`, each model call fits that size, including its instructions, tools and output.
+    List this middleware first. Other middleware then masks or blocks a message before it is stored, and receives the
+    window. In a graph that you build yourself, call `invoke` in the node that calls the model.
 
-    List it first: it then stores messages after other middleware has guarded them, and that middleware gets the window.
-    A run's `conversation_metadata`, next to its `thread_id`, is merged into the conversation's metadata.
-    Its `owned_by` is metadata that a new conversation gets, and that an existing one must have.
-    Its `others` is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
-    With `others=None` beside `owned_by`, the run's model lacks that tool.
-    With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
-    If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
-    With `trials=False`, hooks are called only when the framework calls them, so they miss queued messages.
+    A run's `configurable` may contain these keys next to its `thread_id`:
+        - `owned_by`: metadata that a new conversation receives, and that an existing one must have.
+        - `others`: the metadata of the chats that `recall_others_tool` searches. It implies `owned_by`.
+        - `conversation_metadata`: keys to merge into the conversation's metadata.
+        - `time_zone`: the user's time zone. It is ignored unless the middleware has a default `time_zone`.
+
+    Args:
+        client: A `Fastpaca` serves blocking and asynchronous runs. An `AsyncFastpaca` serves only asynchronous runs.
+        summarise: A function that receives a prompt and returns a model's text. With it, old turns are summarised in
+            the background. By default, old turns are left out when the context is full.
+        prefix: Goes before each `thread_id` to form the conversation's ID. Empty by default.
+        redact_guarded: Whether to destroy the original of a stored text that one of your guards later masks or blocks.
+            By default, only the transcript is corrected, and the log keeps the original.
+        guard_errors: The exception classes that your guards raise to block a text. Any other exception may be a crash,
+            so it never causes a redaction. Defaults to none beyond the framework's own.
+        trials: Whether to make additional calls of your hooks, so that they check the texts that they would otherwise
+            miss: queued or appended messages, and the last tool results of a failed run. Defaults to `True`.
+        **settings: The options of `Fastpaca.conversation`. With `context_tokens`, each model call fits that size,
+            including its instructions, tools and output.
     """
 
     state_schema = State
@@ -104,7 +116,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         self._store = Store(client, summarise, settings, prefix, trials=trials, **guards)
 
     def __init_subclass__(cls, **options: Any) -> None:
-        """If a subclass has a `before_agent` of its own, every run must call that, whether it blocks or not."""
+        """Makes both blocking and asynchronous runs call a subclass's own `before_agent`, if it has one."""
         super().__init_subclass__(**options)
         others = [vars(each) for each in cls.__mro__ if each is not FastpacaMiddleware]
         hooks = {name: next(each[name] for each in others if name in each) for name in START_HOOKS}
@@ -180,10 +192,22 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[ReplyOptions],
     ) -> Reply:
-        """Runs an agent that has this middleware in the background, and streams its text into a reply.
+        """Runs an agent in the background, and streams its text into a reply that any client can follow or stop.
 
-        Returns once the input is stored and the reply has begun. `reply_options` are fields such as `if_replying`,
-        which may also be given directly.
+        Returns once the input is stored and the reply has begun.
+
+        Args:
+            agent: An agent that has this middleware, or a graph whose nodes call its `invoke`.
+            input: The input of `agent.invoke`. `None` replies to a queued message, or resumes the graph.
+            config: The config of `agent.invoke`, with a `thread_id`.
+            context: The runtime context of `agent.invoke`. Defaults to `None`.
+            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
+                while another reply is open.
+            **options: The keys of `reply_options`, as keyword arguments.
+
+        Raises:
+            Refused: With the code `replying` if another reply is open, or `moved_on` if there is no input and the last
+                message already has a reply.
         """
         chat = self._chat_of(config)
         input, options = finish(self._prepare(chat, agent, input, config, (reply_options or {}) | options, True))
@@ -212,7 +236,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[ReplyOptions],
     ) -> AsyncReply:
-        """Like `reply`, as a task of the current event loop."""
+        """The asynchronous version of `reply`. The agent runs as a task of the current event loop."""
         chat = self._chat_of(config)
         input, options = await self._prepare(chat, agent, input, config, (reply_options or {}) | options, False)
 
@@ -233,18 +257,29 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         return await self._store.reply(chat.id, stream, options)
 
     def messages(self, thread_id: object, **owner: Unpack[OwnerOption]) -> list[BaseMessage]:
-        """The thread's whole transcript, without notes and rewound or redacted messages."""
+        """Returns the thread's whole transcript, without notes and without rewound or redacted messages."""
         return self._store.run_blocking(self._messages(thread_id, owner))
 
     async def amessages(self, thread_id: object, **owner: Unpack[OwnerOption]) -> list[BaseMessage]:
+        """The asynchronous version of `messages`."""
         return await self._store.run(self._messages(thread_id, owner))
 
     def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
-        """A tool with which the model searches and reads the run's own thread, including what has left the window."""
+        """Returns a tool with which the model searches the current conversation, including what has left the window.
+
+        Args:
+            max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.
+        """
         return self._tool(this_chat.TOOL, functools.partial(Chat.recall, max_tokens=max_tokens))
 
     def recall_others_tool(self, max_tokens: int | None = None) -> BaseTool:
-        """A tool with which the model searches the chats that the run's `others` names."""
+        """Returns a tool with which the model searches the user's other chats, which the run's `others` selects.
+
+        To withhold the tool from one run, pass `others=None` together with `owned_by`.
+
+        Args:
+            max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.
+        """
         self._store.note_others_tool()
 
         async def recall(chat: Chat, arguments: Json) -> str:
@@ -273,39 +308,51 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     @hook_config(can_jump_to=["end"])
     def before_agent(self, state: State, runtime: Runtime[Any]) -> Json | None:
-        """Makes a message that no run has brought the input of a run that has none, once the guards have passed it."""
+        """In a run without input, passes queued or appended messages through the guards, and makes the newest its
+        input.
+        """
         return finish(self._start(state, runtime, blocks=True))
 
     @hook_config(can_jump_to=["end"])
     async def abefore_agent(self, state: State, runtime: Runtime[Any]) -> Json | None:
+        """The asynchronous version of `before_agent`."""
         return await self._start(state, runtime, blocks=False)
 
     def wrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], ModelResponse[Any]]
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
+        """Stores the new messages, and calls the model with the window. Retries if the provider rejects the request."""
         hook = self._hook(repaired_state(request), request.runtime, blocks=True)
         return finish(Call(hook, request).run(awaitable(handler))) if hook else handler(request)
 
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
+        """The asynchronous version of `wrap_model_call`."""
         hook = self._hook(repaired_state(request), request.runtime, blocks=False)
         return await Call(hook, request).run(handler) if hook else await handler(request)
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
+        """Stores a tool call, runs the tool, and stores its result.
+
+        Returns the stored result if the tool has run before.
+        """
         hook = self._hook(request.state, request.runtime, blocks=True)
         return finish(ToolCall(hook, request).run(awaitable(handler))) if hook else handler(request)
 
     async def awrap_tool_call(
         self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[ToolResult]]
     ) -> ToolResult:
+        """The asynchronous version of `wrap_tool_call`."""
         hook = self._hook(request.state, request.runtime, blocks=False)
         return await ToolCall(hook, request).run(handler) if hook else await handler(request)
 
     def after_agent(self, state: State, runtime: Runtime[Any]) -> None:
+        """Stores the run's last reply, after other middleware has checked it."""
         finish(self._end(state, runtime, blocks=True))
 
     async def aafter_agent(self, state: State, runtime: Runtime[Any]) -> None:
+        """The asynchronous version of `after_agent`."""
         await self._end(state, runtime, blocks=False)
 
     async def _start(self, state: State, runtime: Runtime[Any], *, blocks: bool) -> Json | None:
@@ -360,7 +407,10 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     async def _prepare(
         self, chat: Chat, agent: Agent, input: Any, config: RunnableConfig, options: ReplyOptions, blocks: bool
     ) -> tuple[Any, ReplyOptions]:
-        """The input and the options of a reply. Without input, it claims the turn of the message that is due."""
+        """Returns the input and the options of a reply.
+
+        A reply without input claims the waiting message, so that only one worker replies.
+        """
         run = functools.partial(run_work, self._store, blocks)
         await run(check_turn(chat, options))
         if input is not None and (not isinstance(input, dict) or input.get("messages", True)):
@@ -398,7 +448,7 @@ def awaitable(function: Callable[[Any], T]) -> Callable[[Any], Awaitable[T]]:
 
 
 class ReplyText:
-    """Keeps text out of the log that is no finished message: that of a retried, failed, blocked or paused call."""
+    """Discards the streamed text of a model call that was retried, blocked or paused, or has failed."""
 
     def __init__(self, run: Run) -> None:
         self._run = run

@@ -48,15 +48,20 @@ if TYPE_CHECKING:
 
 __all__ = ["FastpacaSaver"]
 
-# The least recently used threads are forgotten beyond this, or beyond the client's `cache_bytes`. The newest stays.
+# How many threads stay in memory. Beyond this, or beyond the client's `cache_bytes`, the least recently used are
+# dropped.
 CACHED_THREADS = 1_024
 
 
 class FastpacaSaver(BaseCheckpointSaver[Any]):
-    """Stores each thread's checkpoints in the conversation `prefix + thread_id`, which is created with `settings`.
+    """A checkpointer that stores each thread's checkpoints in a conversation.
 
-    Given a `FastpacaMiddleware` instead of a client, it has that one's client, prefix and settings. Its messages then
-    refer to those that the middleware stores, so a redaction reaches them.
+    Args:
+        client: A client, or the `FastpacaMiddleware` that stores the graph's messages. The saver then inherits the
+            middleware's client, prefix and settings, and redacting a message also removes it from the checkpoints.
+        prefix: Goes before each `thread_id` to form the conversation's ID. Empty by default.
+        serde: Serialises the graph's values. Defaults to LangGraph's `JsonPlusSerializer`.
+        **settings: The settings of new conversations, such as `expires_in_seconds`.
     """
 
     def __init__(
@@ -86,9 +91,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         self._lock = threading.Lock()
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """Returns the checkpoint that `config` names, by default the thread's latest, or `None` if there is none."""
         return self._store.run_blocking(self._get_owned(config))
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """The asynchronous version of `get_tuple`."""
         return await self._store.run(self._get_owned(config))
 
     def list(
@@ -99,7 +106,15 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         before: RunnableConfig | None = None,
         limit: int | None = None,
     ) -> Iterator[CheckpointTuple]:
-        """Newest first. Without a thread in `config`, it reads all conversations with the prefix, one by one."""
+        """Yields checkpoints, newest first.
+
+        Args:
+            config: Names the thread. Without a thread, all conversations with the prefix are read, one by one.
+            filter: Metadata that a checkpoint must have. By default, all checkpoints match.
+            before: The config of a checkpoint. Only older checkpoints are listed. By default, the list begins with the
+                latest.
+            limit: The most checkpoints to yield. Unlimited by default.
+        """
         for found in self._store.run_blocking(self._select(config, filter, before, limit)):
             if checkpoint := self._store.run_blocking(self._get(found, refresh=False)):
                 yield checkpoint
@@ -112,6 +127,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         before: RunnableConfig | None = None,
         limit: int | None = None,
     ) -> AsyncIterator[CheckpointTuple]:
+        """The asynchronous version of `list`."""
         for found in await self._store.run(self._select(config, filter, before, limit)):
             if checkpoint := await self._store.run(self._get(found, refresh=False)):
                 yield checkpoint
@@ -123,6 +139,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
+        """Stores a checkpoint, and returns the config that names it."""
         return self._store.run_blocking(self._put(config, checkpoint, metadata, new_versions))
 
     async def aput(
@@ -132,64 +149,107 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
+        """The asynchronous version of `put`."""
         return await self._store.run(self._put(config, checkpoint, metadata, new_versions))
 
     def put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
+        """Stores a task's output, so that a resumed run does not repeat the task.
+
+        Args:
+            config: Names the checkpoint from which the task has started.
+            writes: Pairs of a channel's name and a value.
+            task_id: The ID of the task.
+            task_path: The task's position in the graph, which orders the writes of a step. Empty by default.
+        """
         self._store.run_blocking(self._put_writes(config, writes, task_id, task_path))
 
     async def aput_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
+        """The asynchronous version of `put_writes`."""
         await self._store.run(self._put_writes(config, writes, task_id, task_path))
 
     def delete_thread(self, thread_id: str) -> None:
-        """Deletes the checkpoints, and rewinds the middleware's messages. To remove those, erase the conversation."""
+        """Deletes a thread's checkpoints, and rewinds the messages that the middleware has stored.
+
+        The log keeps rewound messages. To destroy them, erase the conversation.
+        """
         self._store.run_blocking(self._delete(thread_id))
 
     async def adelete_thread(self, thread_id: str) -> None:
+        """The asynchronous version of `delete_thread`."""
         await self._store.run(self._delete(thread_id))
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
-        """`keep_latest` keeps the current state, without finished subgraphs. No strategy touches the transcript."""
+        """Deletes the old checkpoints of threads. Their transcripts do not change.
+
+        Args:
+            thread_ids: The threads to prune.
+            strategy: `"keep_latest"`, the default, keeps the current state, without finished subgraphs. `"delete"`
+                keeps no checkpoint.
+        """
         self._store.run_blocking(self._prune(thread_ids, strategy))
 
     async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+        """The asynchronous version of `prune`."""
         await self._store.run(self._prune(thread_ids, strategy))
 
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
-        """Reads all conversations with the prefix. The writes from which a later `DeltaChannel` is rebuilt stay."""
+        """Deletes the checkpoints of these runs. To find them, it reads all conversations with the prefix.
+
+        Writes stay if a later checkpoint needs them to rebuild a `DeltaChannel`.
+        """
         self._store.run_blocking(self._delete_for_runs(run_ids))
 
     async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
+        """The asynchronous version of `delete_for_runs`."""
         await self._store.run(self._delete_for_runs(run_ids))
 
     def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
-        """The target gets copies of the messages, which a redaction in the source does not reach."""
+        """Copies a thread's checkpoints and their messages. A later redaction in the source does not reach the copy."""
         self._store.run_blocking(self._copy(source_thread_id, target_thread_id))
 
     async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
+        """The asynchronous version of `copy_thread`."""
         await self._store.run(self._copy(source_thread_id, target_thread_id))
 
     def get_delta_channel_history(
         self, *, config: RunnableConfig, channels: Sequence[str]
     ) -> Mapping[str, DeltaChannelHistory]:
+        """Returns the last snapshot and the later writes from which LangGraph rebuilds each `DeltaChannel`.
+
+        Args:
+            config: Names the checkpoint at which to rebuild the channels.
+            channels: The names of the channels.
+        """
         return self._store.run_blocking(self._delta_history(config, channels))
 
     async def aget_delta_channel_history(
         self, *, config: RunnableConfig, channels: Sequence[str]
     ) -> Mapping[str, DeltaChannelHistory]:
+        """The asynchronous version of `get_delta_channel_history`."""
         return await self._store.run(self._delta_history(config, channels))
 
     def get_transcript(self, *, config: RunnableConfig, ref: TranscriptRef) -> Transcript:
+        """Returns the messages of a `TranscriptChannel`.
+
+        Args:
+            config: Names the thread.
+            ref: The reference that a checkpoint contains in place of the messages.
+        """
         return self._store.run_blocking(self._thread(place_of(config)[0]).transcript(self.serde, ref))
 
     async def aget_transcript(self, *, config: RunnableConfig, ref: TranscriptRef) -> Transcript:
+        """The asynchronous version of `get_transcript`."""
         return await self._store.run(self._thread(place_of(config)[0]).transcript(self.serde, ref))
 
     def get_next_version(self, current: Any, channel: None) -> Any:
-        """Checkpoints that were moved here from LangGraph's own savers have texts as versions."""
+        """Returns a channel's next version.
+
+        Versions are numbers, or strings in checkpoints from LangGraph's own savers.
+        """
         if isinstance(current, str):
             return f"{int(current.partition('.')[0]) + 1:032}.0"
         return (current or 0) + 1
@@ -223,7 +283,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         return await self._get(config) if await self._check_owner(config) else None
 
     async def _check_owner(self, config: RunnableConfig, *, writes: bool = False) -> bool:
-        """Raises unless the thread has the required owner. Returns false if it has no owner yet, and so nothing."""
+        """Raises unless the thread has the required owner.
+
+        Returns false if the check finds that the thread does not exist.
+        """
         of_run = self._store.configured(config)
         if not (owner := self._store.owner(of_run)):
             return True

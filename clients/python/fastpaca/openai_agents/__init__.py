@@ -62,25 +62,39 @@ Wrapper = RunContextWrapper[Any] | None
 
 
 class RunOptions(TypedDict, total=False):
-    """The options of the SDK's `Runner`, and `conversation_metadata`, which is merged into the conversation's."""
+    """The options of a session's run. All except the metadata are passed to the SDK's `Runner`."""
 
     context: Any
+    """Your own object, which tools, guardrails and hooks receive. Defaults to `None`."""
     max_turns: int | None
+    """The most model calls that the run may make. `None` removes the limit. Defaults to the SDK's limit."""
     hooks: RunHooks[Any] | None
+    """Callbacks for the run's events, such as the start of a tool. None by default."""
     run_config: RunConfig | Json | None
+    """Settings for all agents of the run, as a `RunConfig` or a dictionary of its fields. None by default."""
     error_handlers: RunErrorHandlers[Any] | None
+    """Functions that turn an error, such as too many turns, into a final output. By default, the run raises."""
     conversation_metadata: Mapping[str, Any] | None
-    # Its older name.
+    """Keys to merge into the conversation's metadata, such as a title. None by default."""
     metadata: Mapping[str, Any] | None
+    """An older name of `conversation_metadata`: keys to merge into the conversation's metadata."""
 
 
 def recall_tool(max_tokens: int | None = None) -> FunctionTool:
-    """A tool with which the model searches and reads its run's session, including what has left the window."""
+    """Returns a tool with which the model searches the current conversation, including what has left the window.
+
+    Args:
+        max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.
+    """
     return function_tool(this_chat.TOOL, functools.partial(Chat.recall, max_tokens=max_tokens))
 
 
 def recall_others_tool(max_tokens: int | None = None) -> FunctionTool:
-    """A tool with which the model searches the chats that the `others` of its run's session names."""
+    """Returns a tool with which the model searches the user's other chats, which the session's `others` selects.
+
+    Args:
+        max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.
+    """
     return function_tool(other_chats.TOOL, functools.partial(Chat.recall_others, max_tokens=max_tokens))
 
 
@@ -96,15 +110,25 @@ def function_tool(tool: this_chat.Tool, call: Callable[[Chat, str], Work[str]]) 
 
 
 class FastpacaSession(SessionABC):
-    """Stores each item as an event of the conversation `session_id`, which is created with `settings`.
+    """Stores an agent's items in a conversation, and keeps each model call within the model's context.
 
-    With `context_tokens`, each model call fits that size, including its instructions, tools and output.
-    `others` is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
-    With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
-    If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
-    With `trials=False`, hooks are called only when the framework calls them.
+    Do not wrap the session in `OpenAIResponsesCompactionSession`, which would erase the log. Pass `summarise` instead.
 
-    Do not wrap it in `OpenAIResponsesCompactionSession`, which would erase the log. Pass `summarise` instead.
+    Args:
+        session_id: The ID of the conversation. The first write creates it.
+        client: A blocking or an asynchronous client. `reply_sync` needs a blocking one.
+        summarise: A function that receives a prompt and returns a model's text. With it, old turns are summarised in
+            the background. By default, old turns are left out when the context is full.
+        session_settings: The SDK's settings, whose `limit` is the most items of history that a run reads. By default, a
+            run reads the window.
+        redact_guarded: Whether to destroy the original of a stored text that one of your guards later masks or blocks.
+            By default, only the transcript is corrected, and the log keeps the original.
+        guard_errors: The exception classes that your guards raise to block a text. Any other exception may be a crash,
+            so it never causes a redaction. Defaults to none beyond the framework's own.
+        trials: Whether to make additional calls of your hooks, so that they check the texts that they would otherwise
+            miss: queued or appended messages, and the last tool results of a failed run. Defaults to `True`.
+        **settings: The options of `Fastpaca.conversation`. With `context_tokens`, each model call fits that size,
+            including its instructions, tools and output.
     """
 
     session_settings: SessionSettings | None
@@ -131,7 +155,13 @@ class FastpacaSession(SessionABC):
         self._log = SessionLog(self._store, self.session_id)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
-        """Like `Runner.run`, but one run at a time, with each tool call in the log before its tool starts."""
+        """Runs an agent like `Runner.run`, but stores each tool call before its tool starts, so that no tool runs
+        twice.
+
+        Raises:
+            Refused: With the code `replying` if the session has another run in progress, or `moved_on` if `input` is an
+                outdated approval.
+        """
         run = AgentRun(self, self._log, agent, options)
         async with run.holding_the_turn(input):
             return await Runner.run(agent, input, **run.options)
@@ -139,7 +169,10 @@ class FastpacaSession(SessionABC):
     def run_streamed(
         self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]
     ) -> AbstractAsyncContextManager[RunResultStreaming]:
-        """The same for `Runner.run_streamed`. Leaving the `async with` block cancels an unfinished run."""
+        """Like `run`, but streams the SDK's events. Unlike `Runner.run_streamed`, it returns a context manager.
+
+        Write `async with session.run_streamed(agent, text) as result`. Leaving the block cancels an unfinished run.
+        """
         return AgentRun(self, self._log, agent, options).streamed(agent, input)
 
     async def reply(
@@ -151,9 +184,22 @@ class FastpacaSession(SessionABC):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[RunOptions],
     ) -> AsyncReply:
-        """Starts a run in the background, and writes its text to a reply. Returns once the input is stored.
+        """Runs an agent in the background, and streams its text into a reply that any client can follow or stop.
 
-        `on_result` gets the SDK's result, such as its approval requests, before the reply ends. It may be asynchronous.
+        Returns once the input is stored.
+
+        Args:
+            agent: The agent that begins the run.
+            input: The new message or items, a `RunState` to resume, or `[]` to reply to a queued message.
+            on_result: A function that receives the SDK's result before the reply ends, for example to save its approval
+                requests. It may be asynchronous. By default, the result is discarded.
+            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
+                while another reply is open.
+            **options: The options of `run`.
+
+        Raises:
+            Refused: With the code `replying` if another reply is open, or `moved_on` if there is no input and the last
+                message already has a reply.
         """
         run = AgentRun(self, self._log, agent, options)
         claimed = await self._store.run(self._claim(input, reply_options or {}))
@@ -171,7 +217,7 @@ class FastpacaSession(SessionABC):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[RunOptions],
     ) -> Reply:
-        """The same on a thread, for a `Fastpaca` client."""
+        """The blocking version of `reply`. It needs a `Fastpaca` client, and runs the agent on a thread."""
         run = AgentRun(self, self._log, agent, options)
         claimed = self._store.run_blocking(self._claim(input, reply_options or {}))
         reply = self._store.reply_blocking(self.session_id, lambda: run.text(agent, input, on_result), claimed)
@@ -183,22 +229,31 @@ class FastpacaSession(SessionABC):
         return await claim(self._log.chat, convert.FRAMEWORK, options) if input == [] else options
 
     def run_config(self, **options: Any) -> RunConfig:
-        """For calling `Runner` yourself: a `RunConfig` with these fields that keeps a long run within the budget."""
+        """Returns a `RunConfig` with these fields that keeps each model call within the budget.
+
+        Use it if you call `Runner` yourself.
+        """
         return RunConfig(**options | Input(self._log, self.session_settings, options).callbacks())
 
     recall_tool = staticmethod(recall_tool)
     recall_others_tool = staticmethod(recall_others_tool)
 
     async def messages(self) -> list[TResponseInputItem]:
-        """The whole transcript, without summaries and whatever the budget."""
+        """Returns the whole transcript as items. Nothing is summarised or left out for the budget."""
         return await self.history()
 
     async def history(self) -> list[TResponseInputItem]:
-        """The older name of `messages`."""
+        """Returns the whole transcript. This is an older name of `messages`."""
         return await self.get_items(sys.maxsize)
 
     async def get_items(self, limit: int | None = None, *, wrapper: Wrapper = None) -> list[TResponseInputItem]:
-        """The window's items. With a limit, the newest items that were not popped."""
+        """Returns the history that a run begins with.
+
+        Args:
+            limit: Return this many of the transcript's newest items. Defaults to the limit in `session_settings`.
+                Without any limit, the window's items are returned.
+            wrapper: The run's context, which only the SDK passes.
+        """
         if limit is None and self.session_settings:
             limit = self.session_settings.limit
         view = self._log.view = await self._store.run(self._log.read(limit))
@@ -208,11 +263,18 @@ class FastpacaSession(SessionABC):
         return cast(list[TResponseInputItem], clone(view.items))
 
     async def add_items(self, items: list[TResponseInputItem], *, wrapper: Wrapper = None) -> None:
-        """Appends the items. In a reply, its end stores the model's last message."""
+        """Appends items. During a reply, the model's last message is stored when the reply ends.
+
+        Args:
+            items: Items of OpenAI's Responses API.
+            wrapper: The run's context, which only the SDK passes.
+        """
         if is_inside_a_tool(self.session_id, wrapper):
-            # Its messages would come between its own call and result.
+            # The messages of an agent that is a tool are not stored. They would come between that tool's call and its
+            # result.
             return
-        # If no `Input` has taken the run's view, the model has got the items as they are stored.
+        # A view is left over if the run had no input filter. The model has then received references instead of
+        # excerpts.
         view = self._log.view
         if view and view.is_for_run and saving.get() is None and any(map(is_models, cast(list[Json], items))):
             self._log.chat.warn_of_references(view.items, "Use the session's `run`, `reply` or `run_config`.")
@@ -221,9 +283,17 @@ class FastpacaSession(SessionABC):
         self._log.saved += fingerprints
 
     async def pop_item(self, *, wrapper: Wrapper = None) -> TResponseInputItem | None:
-        """Rewinds the newest item, which stays in the log."""
+        """Removes the newest item from the transcript, and returns it. The log keeps the item.
+
+        Args:
+            wrapper: The run's context, which only the SDK passes.
+        """
         return cast(TResponseInputItem | None, await self._store.run(self._log.pop()))
 
     async def clear_session(self, *, wrapper: Wrapper = None) -> None:
-        """Erases the conversation, and creates an empty one."""
+        """Erases the conversation for good, and creates an empty one.
+
+        Args:
+            wrapper: The run's context, which only the SDK passes.
+        """
         await self._store.run(self._log.clear())

@@ -56,35 +56,69 @@ Prompt = str | Sequence[m.UserContent] | None
 
 
 class RunOptions(TypedDict, total=False):
-    """Arguments of `Agent.run`."""
+    """The arguments that `reply` passes on to `Agent.run`."""
 
     deps: Any
+    """Your own object, which tools and hooks read as `ctx.deps`. Defaults to `None`."""
     model: Model | str
+    """The model for this run. Defaults to the agent's model."""
     model_settings: ModelSettings
+    """Settings such as `max_tokens`, which override the agent's for this run. None by default."""
     instructions: str
+    """Instructions to add to the agent's for this run. They are not stored. None by default."""
     output_type: OutputSpec[Any]
+    """The type of this run's output. Defaults to the agent's output type."""
     message_history: Sequence[m.ModelMessage]
+    """The messages to continue from. Later turns are rewound. By default, the run continues the transcript."""
     deferred_tool_results: DeferredToolResults
+    """Approvals or results for the tool calls at which the previous run has paused. None by default."""
     toolsets: Sequence[AbstractToolset[Any]]
+    """Toolsets to add to the agent's for this run. None by default."""
     capabilities: Sequence[AbstractCapability[Any]]
+    """Capabilities to add to the agent's for this run. None by default."""
     usage: RunUsage
+    """A count of tokens and requests that this run adds to. By default, the run counts from zero."""
     usage_limits: UsageLimits
+    """The most requests, tokens and tool calls that the run may use. Defaults to Pydantic AI's limits."""
     timeout: float
+    """The most seconds that the run may take. Unlimited by default."""
     user_id: str
+    """Identifies the user to Pydantic AI. It does not restrict access: `owned_by` does. None by default."""
     metadata: dict[str, Any]
+    """Pydantic AI's metadata of the run, which hooks read as `ctx.metadata`.
+
+    The conversation's metadata does not change.
+    """
 
 
 class FastpacaHistory(AbstractCapability[Any]):
-    """Stores each run in the conversation `prefix + conversation_id`, which is created with `options`.
+    """A capability that stores an agent's messages, and keeps each model request within the model's context.
 
-    With `context_tokens`, each model request fits that size, including its instructions, tools and output.
-    `owned_by`, or what it returns for a run, is metadata that a new conversation gets and an existing one must have.
-    `others`, likewise, is the metadata of the chats that `recall_others_tool` searches, and implies `owned_by`.
-    If it is `None`, the model lacks that tool. A function may return that only if `owned_by` is a function too.
-    What `conversation_metadata` returns for a run is merged into its conversation's metadata.
-    With `redact_guarded`, a text that a guard masks or blocks after it was stored is also redacted from the log.
-    If a guard blocks with an exception of its own, that needs its class in `guard_errors`.
-    With `trials=False`, hooks are called only when the framework calls them.
+    `owned_by`, `others`, `others_except` and `time_zone` also accept a function, which receives each run's context.
+
+    Args:
+        client: A blocking or an asynchronous client. The methods that end in `_sync` need a blocking one.
+        summarise: A function that receives a prompt and returns a model's text. With it, old turns are summarised in
+            the background. By default, old turns are left out when the context is full.
+        prefix: Goes before each run's `conversation_id` to form the conversation's ID. Empty by default.
+        redact_guarded: Whether to destroy the original of a stored text that one of your guards later masks or blocks.
+            By default, only the transcript is corrected, and the log keeps the original.
+        guard_errors: The exception classes that your guards raise to block a text. Any other exception may be a crash,
+            so it never causes a redaction. Defaults to none beyond the framework's own.
+        trials: Whether to make additional calls of your hooks, so that they check the texts that they would otherwise
+            miss: queued or appended messages, and the last tool results of a failed run. Defaults to `True`.
+        conversation_metadata: A function that receives a run's context, and returns keys to merge into the
+            conversation's metadata. None by default.
+        owned_by: Metadata that a new conversation receives, and that an existing one must have, such as `{"user":
+            "42"}`. By default, no owner is checked.
+        others: The metadata of the chats that `recall_others_tool` searches. It implies `owned_by`. By default or with
+            `None`, the model is not offered that tool. A function may return `None` only if `owned_by` is a function
+            too.
+        others_except: Metadata that excludes a chat from that search. By default, no chat is excluded.
+        time_zone: The user's time zone, such as `"Europe/Berlin"`. The model then reads when each new user message was
+            sent. By default, the model reads no times.
+        **options: The options of `Fastpaca.conversation`. With `context_tokens`, each model call fits that size,
+            including its instructions, tools and output.
     """
 
     def __init__(
@@ -116,10 +150,11 @@ class FastpacaHistory(AbstractCapability[Any]):
         self._is_bound = False
 
     async def messages(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> list[m.ModelMessage]:
-        """The whole transcript, without rewound and redacted messages."""
+        """Returns the whole transcript, without rewound or redacted messages."""
         return await self._store.run(self._messages(conversation_id, owner))
 
     def messages_sync(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> list[m.ModelMessage]:
+        """The blocking version of `messages`."""
         return self._store.run_blocking(self._messages(conversation_id, owner))
 
     async def reply(
@@ -132,9 +167,23 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> AsyncReply:
-        """Runs the agent in the background, and streams its text into a reply. Returns once the prompt is stored.
+        """Runs an agent in the background, and streams its text into a reply that any client can follow or stop.
 
-        `on_result` gets the run's result, such as its deferred calls, before the reply ends. It may be asynchronous.
+        Returns once the prompt is stored.
+
+        Args:
+            agent: The agent to run. This capability is added to the run if the agent does not have it.
+            prompt: The new user message. By default, the run replies to the last stored message, such as a queued one.
+            conversation_id: The ID of the conversation, without the prefix.
+            on_result: A function that receives the run's result before the reply ends, for example to save its deferred
+                calls. It may be asynchronous. By default, the result is discarded.
+            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
+                while another reply is open.
+            **run: Further arguments of `Agent.run`.
+
+        Raises:
+            Refused: With the code `replying` if another reply is open, or `moved_on` if there is no input and the last
+                message already has a reply.
         """
         id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
@@ -151,42 +200,60 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> Reply:
+        """The blocking version of `reply`. It needs a `Fastpaca` client, and runs the agent on a thread."""
         id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
         options = self._store.run_blocking(self._claim(id, prompt, run, reply_options or {}))
         return self._store.reply_blocking(id, text, options)
 
     def recall_tool(self, max_tokens: int | None = None) -> Tool[Any]:
-        """A tool with which the model searches and reads its run's conversation, including what has left the window."""
+        """Returns a tool with which the model searches the current conversation, including what has left the window.
+
+        Args:
+            max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.
+        """
         return self._tool(this_chat.TOOL, functools.partial(Chat.recall, max_tokens=max_tokens))
 
     def recall_others_tool(self, max_tokens: int | None = None) -> Tool[Any]:
-        """A tool with which the model searches the chats that `others` names for its run."""
+        """Returns a tool with which the model searches the user's other chats, which `others` selects.
+
+        Args:
+            max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.
+        """
         tool = self._tool(other_chats.TOOL, functools.partial(Chat.recall_others, max_tokens=max_tokens))
         tool.prepare = lambda ctx, offered: offered if self._setup.owned_conversation(ctx).offers_recall() else None
         return tool
 
     @classmethod
     def get_serialization_name(cls) -> None:
-        """A client cannot be written into an agent's spec."""
+        """Returns `None`, which keeps this capability out of agent specs, because its client cannot be serialised."""
 
     def get_ordering(self) -> CapabilityOrdering:
-        """Other capabilities must see the window, and what they return is stored."""
+        """Places this capability outermost, so that other capabilities see the window, and their changes are stored."""
         return CapabilityOrdering(position="outermost")
 
     def for_agent(self, agent: AbstractAgent[Any, Any]) -> AbstractCapability[Any]:
-        """The hooks that store a run are a capability of their own, so that a subclass may override any hook."""
+        """Adds the hooks that store a run. They are a separate capability, so that a subclass may override any hook."""
         self._is_bound = True
         return CombinedCapability([RunHistory(self._setup, self.get_ordering), self])
 
     async def for_run(self, ctx: RunContext[Any]) -> AbstractCapability[Any]:
+        """Returns a copy of this capability for one run."""
         if self._is_bound:
             return copy.copy(self)
         # Another capability's `for_run` has chosen this one, and Pydantic AI does not bind such a result.
         return CombinedCapability([await RunHistory(self._setup, self.get_ordering).for_run(ctx), copy.copy(self)])
 
     async def after_run(self, ctx: RunContext[Any], *, result: AgentRunResult[Any]) -> AgentRunResult[Any]:
-        """Stores the end of the run, which an override can then read, unless another `wrap_run` may still block it."""
+        """Stores the run's last messages, so that a subclass can read them after calling this method.
+
+        If another capability's `wrap_run` could still block the result, the messages are stored after that hook
+        instead.
+
+        Args:
+            ctx: The run's context.
+            result: The run's result, which is returned unchanged.
+        """
         others = [guard for guard in _framework.guards_of(ctx) if not isinstance(guard, FastpacaHistory)]
         is_last_guard = not any(map(_framework.wraps_run, others))
         if is_last_guard and (run := self._setup.runs.get(run_key(ctx))) is not None:
@@ -194,7 +261,11 @@ class FastpacaHistory(AbstractCapability[Any]):
         return result
 
     async def _claim(self, id: str, prompt: Prompt, run: RunOptions, options: ReplyOptions) -> ReplyOptions:
-        """Nothing may be read before the owner is checked. If that takes the run, it claims the turn itself."""
+        """Returns the options with which only one worker replies to a waiting message.
+
+        Nothing may be read before the owner is checked. So if the owner depends on the run, the run makes this claim
+        later.
+        """
         if has_input(prompt, run) or self._setup.has_owner_of_run:
             return options
         return await claim(self._store.conversation(id), FRAMEWORK, options)
