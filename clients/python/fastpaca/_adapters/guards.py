@@ -1,10 +1,11 @@
-"""Makes the transcript follow a guard that meets a text only after it was stored.
+"""Corrects the transcript when one of the application's guards masks or blocks a text that is already stored.
 
-That is a tool's result, which must not wait, or a user message that no run has brought, such as a queued one. Neither
-reaches a model until the hooks have passed it. `trials.py` finds out what they object to, and this module edits or
-removes that. The log keeps the original, unless `redact_guarded` is set and the verdict is certain.
+Two kinds of text are stored before a guard sees them. A tool's result is stored at once, so that a crash cannot repeat
+the tool. A *waiting* message is a user message that was queued or appended, instead of being a run's input.
 
-With `trials=False`, only the framework calls the hooks, and a verdict is what they visibly do in the real run.
+`trials.py` finds out what the hooks object to, and this module edits or removes that text. The log keeps the original,
+unless `redact_guarded` is set and the verdict is certain. With `trials=False`, a verdict comes only from what the hooks
+do in the real run.
 """
 
 from __future__ import annotations
@@ -26,40 +27,44 @@ from .run import patience_of
 from .tool_parts import RESULTS, parts_of
 
 WITHHELD = "The tool has run, but a guard has withheld its result."
-# In LangChain's metadata of a response: a hook has given it in the model's place, so messages before it still wait.
+# A key in LangChain's metadata: a hook wrote this response instead of the model, so earlier messages are still
+# unchecked.
 BY_HOOK = "by_hook"
-# In Pydantic AI's: the event is a further piece of one response, so its model has not seen the results before it.
+# A key in Pydantic AI's metadata: this event continues the previous response, so the model has not seen the tool
+# results between the two.
 CONTINUES = "continues"
-# In an event from `unguarded`: its tool results, which Anthropic's format puts before the user's words.
+# The key under which `unguarded` sets aside the tool results that Anthropic's format puts into a user message.
 RESULTS_APART = "fastpaca_results"
 
 
 class Stop(NamedTuple):
-    """Hooks have ended a run before its model: with an error, or with the messages in `refusal`, or with neither."""
+    """How hooks have ended a run before its model call: with an `error`, with a `refusal` as the reply, or silently."""
 
     error: Exception | None = None
     refusal: Sequence[Any] = ()
-    # False if they have stopped at a round of tools, whatever its results say.
+    # False if the hooks stop at a tool round whatever its results contain, so that the text may be harmless.
     is_at_text: bool = True
 
 
 class Verdict(NamedTuple):
+    """A correction of the event `seq`, whose text the hooks have masked or blocked."""
+
     seq: int
     # What replaces the event. `None` removes it.
     edit: Json | None
     format: Format | None = None
     # How the hooks have blocked its text. `None` if they have masked it.
     stop: Stop | None = None
-    # Whether that text is this run's, or one that this run replies to.
+    # Whether this run has stored the text, or replies to it. Only such texts are ever redacted.
     is_own: bool = True
-    # False if the edit may lack what the hooks do not object to, as when they have got only a shortened form.
+    # False if the edit may also remove harmless text, for example because the hooks saw only a shortened version.
     is_certain: bool = True
 
 
 def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
-    """The user messages that no model has replied to, and that no run of this framework has stored as they are.
+    """Returns the waiting messages: user messages without a reply that are not the checked input of a run.
 
-    Of a window, that may include a run's own message, if the window has shortened it.
+    If `events` is a window, the result may include a run's input that the window has shortened.
     """
     found = []
     for event in unseen(events):
@@ -76,7 +81,10 @@ def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
 
 
 def is_input(framework: str, event: Json) -> bool:
-    """The adapter's key is no proof: an application that edits a message may send its metadata back with a new text."""
+    """Whether a run of this framework has stored the event, and its text is unchanged.
+
+    The adapter's metadata alone does not prove that, because an application may copy it into an edit with a new text.
+    """
     kept = kept_by(framework, event)
     if is_whole(framework, event):
         return True
@@ -85,7 +93,7 @@ def is_input(framework: str, event: Json) -> bool:
 
 
 def unseen(events: Sequence[Json]) -> list[Json]:
-    """The events after the last response of a model."""
+    """Returns the events that no model has seen, which are those after a model's last response."""
     return list(itertools.takewhile(lambda event: not is_from_model(event), reversed(events)))[::-1]
 
 
@@ -99,7 +107,10 @@ def is_from_model(event: Json) -> bool:
 
 
 async def last_turn(chat: Chat, is_start: Callable[[Json], bool] = is_from_model, page: int = 8) -> list[Json]:
-    """The end of the transcript, by default from the last response of a model. A window may have shortened it."""
+    """Reads the end of the transcript, by default from a model's last response.
+
+    Unlike a window, it is never shortened.
+    """
     turn: list[Json] = []
     async with aclosing(chat.events(order="desc", include_taken_back=False, limit=page)) as events:
         async for event in events:
@@ -110,12 +121,13 @@ async def last_turn(chat: Chat, is_start: Callable[[Json], bool] = is_from_model
 
 
 def is_notice(result: Json, *others: str) -> bool:
-    """Whether the adapter has written it in a result's place, so that no guard needs to pass it."""
+    """Whether a tool result is only a notice from the adapter, such as `WITHHELD`, which no guard needs to check."""
     return all(part.get("text") in (WITHHELD, *others) for part in parts_of(result))
 
 
 async def carry_out(chat: Chat, verdicts: Iterable[Verdict]) -> None:
-    # An edit gives the later messages new seqs.
+    """Edits or removes the event of each verdict."""
+    # Begin with the newest event, because an edit gives all later messages new seqs.
     for verdict in sorted(verdicts, key=lambda verdict: -verdict.seq):
         with patient(patience_of(None)):
             if verdict.edit is not None:
@@ -136,10 +148,13 @@ async def edit(chat: Chat, seq: int, event: Json, format: Format | None = "ai-sd
 
 
 async def edit_during_reply(chat: Chat, seq: int, event: Json, format: Format | None) -> None:
-    """Servers up to release 0.4.0 reject `proceed`, and so does a cluster until its upgrade from there is final."""
+    """Edits an event while a reply is open. If the server cannot do that, stops the reply first.
+
+    Servers up to release 0.4.0 reject `proceed`, and so does a cluster until its upgrade from that release is final.
+    """
     options: EditOptions = {"format": format, "if_replying": "proceed", "idempotency_key": str(uuid.uuid4())}
     try:
-        # One attempt, since a held upgrade is answered like an outage.
+        # Do not retry: during such an upgrade, the server's rejection looks like an outage.
         with Outage(is_ending=True).shared():
             await chat.edit(seq, event, **options)
         return
@@ -153,6 +168,7 @@ async def edit_during_reply(chat: Chat, seq: int, event: Json, format: Format | 
 
 
 async def handle_original(chat: Chat, verdict: Verdict) -> None:
+    """Redacts the original of a corrected event, or logs why the log keeps it."""
     error = verdict.stop and verdict.stop.error
     if not verdict.is_own:
         advice = "This run has not stored it: redact it."
@@ -175,7 +191,10 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
 
 
 async def remove_blocked(chat: Chat, framework: str, error: Exception, *, has_input: bool, is_whole: bool) -> None:
-    """Without trials, after a guard's error before a model call: removes a waiting message if nothing else was new."""
+    """Handles a guard's error when trials are off.
+
+    Removes a waiting message if it was the only new text, and so must be the cause.
+    """
     new = [event for event in unseen(await last_turn(chat)) if not is_note(event)]
     waiting = unguarded(framework, new)
     if len(waiting) == 1 and waiting == new and not has_input:
@@ -186,9 +205,12 @@ async def remove_blocked(chat: Chat, framework: str, error: Exception, *, has_in
 
 
 def unchecked(chat: Chat, error: Exception, parts: list[Json]) -> Json:
-    """The metadata of a notice, after a hook around a tool has failed. Tokens and share links do not see `window`."""
-    # An inner hook may have masked the result, and `redact_guarded` promises that the log lacks such an original.
-    # Without trials, that option destroys nothing on suspicion.
+    """Returns the metadata that preserves a tool's result in its notice, after a hook around the tool has failed.
+
+    The result goes under `window`, which is hidden from tokens and share links.
+    """
+    # Keep no copy if a guard has blocked the result. With `redact_guarded` and trials, keep none either, because an
+    # inner hook may have masked the result before the failure.
     if (chat.redacts_guarded and chat.has_trials) or isinstance(error, chat.guard_errors):
         return {}
     message = (

@@ -1,7 +1,8 @@
-"""Finds out what an agent's hooks object to, by asking them.
+"""Finds out what an agent's hooks object to, in *trials*: additional calls of the hooks that reach no model.
 
-An error is not a verdict: a lookup may time out, or a limit may be reached. So if the hooks stop at a text, they get a
-stand-in, and then the text again. Only "stop, pass, stop" shows that the text is the cause.
+An error alone does not show that a text is blocked: a lookup may time out, or a limit may be reached. So if the hooks
+stop at a text, they receive a harmless *stand-in*, and then the text again. Only "stop, pass, stop" shows that the text
+is the cause.
 """
 
 from __future__ import annotations
@@ -32,31 +33,40 @@ GREETING = "Hello"
 class Hooks(Protocol[T]):
     """A framework's hooks before a model call. `T` is that framework's message."""
 
-    # That of the `parts`.
+    # The format of the parts that `parts` returns.
     format: Format
 
     async def ask(self, history: list[T], message: T) -> T | Stop:
-        """What they leave of a user message that is the input of a run."""
+        """Runs the hooks with `message` as a run's input.
+
+        Returns the message after their changes, or how they stopped.
+        """
 
     def parts(self, message: T) -> list[Json]: ...
 
 
 @dataclass
 class Findings:
+    """The outcome of the trials of all waiting messages."""
+
     verdicts: list[Verdict] = field(default_factory=list)
     # The `identity` of each message that may reach a model, after its verdict.
     passed: set[str] = field(default_factory=set)
-    # A stop that no text is the cause of. The messages from there on still wait, so no model may be called.
+    # Set if the hooks have stopped for another reason than a text. Some messages are then unchecked, so no model may be
+    # called.
     undecided: Stop | None = None
 
     def stop(self, has_input: bool) -> Stop | None:
-        """Why the run must end. Without input, it also ends if the hooks have blocked every message."""
+        """Returns why the run must end, or `None`.
+
+        A run without input also ends if every waiting message was blocked.
+        """
         is_all_blocked = self.verdicts and not (has_input or self.passed)
         return self.undecided or (self.verdicts[-1].stop if is_all_blocked else None)
 
 
 def identity(parts: list[Json]) -> str:
-    """Stays the same if an edit of an earlier message gives this one a new seq."""
+    """Identifies a message by its content, because its seq changes when an earlier message is edited."""
     return digest([text_of(parts), files_of(parts)])
 
 
@@ -71,26 +81,28 @@ async def try_messages(
     user_messages: Sequence[T],
     greeting: T,
 ) -> Findings:
-    """Tries each waiting event's message after the `history` and the messages that have passed.
+    """Runs a trial of each waiting message, which follows the `history` and the messages that have already passed.
 
-    `user_messages` are the conversation's user messages, including the waiting ones and the run's own.
+    Stand-ins are chosen from `user_messages`, which include the waiting messages and the run's input.
     """
     found = Findings()
     history = list(history)
     pending = [hooks.parts(message) for _, messages in waiting for message in messages[:1]]
     for event, messages in waiting:
         if not messages:
-            # The model gets nothing of it either.
+            # The event converts to no message, so it cannot reach the model, and needs no check.
             found.passed.add(identity(event["parts"]))
             continue
         given = hooks.parts(messages[0])
         left = await hooks.ask(history, messages[0])
         if isinstance(left, Stop):
             others = [other for other in user_messages if hooks.parts(other) != given]
-            # The newest may still wait, and a guard of the topic may block it as well as the greeting.
+            # The newest other message may be blocked too, and a guard against off-topic messages may block the
+            # greeting. So also try a message that has passed before.
             passed = [other for other in others if hooks.parts(other) not in pending]
             known = [*others[-1:], *(other for other in passed[-1:] if other is not others[-1])]
-            # During an outage, those may pass from a cache.
+            # If the guard's service seems down, try the greeting first: earlier messages might pass only because their
+            # verdicts are cached.
             stand_ins = [greeting, *known] if is_outage(left) else [*known, greeting]
             if not (stop := await stop_again(hooks, history, messages[0], stand_ins, greeting)):
                 found.undecided = left
@@ -106,7 +118,10 @@ async def try_messages(
 
 
 async def stop_again(hooks: Hooks[T], history: list[T], message: T, stand_ins: Sequence[T], greeting: T) -> Stop | None:
-    """The hooks' second stop at a message, after they have passed a stand-in."""
+    """Confirms a block.
+
+    Returns the stop if the hooks pass a stand-in and then stop at `message` again, or else `None`.
+    """
     for stand_in in stand_ins:
         if not isinstance(left := await hooks.ask(history, stand_in), Stop):
             left = await hooks.ask(history, message)
@@ -122,10 +137,10 @@ async def try_results(
     ask: Callable[[list[T], set[str]], Awaitable[list[T] | Stop]],
     ask_without: Callable[[], Awaitable[object]],
 ) -> tuple[list[T] | Stop, dict[str, Stop]]:
-    """Tries a failed run's last round as the newest message. Returns what the hooks leave, and the results they block.
+    """Runs a trial of a failed run's last tool results. Returns the messages after the hooks, and the blocked results.
 
-    A limit on a run's steps stops at the whole turn, whatever its results say. So if the turn has earlier rounds, the
-    second of the `histories` lacks them.
+    A limit on the number of steps stops a long turn whatever its results contain. So the trial may be repeated with the
+    second of the `histories`, which omits the turn's earlier tool rounds.
     """
     for history in histories:
         left = await ask(history, set())
@@ -144,11 +159,11 @@ async def blocked_results(
     ask: Callable[[set[str]], Awaitable[object]],
     ask_without: Callable[[], Awaitable[object]] | None,
 ) -> dict[str, Stop]:
-    """After the hooks have stopped at a round: the results that are the cause.
+    """Finds the results that have made the hooks stop at a tool round.
 
-    `ask` passes the round through the hooks, with a notice in place of the given results. A hook that counts or parses
-    results stops at notices too, and would stop every later run. So a later run also gives `ask_without`, which passes
-    the newest user message without the round.
+    `ask` runs the hooks on the round, with a notice in place of the given results. A hook that counts or parses results
+    stops at notices too, and would stop every later run. To detect that, a later run passes `ask_without`, which runs
+    the hooks on the newest user message without the round.
     """
     blocked: dict[str, Stop] = {}
     if results and not isinstance(await ask(set(results)), Stop):
@@ -165,9 +180,10 @@ async def blocked_results(
 async def taken_for_repeats(
     results: Mapping[str, str], ask: Callable[[dict[str, str]], Awaitable[Mapping[str, str]]]
 ) -> set[str]:
-    """Of a failed run's results that the hooks have changed: those that they replace if they have met them before.
+    """Returns the results that a hook may have replaced as duplicates, so that their originals must not be redacted.
 
-    They get a new stand-in of each text's size, twice. `ask` returns what they leave of each, or nothing if they stop.
+    The hooks receive a unique stand-in for each result, twice. A hook that deduplicates replaces it only the second
+    time. `ask` returns each text after the hooks, or an empty mapping if they stop.
     """
     stand_ins = {id: f"{new_word()} {WITHHELD} " * (len(text) // len(WITHHELD) + 1) for id, text in results.items()}
     first, second = [await ask(stand_ins) if results else {} for _ in range(2)]
@@ -175,12 +191,12 @@ async def taken_for_repeats(
 
 
 def new_word() -> str:
-    """It has no digits, which a mask might take for a number."""
+    """Returns a random word. It has no digits, which a guard might mask as a phone or card number."""
     return "".join(random.choices(string.ascii_lowercase, k=10))
 
 
 def is_outage(stop: Stop) -> bool:
-    """Whether a service that checks texts may be down. It can come back, so they still wait."""
+    """Whether the error suggests that a guard's service is down. The text then stays, for a later run to check."""
     if not stop.error or isinstance(stop.error, PermissionError) or status_of(stop.error) in (400, 403, 422):
         return False
     return isinstance(stop.error, OSError | asyncio.TimeoutError) or is_unconnected(stop.error)
@@ -201,7 +217,7 @@ def with_results(edit: Json) -> Json | None:
 
 
 def with_text(parts: list[Json], words: str) -> list[Json]:
-    """Spreads the text over the text parts, which the hooks have got as one. Each keeps its number of lines."""
+    """Distributes a changed text over the text parts that it was joined from. Each part keeps its number of lines."""
     places = [at for at, part in enumerate(parts) if part["type"] in TEXTS]
     if not places:
         return [text(words), *parts]
@@ -216,20 +232,23 @@ def with_text(parts: list[Json], words: str) -> list[Json]:
 
 
 def without_repeats(given: str, left: str) -> str:
-    """Drops a prefix or a suffix that the text had already: its hook has met a message that it has changed before."""
+    """Removes a prefix or suffix that a hook has added a second time.
+
+    `given` is the text before the hook, and `left` the text after it.
+    """
     before, found, after = left.partition(given) if given else ("", "", "")
     if not found:
         return left
-    # A prefix may have the time in it.
+    # Ignore numbers, because a prefix may contain the current time.
     own, prefix, suffix = (re.sub(r"\d+", "0", each) for each in (given, before, after))
     return ("" if own.startswith(prefix) else before) + given + ("" if own.endswith(suffix) else after)
 
 
 def added(left: Sequence[T], history: Sequence[T], form: Callable[[T], object]) -> list[T]:
-    """What the hooks have left besides the history, which they may have copied or trimmed.
+    """Returns the messages in `left`, the hooks' output, that are not from the `history`.
 
-    A mask can make a message equal to an earlier one. So each of those accounts for only one, and for none after the
-    history's end.
+    Hooks may copy or trim the history, so messages are compared by `form`. A mask can make a new message equal to an
+    old one. So each old message matches only once, and nothing after the history's last message counts as old.
     """
     old = list(map(form, history))
     end = max((at for at, each in enumerate(left, 1) if [form(each)] == old[-1:]), default=len(left))
@@ -243,7 +262,7 @@ def added(left: Sequence[T], history: Sequence[T], form: Callable[[T], object]) 
 
 
 def counterpart(given: str, left: Sequence[T], words: Callable[[T], str]) -> T | None:
-    """What the hooks have made of a text, among messages that they may also have added: the most similar one."""
+    """Finds the changed version of the text `given` in the hooks' output, by choosing the most similar message."""
 
     def similarity(message: T) -> tuple[int, float]:
         shared = set(given.split()) & set(words(message).split())

@@ -1,7 +1,7 @@
-"""The trials: passes what they would miss through the agent's `before_agent` and `before_model` hooks.
+"""Runs trials: passes the texts that an agent's `before_agent` and `before_model` hooks would miss through those hooks.
 
-These see only the graph's state. It lacks the user messages that no run has brought, and the last results of a run that
-has failed. A trial uses a copy of the state, so no checkpoint has a text that a guard would hide. The rest of the
+The hooks see only the graph's state, which omits queued or appended messages, and the last tool results of a failed
+run. A trial uses a copy of the state, so that no checkpoint contains a text that a guard would hide. The rest of the
 adapter calls only the functions above `GuardRunner`.
 """
 
@@ -42,7 +42,7 @@ from ._graph import has_input, is_by_hook
 from ._hook import Hook, first_states
 from ._rebuilt import restore_later
 
-# A guard may ask a model, whose text is not the agent's.
+# Keeps the text of a model that a guard calls out of the agent's stream.
 HIDDEN: RunnableConfig = {"tags": [TAG_NOSTREAM]}
 State = dict[str, Any]
 OVERTAKEN = "fastpaca_overtaken"
@@ -59,7 +59,10 @@ def may_bring_input(messages: Sequence[BaseMessage]) -> bool:
 
 
 async def bring_input(hook: Hook) -> Json | None:
-    """At the start of a run without input: the update that makes the newest message that has passed its input."""
+    """Checks the waiting messages when a run has no input.
+
+    Returns a state update that makes the newest accepted one its input.
+    """
     runner = GuardRunner(hook)
     update = None
     with hook.storing():
@@ -72,7 +75,10 @@ async def bring_input(hook: Hook) -> Json | None:
 
 
 async def before_model(hook: Hook, window: Json) -> list[BaseMessage] | None:
-    """`None` if nothing has waited. Otherwise the window is outdated, and any messages are the hooks' own response."""
+    """Checks the window's unchecked texts before a model call. Returns `None` if there were none.
+
+    Otherwise the caller must read the window again. Any returned messages are a hook's reply in place of the model's.
+    """
     runner = GuardRunner(hook)
     if runner.may_find(window["messages"]) and await hook.run(runner.find()):
         return await runner.run(window)
@@ -80,12 +86,12 @@ async def before_model(hook: Hook, window: Json) -> list[BaseMessage] | None:
 
 
 async def leaves_waiting(hook: Hook) -> bool:
-    """A hook that responds in the model's place, as at a limit, may have kept later guards from a waiting message."""
+    """Whether a message is still unchecked because a hook, such as a call limit, replied before the guards could run."""
     return any(map(is_by_hook, hook.step.graph.messages[-1:])) and await hook.run(GuardRunner(hook).find())
 
 
 def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
-    """A hook may have replaced a waiting message by one with another ID, which would be stored a second time."""
+    """Restores the ID of a waiting message that a hook has rebuilt. With a new ID, it would be stored a second time."""
     given = newest_in.get(_framework.current_run())
     if not given or any(message.id == given[0].id for message in messages):
         return
@@ -96,7 +102,10 @@ def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[Bas
 
 
 def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:
-    """Notes the results that a run's input follows. Later on, a hook's message could not be told from that input."""
+    """Returns a state update that records the tool results between the last response and the run's input.
+
+    This must precede all hooks, because a message that a hook adds looks like input.
+    """
     start = max((at for at, message in enumerate(messages, 1) if message.type == "ai"), default=0)
     if not start or MARK not in messages[start - 1].response_metadata or messages[-1].type == "tool":
         return None
@@ -125,11 +134,14 @@ class GuardRunner:
         return passed_in.setdefault(_framework.current_run(), set())
 
     def may_find(self, window: list[Json]) -> bool:
-        """The window usually shows without a request that nothing waits."""
+        """Whether the window suggests that a text is unchecked.
+
+        If not, the request that `find` sends is unnecessary.
+        """
         return bool(self._unpassed(window) or self._lost_results(window))
 
     async def find(self) -> bool:
-        """Whether anything has yet to pass the guards."""
+        """Reads the texts that the guards have yet to check, and returns whether there are any."""
         if not (self._chat.has_trials and _framework.hooks(*KINDS)):
             return False
         turn = await guards.last_turn(self._chat)
@@ -138,7 +150,11 @@ class GuardRunner:
         return bool(self._waiting or self._results)
 
     async def take_turn(self) -> bool:
-        """Like `find`. It takes the turn before an edit changes the version by which one of several workers gets it."""
+        """Calls `find`, and begins the run's reply if a text is unchecked.
+
+        Workers compete for the turn by the conversation's version. So the reply must begin before an edit changes that
+        version.
+        """
         step = self._hook.step
         if not await self.find() or await step.ends_unsaved():
             return False
@@ -149,7 +165,10 @@ class GuardRunner:
         return True
 
     async def run(self, window: Json | None = None) -> list[BaseMessage]:
-        """If no model may be called, raises the hooks' error, or returns their own response."""
+        """Runs the trials, and corrects the transcript.
+
+        If no model may be called, raises the hooks' error or returns their reply.
+        """
         whole = {event["seq"]: event for event in self._results}
         events = (window or await self._hook.run(self._chat.guess_window()))["messages"]
         self._window = [event if "to_seq" in event else whole.get(event["seq"], event) for event in events]
@@ -163,7 +182,7 @@ class GuardRunner:
         return list(stop.refusal)
 
     async def newest(self) -> list[BaseMessage]:
-        """The newest message that has passed, as the input of a run that has none."""
+        """Returns the newest waiting message that the guards have accepted, as the input for a run that has none."""
         waiting = guards.unguarded(FRAMEWORK, await guards.last_turn(self._chat))
         passed = [as_input(event) for event in waiting if trials.identity(event["parts"]) in self._passed]
         messages = list(filter(None, passed))[-1:]
@@ -192,7 +211,8 @@ class GuardRunner:
         await self._run(self._state)
         if not (stop := self._found.undecided) or trials.is_outage(stop):
             return
-        # A limit has already counted the call that is about to be made, so the trial is repeated as in a new run.
+        # A call limit may have stopped the trial, since it has already counted the coming model call. So repeat the
+        # trial with the state from the start of the run.
         first = first_states.get(_framework.current_run())
         if first is None or not (has_own_fields(self._state) or (self._results and _framework.hooks("before_agent"))):
             return
@@ -215,13 +235,16 @@ class GuardRunner:
     def _unpassed(self, events: list[Json]) -> list[Json]:
         if not (waiting := guards.unguarded(FRAMEWORK, events)):
             return []
-        # A run that was paused or has failed has its input in the state, which had passed before it got there.
+        # A waiting message that is in the state needs no trial: a paused or failed run has checked it before putting it
+        # there.
         ids = set(map(input_id, waiting))
         self._passed.update(trials.identity(to_parts(message)) for message in self._graph.given if message.id in ids)
         return trials.unpassed(waiting, self._passed)
 
     def _lost_results(self, events: list[Json]) -> list[Json]:
-        """The results that no model has seen, and that the graph lacks, or has only before a later run's input."""
+        """Returns a failed run's last tool results, which hooks miss because the state omits them or ends with newer
+        input.
+        """
         results = [e for e in guards.unseen(events) if e["role"] == "tool" and FRAMEWORK in e["metadata"] and "id" in e]
         if not (results and self._graph.is_first):
             return []
@@ -230,13 +253,16 @@ class GuardRunner:
         return [event for event in results if event["id"] not in known and not guards.is_notice(event)]
 
     def _history(self) -> list[BaseMessage]:
-        """What the hooks get before a run's input. The window may have more, which they never see in a real run."""
+        """Returns the state's messages before the run's input.
+
+        A trial uses these instead of the window, as the real run does.
+        """
         messages = [message for message in self._graph.given if not is_instruction(message)]
         end = max((at for at, message in enumerate(messages, 1) if not is_user(message)), default=0)
         return messages[:end] if self._graph.has_history else []
 
     def _histories(self) -> tuple[list[BaseMessage], Json, list[list[BaseMessage]]]:
-        """What precedes the failed turn, its user message, and the histories for `trials.try_results`."""
+        """Returns the messages before the failed turn, that turn's user message, and the histories for `try_results`."""
         events = [event for event in self._window if event["seq"] <= self._results[-1]["seq"]]
         asked = max((at for at, event in enumerate(events) if event["role"] == "user"), default=0)
         called = max((at for at, event in enumerate(events) if guards.is_response(event)), default=0)
@@ -246,7 +272,10 @@ class GuardRunner:
         return earlier, events[asked], [[*earlier, *from_events(turn)] for turn in turns]
 
     async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
-        """Returns a stop that no result is the cause of."""
+        """Runs the trials of tool results, and records the verdicts.
+
+        Returns a stop if the hooks fail for another reason.
+        """
         earlier, asked, histories = self._histories()
         ids = [event["id"] for event in self._results]
 
@@ -272,7 +301,8 @@ class GuardRunner:
         doubted = await trials.taken_for_repeats({str(x.id): x.text for x in histories[0] if x.id in masks}, ask_about)
         for event in edited:
             edit = masked(event, results[event["id"]])
-            # The graph keeps its own copy, which a later step must not take for a newer edit.
+            # The state keeps the unmasked result. Record its digest, so that a later step does not store it as a newer
+            # edit.
             if own := next((each for each in self._graph.messages if each.id == event["id"]), None):
                 edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
             verdict = Verdict(event["seq"], edit, self.format, blocked.get(event["id"]))
@@ -295,7 +325,7 @@ class GuardRunner:
         return left if isinstance(left, Stop) else list(left["messages"])
 
     async def _through(self, start: Mapping[str, Any], messages: list[BaseMessage], *kinds: str) -> State | Stop:
-        """The state after the hooks of these kinds."""
+        """Runs the hooks of these kinds on a copy of the state. Returns the new state, or how the hooks stopped."""
         state = updated({**start, "messages": [], "jump_to": None}, {"messages": clone(messages)})
         given = {message.id for message in state["messages"]}
         try:
@@ -312,7 +342,7 @@ class GuardRunner:
 
 
 def with_texts(messages: list[BaseMessage], texts: Mapping[str, str]) -> list[BaseMessage]:
-    """With stand-ins for the results that have these IDs."""
+    """Returns the messages with the given texts, by message ID, in place of their content."""
     updates: dict[str | None, Json] = {id: {"content": text, "artifact": None} for id, text in texts.items()}
     return [each.model_copy(update=updates[each.id]) if each.id in updates else each for each in messages]
 
@@ -322,7 +352,10 @@ def has_own_fields(state: Mapping[str, Any]) -> bool:
 
 
 def hidden(hook: Runnable[Any, Any]) -> Runnable[Any, Any]:
-    """A node passes its config on only if something around it makes that the current one."""
+    """Wraps a hook so that the models that it calls inherit the config `HIDDEN`.
+
+    A bare node does not pass its config on.
+    """
     return RunnableLambda(hook.invoke, afunc=hook.ainvoke)
 
 

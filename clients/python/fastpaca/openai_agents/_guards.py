@@ -1,6 +1,6 @@
-"""Makes the transcript follow a run's guardrails and input callback, where they meet a text that is stored already.
+"""Corrects the transcript when a run's guardrails or input callback mask or block a text that is already stored.
 
-The user messages that no run has brought are tried before the run. A tool's result that may be the final output is
+Queued and appended messages are checked in trials before the run. A tool's result that serves as the final output is
 replaced if an output guardrail rejects it.
 """
 
@@ -23,7 +23,10 @@ from ._items import FRAMEWORK, call_id, is_result, is_user, parts_of
 
 
 class GuardRunner:
-    """For one run, whose input callback it wraps. `do` runs work that waits for the server."""
+    """Runs the trials of one run, and wraps its input callback.
+
+    `do` runs a coroutine that sends requests to the server.
+    """
 
     format: Format = "openai-responses"
 
@@ -38,14 +41,17 @@ class GuardRunner:
         self.input_guardrails = agent.input_guardrails + (input.config.get("input_guardrails") or [])
         self._callback = input.callback
         input.callback = self._callback and self._combine
-        # Whether a waiting message has passed, until the SDK calls the callback.
+        # True from a waiting message's successful trial until the SDK calls the input callback.
         self._has_waiting = False
         self._has_input = True
         # By call: the stored outputs of the last response that an output guardrail may still reject.
         self.unchecked: dict[str, object] = {}
 
     async def before_run(self, input: list[Json]) -> bool:
-        """Tries the waiting messages, and returns whether that has changed any. Raises if no model may be called."""
+        """Checks the waiting messages, and returns whether any was edited or removed.
+
+        Raises if no model may be called.
+        """
         self._has_input = bool(input)
         has_hooks = self._chat.has_trials and (self.input_guardrails or self._callback)
         if not (has_hooks and (waiting := await self._do(waiting_items(self._chat)))):
@@ -68,14 +74,18 @@ class GuardRunner:
         return self.guards_output(agent) and agent.tool_use_behavior != "run_llm_again"
 
     async def before_saving(self, items: list[Json]) -> None:
-        """The SDK saves a notice in place of a result that an output guardrail has rejected."""
+        """Replaces a stored result with the notice that the SDK saves after an output guardrail has rejected that
+        result.
+        """
         outputs = {str(call_id(item)): item.get("output") for item in items if is_result(item)}
         await self._replace({id: outputs[id] for id, old in self.unchecked.items() if outputs.get(id, old) != old})
 
     async def after_error(self, error: Exception, *, is_before_model: bool) -> None:
+        """Corrects the transcript if the run's error means that a guard has blocked a stored text."""
         is_verdict = is_before_model and isinstance(error, self._chat.guard_errors)
         if isinstance(error, InputGuardrailTripwireTriggered):
-            # A hook may run another agent, even with the same guardrail, on another input.
+            # Count only this run's own tripwire. A hook may have run another agent with the same guardrail on another
+            # input.
             own = error.run_data.input_guardrail_results if error.run_data else []
             result = error.guardrail_result
             is_verdict = result.guardrail in self.input_guardrails and any(each is result for each in own)
@@ -101,13 +111,21 @@ class GuardRunner:
         return parts_of(message)
 
     async def _follow_block(self, error: Exception) -> None:
-        """A callback, a limit or the window may have hidden the message, or a part of it, from the guardrails."""
+        """Removes a blocked waiting message when trials are off.
+
+        The verdict is uncertain if a callback, a limit or the window may have hidden part of the message from the
+        guardrails.
+        """
         waiting = [item for _, items in await waiting_items(self._chat) for item in items]
         is_whole = not self._callback and self._input.view.items[-1:] == waiting
         await guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=self._has_input, is_whole=is_whole)
 
     async def _combine(self, history: list[Json], new: list[Json]) -> list[Json]:
-        """In a run without input, the callback gets the newest message as that. The log has what it makes of it."""
+        """Calls the application's input callback. In a run without input, passes the newest waiting message as the
+        input.
+
+        The trial has already stored the callback's changes to that message, so they are not applied again.
+        """
         has_waiting, self._has_waiting = self._has_waiting, False
         if new or not (has_waiting and history and is_user(history[-1])):
             return cast(list[Json], await resolved(self._callback(history, new)))
@@ -115,13 +133,16 @@ class GuardRunner:
         return [history[-1] if item is left else item for item in items]
 
     async def _combined(self, history: list[Json], message: Json) -> tuple[list[Json], Json | None]:
-        """The input of a run that brings this user message, and the item in it that the message has become."""
+        """Calls the input callback with this user message.
+
+        Returns all resulting items, and the message's item among them.
+        """
         old = list(history)
         own = clone(message)
         items = await resolved(self._callback(history, [own])) if self._callback else [*history, own]
         if any(item is own for item in items):
             return items, own
-        # Nothing identifies a message that the callback has copied.
+        # The callback has copied the message, and items have no ID. So look for the most similar new item.
         known = set(map(id, old))
         new = [item for item in trials.added(items, old, lambda item: item) if is_user(item) and id(item) not in known]
         new += [item for item in items if item == message and id(item) not in known]
@@ -140,7 +161,7 @@ class GuardRunner:
 
 
 async def waiting_items(chat: Chat) -> list[tuple[Json, list[Json]]]:
-    """Each user message that no run has brought, as an event and as items."""
+    """Reads each queued or appended user message that has no reply yet, as an event and as items."""
     found = []
     for event in guards.unguarded(FRAMEWORK, await guards.last_turn(chat)):
         if guards.RESULTS_APART in event:

@@ -1,7 +1,7 @@
-"""Makes the transcript follow an agent's guards, although a run stores its tools' results before they have met these.
+"""Corrects the transcript when an agent's guards mask or block a text that is already stored, such as a tool's result.
 
-The rest of the adapter calls two classes. `Changes` finds what hooks have changed in stored messages. `GuardRunner` has the
-points in a run at which texts are tried on the hooks.
+The rest of the adapter calls two classes. `Changes` finds what hooks have changed in stored messages. `GuardRunner`
+runs the trials at each point of a run.
 """
 
 from .changes import Changes, HookOutput

@@ -1,7 +1,7 @@
-"""Finds what hooks have changed in messages that are stored already, and edits their events to match.
+"""Finds what hooks have changed in messages that are already stored, and edits their events to match.
 
-A message that is missing was trimmed, and stays. So does all before the last response that preceded the run, because
-the hooks have seen that in earlier runs.
+A message that hooks have dropped counts as trimmed, and stays in the transcript. Messages before the previous run's
+last response are never edited, because the hooks have checked them in earlier runs.
 """
 
 from __future__ import annotations
@@ -23,14 +23,17 @@ Messages = Sequence[m.ModelMessage]
 
 
 class HookOutput(NamedTuple):
-    """What hooks have made of the run's `own` messages, whose changes count last, and in `lists` of a `window`."""
+    """The messages after the hooks have run.
+
+    `own` are the run's own messages, whose changes take precedence. `lists` are the hooks' versions of the `window`.
+    """
 
     own: Messages
     window: Sequence[Json] = ()
     lists: Sequence[Messages] = ()
-    # By call: what a trial has made of the whole of each shortened result.
+    # For each result that the window has shortened, by call ID: the whole result after its trial.
     whole: Mapping[str, Replacement] = {}
-    # The calls whose results the log keeps in any case.
+    # The IDs of the calls whose original results must not be redacted, because the change may not be a guard's.
     doubted: Collection[str] = ()
 
 
@@ -39,7 +42,7 @@ class Changes:
         self._chat = chat
         self._run_id = run_id
         self._window = window
-        # For each piece, digests of the forms that no hook has made. A window may have shortened it, for example.
+        # For each piece, the digests of the versions that need no edit, such as the stored one and a shortened one.
         self._known: dict[Key, set[str]] = {}
         self._stored: set[Key] = set()
         # Whether the log has results that no request's hooks have accepted.
@@ -48,22 +51,25 @@ class Changes:
         self.blocked: dict[str, guards.Stop] = {}
 
     def note(self, messages: Messages, *, are_stored: bool = False) -> None:
+        """Records the current content of these messages, so that later differences count as changes by hooks."""
         for key, piece in pieces(self._recent(messages)):
             self._known.setdefault(key, set()).add(form(piece))
             if are_stored:
                 self._stored.add(key)
 
     async def store(self, made: HookOutput) -> bool:
-        """Returns whether it has edited an event."""
+        """Edits the events that the hooks have changed, and returns whether there were any."""
         in_window, in_run = self._changed(*made.lists), self._changed(made.own)
         if not ((found := in_window + in_run) or made.whole):
             return False
         oldest = min((time for (time, _), _ in found if time), default=None)
         events = await since(self._chat, lambda x: guards.is_from_model(x) and not (oldest and time_of(x) > oldest))
         log = Logged(events)
-        # The run's own messages have the whole form of what the window has shortened.
+        # The run's messages may contain the whole of a text that the window has shortened. That difference is not a
+        # change.
         self.note(log.messages)
-        # Another writer's edit takes precedence over them, and over what the hooks have made of an older window.
+        # Another writer's edit takes precedence over the run's messages, and over the hooks' changes to an older
+        # window.
         foreign = log.foreign_keys()
         changes = [*in_window, *((key, piece) for key, piece in in_run if key not in foreign)]
         new = self._replacements(log, {key: piece for key, piece in changes if self._is_change(key, piece)}, made)
@@ -75,7 +81,7 @@ class Changes:
         return bool(verdicts)
 
     def _replacements(self, log: Logged, changed: dict[Key, Piece], made: HookOutput) -> dict[int, Replacement]:
-        """By the `id` of the old messages."""
+        """Returns the replacement of each changed message, by the `id()` of the stored message."""
         olds = [(key, old) for key, old in pieces(log.messages) if key in changed]
         new = {id(old): changed[key] for key, old in olds}
         shown = dict(pieces(self._window.as_read())) if olds else {}
@@ -92,7 +98,8 @@ class Changes:
         if not self.blocked:
             return
         log = Logged(turn := await guards.last_turn(self._chat))
-        # Without a trial, a block names its text only if the hooks have met nothing else, and all of that.
+        # Without trials, the cause of a block is certain only if there was a single new result, and the hooks saw all
+        # of it.
         is_certain = self._chat.has_trials or not (guards.unseen(turn)[1:] or self._window.shortened_calls())
         notices = {}
         for call, old in log.results.items():
@@ -106,7 +113,8 @@ class Changes:
         return [each for messages in lists for each in pieces(self._recent(messages)) if self._is_change(*each)]
 
     def _is_change(self, key: Key, piece: Piece) -> bool:
-        # A window lacks the `content` of a shortened result, so only the run's own copies are found by position.
+        # A window omits a shortened result's extra `content`, which shifts positions. So ignore a key by position if
+        # the piece is known by its timestamp.
         is_misplaced = isinstance(key[1], int) and (piece.timestamp, "") in self._stored
         return key in self._stored and not is_misplaced and form(piece) not in self._known[key]
 
@@ -120,12 +128,17 @@ class Changes:
 def replacement(
     old: m.ModelMessage, new: dict[int, Piece], short: dict[int, Piece], whole: Replacement | None
 ) -> Replacement | None:
-    """By the `id` of an old piece, `new` has what it has become, and `short` the shortened form it was made from."""
+    """Chooses what replaces a stored message: its masked version, the `whole` result after a trial, or nothing.
+
+    Both dictionaries are keyed by the `id()` of a stored piece. `new` contains the piece after the hooks, and `short`
+    the shortened version that the hooks received, if any.
+    """
     masked = with_pieces(old, new)
     shown = next((short[id(each)] for each in (old, *old.parts) if id(each) in short), None)
     if isinstance(shown, m.ToolReturnPart):
         masked = only(masked, masked.parts[0])
     if whole and (whole.stop or not (shown and skips_mask(whole.message, shown, masked))):
-        # If only a trial has cut it, the cause may be its size.
+        # If the trial has cut the result but the real run has changed nothing, the cause may be a size limit. The
+        # verdict is then uncertain.
         return whole._replace(is_certain=bool(whole.stop) or masked is not old or not is_cut(old, whole.message))
     return None if masked is old else Replacement(masked, is_certain=not shown)

@@ -17,7 +17,7 @@ from .pieces import Key, pieces, words_of
 
 
 class Replacement(NamedTuple):
-    """What the hooks have made of a stored message. The other fields are those of a `Verdict`."""
+    """A stored message after the hooks' changes. `stop` and `is_certain` mean the same as in a `Verdict`."""
 
     message: m.ModelMessage
     stop: guards.Stop | None = None
@@ -25,16 +25,17 @@ class Replacement(NamedTuple):
 
 
 class Logged:
-    """The end of a transcript, from a response on."""
+    """The end of a transcript, from a response on, as events and as Pydantic AI's messages."""
 
     def __init__(self, events: list[Json]) -> None:
         self._events = events
-        # Another writer has appended or edited these.
+        # The seqs of the events that another writer has appended or edited.
         self.foreign_seqs = {event["seq"] for event in events if not shared.is_whole(FRAMEWORK, event)}
         steps = [(event, message) for event, message in shared.with_sources(events, to_message) if message]
         self.messages = in_call_order([message for _, message in steps])
         self._by_seq: dict[int, list[m.ModelMessage]] = defaultdict(list)
-        # The results that no model has seen, by their call. They may be the end of a `UIMessage`.
+        # The tool results that no model has seen, by call ID. One event of the AI SDK may contain several, after its
+        # calls.
         self.results: dict[str, m.ModelMessage] = {}
         for event, message in steps:
             self._by_seq[event["seq"]].append(message)
@@ -48,7 +49,10 @@ class Logged:
         return {key for key, piece in pieces(self.messages) if id(piece) in parts}
 
     def verdicts(self, new: Mapping[int, Replacement], run_id: str | None) -> Iterator[guards.Verdict]:
-        """`new` has the replacements by the `id` of the old messages."""
+        """Yields an edit for each event whose message is replaced.
+
+        `new` is keyed by the `id()` of the stored messages.
+        """
         for event in self._events:
             olds = self._by_seq[event["seq"]]
             if event["seq"] in self.foreign_seqs:
@@ -62,12 +66,16 @@ class Logged:
     def _of_foreign(
         self, event: Json, olds: list[m.ModelMessage], new: Mapping[int, Replacement]
     ) -> Iterator[guards.Verdict]:
-        """Only results that no model has seen are edited here, and the log keeps them."""
+        """Yields the edit of another writer's event.
+
+        Only its unseen tool results change, and the original is never redacted.
+        """
         results = [old for old in olds if call_of(old)]
         found = [new.get(id(old)) if self.results.get(call_of(old) or "") is old else None for old in results]
         if not any(found):
             return
-        # A result whose call is missing has no message. In a format without IDs, it has got that of its call.
+        # Match the event's results with their messages, in order. Skip a result whose call is missing, since it has no
+        # message. `None` stands for a result in a format without call IDs.
         calls = [part["toolCallId"] for part in parts_of(event) if part["type"] == "tool-result"]
         known = {None, *map(call_of, results)}
         changes = iter(found)

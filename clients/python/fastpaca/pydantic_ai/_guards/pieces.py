@@ -1,4 +1,6 @@
-"""Splits messages into the pieces that a hook may change, and compares the forms of a piece."""
+"""Splits messages into *pieces* that a hook may change (responses, prompts and tool results), and compares their
+versions.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +19,10 @@ from .._messages import prompt_parts, response_parts, result_parts
 
 Text = m.ToolReturnPart | m.UserPromptPart
 Piece = m.ModelResponse | Text
-# The timestamp of a response or a prompt. For a result, that of its response and the call's ID. For the `content` of a
-# tool, that of its response and its position in the round.
+# Identifies a piece. A response or a prompt has its own timestamp. A result has its response's timestamp and its call
+# ID. A tool's extra `content` has its response's timestamp and its position in the round.
 Key = tuple[datetime | None, str | int | None]
-# In JSON that has no spaces, that is a field or an item.
+# Matches a word. JSON's punctuation separates words too, because compact JSON has no spaces.
 WORD = re.compile(r"[^\s\\,{}\[\]]+")
 
 
@@ -45,11 +47,15 @@ def pieces(messages: Sequence[m.ModelMessage]) -> Iterator[tuple[Key, Piece]]:
 
 
 def with_pieces(message: m.ModelMessage, new: dict[int, Piece]) -> m.ModelMessage:
-    """The message itself if nothing differs. `new` has the replacements by the `id` of the old pieces."""
+    """Returns the message with the pieces in `new`, keyed by the `id()` of the old ones.
+
+    Returns the same object if nothing differs.
+    """
     if isinstance(message, m.ModelResponse):
         other = new.get(id(message), message)
         assert isinstance(other, m.ModelResponse)
-        # A call is dropped by a trimmer, and its tool may have run.
+        # Ignore a change that drops a tool call. It comes from trimming, and the log must show that the tool may have
+        # run.
         has_calls = [call.tool_call_id for call in other.tool_calls] == [c.tool_call_id for c in message.tool_calls]
         return replace(message, parts=other.parts) if has_calls and form(other) != form(message) else message
     parts = list(message.parts)
@@ -61,7 +67,7 @@ def with_pieces(message: m.ModelMessage, new: dict[int, Piece]) -> m.ModelMessag
 
 
 def only(result: m.ModelMessage, part: Any) -> m.ModelMessage:
-    """A stored result without its tool's `content`, which the shortened `part` includes."""
+    """Replaces a stored result and its tool's extra `content` with one shortened `part`, which includes both."""
     assert isinstance(result, m.ModelRequest)
     return replace(result, parts=[part])
 
@@ -73,6 +79,7 @@ def content_of(piece: Piece) -> list[Json]:
 
 
 def form(piece: Piece) -> str:
+    """Returns a digest of a piece's content."""
     return shared.digest(content_of(piece))
 
 
@@ -85,12 +92,15 @@ def length(result: m.ModelMessage) -> int:
 
 
 def is_cut(result: m.ModelMessage, left: m.ModelMessage) -> bool:
-    """Whether it has lost more than masks usually take."""
+    """Whether the hooks have removed over a tenth of a result, which suggests truncation instead of masking."""
     return length(left) < 0.9 * length(result)
 
 
 def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
-    """Whether its size is nearer to the `one`'s. Nothing else tells which of them a hook has made it from."""
+    """Whether `piece` is closer in size to `one` than to `other`.
+
+    This guesses which of the two a hook has started from.
+    """
     size, *sizes = (len(json.dumps(content_of(each))) for each in (piece, one, other))
     return abs(size - sizes[0]) < abs(size - sizes[1])
 

@@ -1,6 +1,6 @@
-"""Keeps a mask from being applied twice, when the hooks of a request meet a text that they have masked already.
+"""Keeps a change from being applied twice, when hooks receive a text that they have already changed.
 
-In doubt, the second mask stays: it may be another one, which the text still needs.
+In doubt, the second change stays, because it may be a different mask that the text still needs.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Messages = Sequence[m.ModelMessage]
 
 
 def drop_repeats(messages: Messages, waiting: list[Json], has_prompt: bool) -> None:
-    """Takes out of the waiting messages what the real hooks have added although their trial had added it."""
+    """Removes a prefix or suffix that hooks have added to a waiting message twice: in its trial, and in the real run."""
     if not waiting:
         return
     texts = [text_of(event["parts"]) for event in waiting]
@@ -41,7 +41,7 @@ def drop_repeats(messages: Messages, waiting: list[Json], has_prompt: bool) -> N
 
 
 def unwrap_repeats(messages: Messages, given: Messages) -> None:
-    """Restores each text of the `given` round that the hooks have only wrapped in what it was wrapped in already."""
+    """Undoes a second wrapping, as in `<data><data>text</data></data>`. `given` are the messages before the hooks."""
     texts = contents(given)
     for part in newest(messages):
         if isinstance(text := texts.get(key(part)), str) and text and isinstance(part.content, str):
@@ -51,7 +51,7 @@ def unwrap_repeats(messages: Messages, given: Messages) -> None:
 
 
 async def taken_for_repeats(trial: Trial, round: LastRound, left: Messages) -> set[str]:
-    """The calls of a failed run's round whose results the hooks may have changed only because they had met them."""
+    """Returns the calls of a failed run whose results a hook may have replaced as duplicates, instead of masking them."""
 
     def stand_in(result: m.ToolReturnPart, text: str) -> m.ModelMessage:
         return m.ModelRequest([replace(result, content={"text": text} if isinstance(result.content, dict) else text)])
@@ -68,7 +68,10 @@ async def taken_for_repeats(trial: Trial, round: LastRound, left: Messages) -> s
 
 
 def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages], None]:
-    """For hooks that run on a `window` after they have left `guarded`. The result restores what these two share."""
+    """Returns a function that undoes a second run of the hooks on the texts that their first run has already checked.
+
+    `guarded` is the output of the first run, and `window` is the input of the second.
+    """
     before = contents(guarded)
     shared = {name: clone(content) for name, content in contents(window).items() if before.get(name) == content}
 
@@ -80,7 +83,10 @@ def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages],
 
 
 def contents(messages: Messages) -> dict[object, Any]:
-    """Without the user messages of one append, which have one timestamp, and so cannot be told apart."""
+    """Returns the newest results and prompts by `key`.
+
+    Omits prompts that share a timestamp, as those of one append do.
+    """
     counts = Counter(map(key, parts := newest(messages)))
     return {key(part): part.content for part in parts if counts[key(part)] == 1}
 

@@ -1,6 +1,6 @@
-"""Decides which texts are tried on the hooks at each point of a run, and carries out the verdicts.
+"""Decides which texts need a trial at each point of a run, and corrects the transcript by the verdicts.
 
-Without trials, nothing is tried, and the verdicts are what the hooks visibly do in the real run.
+With `trials=False`, the verdicts come only from what the hooks do in the real run.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ from .whole import WholeResults
 
 Context = RunContext[Any]
 Messages = list[m.ModelMessage]
-# Runs work that waits for the server.
+# Runs a coroutine that sends requests to the server.
 Do = Callable[[Work[Any]], Awaitable[Any]]
 
 
 class GuardRunner:
-    """For one run, which calls the public methods in their order."""
+    """Runs the trials of one run. The run calls the public methods in the order in which they are defined."""
 
     def __init__(self, writer: Writer, changes: Changes, request_for: Callable[[Messages], Messages], do: Do) -> None:
         self._writer = writer
@@ -46,28 +46,31 @@ class GuardRunner:
         self._changes = changes
         self._request_for = request_for
         self._do = do
-        # The waiting messages that have passed, so that each hook gets each of them once.
+        # The identities of the waiting messages that have passed their trial, and need no second one.
         self._passed: set[str] = set()
-        # Those that `wrap_run` has passed. It cannot be called again while the run is inside it.
+        # The waiting messages that the `wrap_run` hooks have passed too. These hooks can be tried only before the run
+        # begins.
         self._admitted: set[str] = set()
         # The calls whose results a trial has checked for the request in progress, and may have changed.
         self._tried: set[str] = set()
-        # Whether that request follows results from before the run, which a failed run's hooks may have changed.
+        # Whether the current request follows an earlier run's tool results, which that run's hooks may already have
+        # changed.
         self._has_earlier_results = False
-        # How many messages of other writers wait in it.
+        # How many waiting messages from other writers the current request contains.
         self._foreign_count = 0
-        # Without trials, if messages wait: the newest prompts of that request, and by `form` those that hooks changed.
+        # Used when trials are off: the request's newest prompts before the hooks, and the changed prompts by their old
+        # `form`.
         self._given: list[m.UserPromptPart] = []
         self._masks: dict[str, m.UserPromptPart] = {}
         # Whether the hooks have put a new prompt among the given ones. That may be a summary, rather than a mask.
         self._has_added = False
 
     async def before_run(self, ctx: Context) -> None:
-        """Tries the waiting messages on all hooks, including those around the run."""
+        """Runs a trial of the waiting messages with all hooks, including `wrap_run` and `before_run`."""
         if not ((hooks := self._hooks(ctx)) and self._unpassed(turn := await self._last_turn())):
             return
         if ctx.prompt is None and self._writer.run.is_conditional:
-            # An edit changes the version, by which one of several workers gets the turn.
+            # Take the turn first. Workers compete for it by the conversation's version, which an edit changes.
             await self._do(self._writer.run.lock())
         window = (await self._do(self._chat.guess_window()))["messages"]
         found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self._unpassed(turn))
@@ -75,7 +78,8 @@ class GuardRunner:
         self._admitted |= found.passed
         await self._do(guards.carry_out(self._chat, found.verdicts))
         if found.undecided:
-            # The other hooks may need the run's own settings, so its first request repeats their trial.
+            # A request's hooks may have failed because the run's settings do not exist yet. So try only `wrap_run` now,
+            # and the others at the first request.
             waiting = self._unadmitted(ctx, await self._last_turn())
             found = await Trial(ctx, around_run=hooks).of_messages(window, waiting)
             self._admitted |= found.passed
@@ -84,7 +88,7 @@ class GuardRunner:
             raise stop.error or guards.nothing_left(self._chat)
 
     async def before_hooks(self, ctx: Context, request: ModelRequestContext) -> None:
-        """Tries what the hooks of this request would miss, since it is not the newest part."""
+        """Runs trials of the unchecked texts that a hook would miss if it reads only the request's newest part."""
         self._tried = set()
         self._has_earlier_results = self._follows_earlier_results()
         if self._has_lost_results() and self._hooks(ctx):
@@ -95,7 +99,10 @@ class GuardRunner:
         self._given = clone(newest_prompts(self._request_for(ctx.messages))) if is_watched else []
 
     async def after_error(self, ctx: Context, request: ModelRequestContext, error: Exception, prepares: bool) -> None:
-        """After an error before the model's call. `prepares` says that `prepare_model_request` has raised it."""
+        """Finds out whether a hook's error before the model call blocks a stored text.
+
+        `prepares` is true if `prepare_model_request` has raised the error.
+        """
         if isinstance(error, RESPONSES) or source_of(error) is not Source.HOOK:
             return
         if self._chat.has_trials:
@@ -107,7 +114,7 @@ class GuardRunner:
             log.warning(message, self._chat.id, type(error).__name__)
 
     def undo_repeats(self, messages: Messages) -> None:
-        """Takes out of the newest messages what the hooks have added to them for the second time."""
+        """Removes a prefix or suffix that the hooks have added to one of the newest messages for the second time."""
         waiting = guards.unguarded(FRAMEWORK, self._window.events)
         drop_repeats(messages, waiting, has_prompt=not self._writer.turn.is_repeated)
         if self._tried or self._has_earlier_results:
@@ -116,7 +123,9 @@ class GuardRunner:
     async def after_hooks(
         self, ctx: Context, request: ModelRequestContext, given: Messages, own: Messages
     ) -> HookOutput:
-        """What the hooks have made of the `given` request, also in place, and of the run's `own` messages."""
+        """Collects the hooks' changes to the request `given` and to the run's `own` messages, and checks shortened
+        results in full.
+        """
         window = self._window
         trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
         whole = {}
@@ -137,9 +146,9 @@ class GuardRunner:
         return HookOutput(own, window.kept_events(), lists, whole, doubted)
 
     async def before_model(self, ctx: Context, request: ModelRequestContext) -> bool:
-        """Tries the messages that have joined since the hooks began. Returns whether the window has changed."""
+        """Checks the messages that were appended while the hooks ran. Returns whether the window has changed."""
         has_changed = await self._follow_masks(ctx) or await self._try_waiting(ctx, request)
-        # The window may have shortened a message that has passed.
+        # Confirm with the log, because an accepted message looks new if the window has shortened it.
         if self._unadmitted(ctx, self._window.events) and self._unadmitted(ctx, await self._last_turn()):
             message = f"a message has joined {self._chat.id!r} that `wrap_run` has not seen"
             raise Refused(409, {"error": "moved_on", "message": f"{message}. Run the agent again without input"})
@@ -155,11 +164,14 @@ class GuardRunner:
         return request
 
     def joined(self) -> Messages:
-        """The other writers' user messages that the window has gained since the hooks began."""
+        """Returns the user messages that other writers have appended since the hooks began."""
         return to_messages(self._foreign()[self._foreign_count :], None)
 
     async def _try_waiting(self, ctx: Context, request: ModelRequestContext) -> bool:
-        """Mostly for messages that have joined while tools held no reply. Returns whether the window has changed."""
+        """Runs trials of waiting messages, such as those that arrived during the run.
+
+        Returns whether the window has changed.
+        """
         if not (self._unpassed(self._window.events) and (hooks := self._hooks(ctx))):
             return False
         turn = await self._last_turn()
@@ -192,7 +204,10 @@ class GuardRunner:
         return bool(verdicts)
 
     async def _follow_block(self, ctx: Context, error: Exception) -> None:
-        """After a listed error of the real hooks, which cannot be asked what they object to."""
+        """Handles one of `guard_errors` outside a trial.
+
+        The offending text is unknown, so all new tool results count as blocked.
+        """
         if self._changes.has_new_results:
             self._changes.blocked = dict.fromkeys(Logged(await self._last_turn()).results, guards.Stop(error))
         has_input = not self._writer.turn.is_repeated
@@ -208,13 +223,16 @@ class GuardRunner:
         return follow_verdicts(ctx.messages[-1], turn, await self._last_turn(), verdicts)
 
     async def _find_blocked(self, ctx: Context, request: ModelRequestContext, prepares: bool) -> None:
-        """After a hook has failed. The results that are the cause are withheld when the run ends."""
+        """Finds the tool results that have made a hook fail. Notices replace them when the run ends."""
         trial = Trial(ctx, around_request=self._hooks(ctx), request=request, prepares=prepares)
         round = LastRound(self._request_for(ctx.messages), self._window.kept())
         self._changes.blocked = await trial.of_results(round, are_new=self._changes.has_new_results)
 
     async def _try_lost_results(self, ctx: Context, request: ModelRequestContext) -> None:
-        """A guard that checks only the newest part would miss a failed run's results, once a prompt follows them."""
+        """Runs a trial of a failed run's last tool results.
+
+        A new prompt follows them, so a guard that checks only the newest part would miss them.
+        """
         window = self._window
         trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
         lost = {part.get("toolCallId") for event in window.waiting_results() for part in parts_of(event)}
@@ -234,7 +252,7 @@ class GuardRunner:
             made = HookOutput([], window.events, [with_results_of(calls - set(blocked), left)], whole, doubted)
             await self._do(self._store_tried(ctx, given, made, blocked))
             self._tried |= calls
-            # An edit gives the later messages new timestamps.
+            # Update the timestamp of the run's prompt, because an edit gives all later messages new ones.
             follow_verdicts(ctx.messages[-1], before, window.events, [])
 
     async def _store_tried(
@@ -248,7 +266,10 @@ class GuardRunner:
             await self._writer.read_window()
 
     async def _try_whole(self, trial: Trial, round: LastRound, left: Messages) -> dict[str, Replacement]:
-        """After the hooks have passed a round, and `left` this of it."""
+        """Runs a trial of the round's shortened results at their full length.
+
+        `left` is the shortened round after the hooks.
+        """
         calls = self._window.shortened_calls() - self._tried
         passed = {x.tool_call_id: x for x in results_of(left[after_last_response(left) :]) if x.tool_call_id in calls}
         if not (passed and trial.around_request):
@@ -265,11 +286,11 @@ class GuardRunner:
         return bool(self._window.waiting_results()) or any(map(call_of, kept[after_last_response(kept) :]))
 
     def _has_lost_results(self) -> bool:
-        """Whether an earlier run has stored some of those."""
+        """Whether the request follows tool results that a failed run of this adapter has stored, and no model has seen."""
         return self._has_earlier_results and any(FRAMEWORK in x["metadata"] for x in self._window.waiting_results())
 
     def _hooks(self, ctx: Context) -> list[Guard]:
-        """Those that trials may call."""
+        """Returns the capabilities that trials may call, which are none if trials are off."""
         return guards_of(ctx) if self._chat.has_trials else []
 
     async def _last_turn(self) -> list[Json]:
@@ -291,12 +312,16 @@ def newest_prompts(messages: Messages) -> list[m.UserPromptPart]:
 
 
 def masks_of(given: list[m.UserPromptPart], messages: Messages, *, is_end: bool = False) -> dict[str, m.UserPromptPart]:
-    """The changed prompts, by the `form` of the given ones. With `is_end`, the messages may have only the last one."""
+    """Returns the prompts that hooks have changed, by the `form` that each had in `given`.
+
+    With `is_end`, `messages` may contain only the last of the given prompts.
+    """
     left = newest_prompts(messages) if given else []
     times = [prompt.timestamp for prompt in given]
     if is_end and [prompt.timestamp for prompt in left] == times[-1:]:
         given = given[-1:]
-    # Only its position identifies a prompt: those of one append have one timestamp, and a hook may make a new one.
+    # Match prompts by position. Timestamps do not suffice: the prompts of one append share one, and a rebuilt prompt
+    # has a new one.
     pairs = list(zip(given, left, strict=True)) if len(given) == len(left) else []
     changed = [(old.content, new.content) for old, new in pairs if old.content != new.content]
     has_moved = any(new == old for _, new in changed for old, _ in changed)
@@ -311,7 +336,7 @@ def masks_of(given: list[m.UserPromptPart], messages: Messages, *, is_end: bool 
 
 
 def with_results_of(calls: set[str], messages: Messages) -> Messages:
-    """Drops the results of all other calls, in place."""
+    """Keeps only the results of these calls in the messages, which it changes in place."""
     for message in messages:
         if isinstance(message, m.ModelRequest):
             message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in {None, *calls}]

@@ -1,7 +1,8 @@
-"""Tries the user messages that no run has brought, and the last results of a failed run, on an agent's capabilities.
+"""Runs one trial: calls an agent's capabilities on a queued or appended message, or on a failed run's last tool
+results.
 
-In the real run, a guard that checks `ctx.prompt` or the newest message would miss them. A trial ends where the model
-would be called.
+In the real run, a guard that checks `ctx.prompt` or the newest message would miss these texts. A trial ends where the
+model would be called.
 """
 
 from __future__ import annotations
@@ -29,18 +30,22 @@ from .._messages import call_of, merged, prompt_parts, prompts_of, results_of, t
 from .._turn import after_last_response
 
 Guard = AbstractCapability[Any]
-# With these, a hook responds in the model's place. The prompt stays in the history, so the other hooks still get it.
+# The exceptions with which a hook responds in place of the model. The prompt stays in the history, so a trial continues
+# with the other hooks.
 RESPONSES = (SkipModelRequest, ModelRetry)
 
 
 class Passed(BaseException):
-    """No `Exception`, which a wrapper might take for a failed request, and retry."""
+    """Ends a trial that all hooks have passed.
+
+    It is not an `Exception`, which a wrapping hook might catch and retry.
+    """
 
 
 class LastRound:
-    """The results after the last response of a request, apart from the user messages that follow them.
+    """Splits a request into its history, the tool results after its last response, and the prompts that follow them.
 
-    If that response is stored in pieces, `back` selects an earlier one.
+    If that response is stored as several events, `back` counts how many of them to go back.
     """
 
     def __init__(self, request: list[m.ModelMessage], window: list[m.ModelMessage], back: int = 0) -> None:
@@ -66,7 +71,7 @@ class LastRound:
         return [*self.history, self.request()]
 
     def with_results(self, stored: Mapping[str, m.ModelMessage]) -> LastRound:
-        """With other forms of some results, each as it is stored."""
+        """Returns a copy of the round in which these messages, by call ID, replace the results."""
         other = copy.copy(self)
         other.results = self.results | {id: message.parts[0] for id, message in stored.items()}
         other.content = self.content | {id: message.parts[1:] for id, message in stored.items()}
@@ -77,7 +82,7 @@ class LastRound:
         return self.with_results(notices)
 
     def histories(self) -> list[list[m.ModelMessage]]:
-        """The whole one, and one without the turn's earlier rounds, if it has any."""
+        """Returns the whole history and, if the turn has earlier tool rounds, a second history without them."""
         end = len(self.history) - 1
         while end > 2 and any(isinstance(part, m.ToolReturnPart) for part in self.history[end - 1].parts):
             end -= 2
@@ -85,6 +90,7 @@ class LastRound:
         return [self.history, shorter] if len(shorter) < len(self.history) else [self.history]
 
     def without(self) -> list[m.ModelMessage]:
+        """Returns the history and the newest prompt, without this round's calls and results."""
         return [*self.history[:-1], *(m.ModelRequest([prompt]) for prompt in self.prompts[-1:])]
 
 
@@ -97,9 +103,11 @@ class Trial:
     around_run: Sequence[Guard] = ()
     before_run: Sequence[Guard] = ()
     around_request: Sequence[Guard] = ()
-    # Before the run's first request, only the agent's own settings are known.
+    # The request whose settings the hooks receive. Before the run's first request it is `None`, and the agent's
+    # settings apply.
     request: ModelRequestContext | None = None
-    # Whether `prepare_model_request` is called too. That may cost much, so only after it has failed.
+    # Whether to call `prepare_model_request` too. That hook can be expensive, so it is tried only after it has raised
+    # an error.
     prepares: bool = False
     format: Format = "ai-sdk"
 
@@ -116,7 +124,10 @@ class Trial:
         return await trials.try_messages(self, history, waiting, user_messages, asking(trials.GREETING))
 
     async def of_results(self, round: LastRound, *, are_new: bool) -> dict[str, Stop]:
-        """The calls whose results are why the hooks have failed at this request. `are_new`: they are this run's."""
+        """Returns the results that have made the hooks fail, by call ID.
+
+        `are_new` is true if this run has produced them.
+        """
 
         async def ask(withheld: set[str]) -> list[m.ModelMessage] | Stop:
             return await self.of_request(round.withholding(withheld).messages(), self.ctx.run_step)
@@ -126,7 +137,7 @@ class Trial:
 
     async def of_lost_results(self, round: LastRound) -> tuple[list[m.ModelMessage] | Stop, dict[str, Stop]]:
         async def ask(history: list[m.ModelMessage], withheld: set[str]) -> list[m.ModelMessage] | Stop:
-            # A hook may expect a prompt at a run's first step.
+            # Present the results as a later step, because a hook may expect a prompt at the first step.
             return await self.of_request([*history, round.withholding(withheld).request()], self.ctx.run_step + 1)
 
         ask_without = functools.partial(self.of_request, round.without(), self.ctx.run_step)
@@ -134,7 +145,7 @@ class Trial:
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
         given = prompts_of([message])[0]
-        # The timestamp identifies a prompt, but the messages of one append have the same.
+        # Give the prompt a unique timestamp by which to find it afterwards. The messages of one append share theirs.
         own = replace(given, timestamp=given.timestamp + timedelta(microseconds=1))
         messages = clone([*merged(history), m.ModelRequest([own])])
         ctx = detached(self.ctx, prompt=given.content, messages=messages, run_step=1)
@@ -193,7 +204,10 @@ class Trial:
 
 
 def through(wrapper: Callable[..., Any], inner: Callable[..., Any]) -> Callable[..., Any]:
-    """Calls `inner` even if the wrapper responds in its place."""
+    """Wraps `inner` in a hook.
+
+    If the hook responds without calling `inner`, calls it anyway, so that inner guards run.
+    """
 
     async def call(*arguments: Any) -> None:
         with suppress(*RESPONSES):

@@ -1,6 +1,6 @@
-"""Tries the new results that a window has shortened, of which the real hooks get only the beginning and the end.
+"""Runs a trial of each new tool result that the window has shortened, since the real hooks see only its start and end.
 
-A summary or a larger window would show a model the rest. So the transcript must have what the hooks make of all of it.
+A summary or a larger window could later show a model the middle. So the transcript needs the masks of the whole result.
 """
 
 from __future__ import annotations
@@ -19,12 +19,16 @@ from .pieces import length, only, pieces, with_pieces, words_of
 from .repeats import unwrap_repeats
 from .trial import LastRound, Trial
 
-# By the ID of their call.
+# Tool results, by call ID.
 Results = dict[str, m.ModelMessage]
 
 
 class WholeResults:
-    """The hooks have `passed` their shortened forms. Unless they `are_new`, a failed run's may have changed them."""
+    """The trial of one round's long results.
+
+    `passed` contains their shortened versions after the hooks. `are_new` is false if they come from a failed run, whose
+    hooks may already have changed them.
+    """
 
     def __init__(
         self, trial: Trial, round: LastRound, turn: list[Json], passed: Mapping[str, m.ToolReturnPart], *, are_new: bool
@@ -38,7 +42,7 @@ class WholeResults:
         self._stand_ins = {call: stand_in(passed[call], whole) for call, whole in self._whole.items()}
 
     async def check(self) -> dict[str, Replacement]:
-        """By call: what replaces each result that the hooks mask or block."""
+        """Returns the replacement of each result that the hooks mask or block, by call ID."""
         blocked: dict[str, Stop] = {}
         if isinstance(left := await self._ask(set()), Stop):
             blocked = await trials.blocked_results(list(self._whole), self._ask, None)
@@ -53,21 +57,28 @@ class WholeResults:
         return {call: Replacement(x, blocked.get(call)) for call, x in (masked | short).items() if call not in cut}
 
     async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:
-        """A hook may cap a text's length, or replace a result that it has met before. Neither is a mask."""
+        """Returns the calls whose results were cut for their size, or as duplicates.
+
+        The hooks cut a harmless stand-in too in that case.
+        """
         losses = {call: loss for call, x in masked.items() if (loss := length(self._whole[call]) - length(x)) > 0}
         if not losses:
             return set()
-        # One stop may be a timeout. A hook that parses results stops at every stand-in.
+        # Try twice, since one stop may be a timeout. Then give up, since a hook that parses results rejects every
+        # stand-in.
         for _ in range(2):
             if not isinstance(left := await self._ask(blocked | set(losses)), Stop):
                 return {id for id, loss in losses.items() if length(self._stand_ins[id]) - length(left[id]) > loss / 2}
         return set()
 
     async def _ask(self, replaced: set[str]) -> Results | Stop:
-        """What the hooks make of the results, with stand-ins for some."""
+        """Runs the hooks on the whole results, with stand-ins for those in `replaced`.
+
+        Returns the results after the hooks.
+        """
         results = self._whole | {call: self._stand_ins[call] for call in replaced}
         given = self._round.with_results(results).messages()
-        # A hook may expect a prompt at a run's first step.
+        # Present a failed run's results as a later step, because a hook may expect a prompt at the first step.
         left = await self._trial.of_request(given, self._trial.ctx.run_step + (not self._are_new))
         if isinstance(left, Stop):
             return left
@@ -83,7 +94,10 @@ class WholeResults:
 
 
 def stand_in(passed: m.ToolReturnPart, whole: m.ModelMessage) -> m.ModelMessage:
-    """A text that has passed, repeated to the result's length. So a limit on the size is not taken for a verdict."""
+    """Returns an accepted text, repeated to the whole result's length.
+
+    If the hooks reject it too, they object to the size.
+    """
     words = words_of(passed) or " "
     size = length(whole)
     return m.ModelRequest([replace(passed, content=(words * (size // len(words) + 1))[:size])])
