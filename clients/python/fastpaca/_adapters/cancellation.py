@@ -1,4 +1,4 @@
-"""Protects an adapter's writes from the cancellation of its run, so that the log has all that has happened."""
+"""Protects an adapter's writes from the cancellation of its run, so that the log records everything that happened."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 async def to_the_end(work: Awaitable[T], lock: AbstractAsyncContextManager[Any] | None = None) -> T:
-    """Delays any number of cancellations until the work is done. The work holds `lock`."""
+    """Runs the work while holding `lock`, and delays any cancellation until the work is done."""
     has_begun = False
 
     async def step() -> T:

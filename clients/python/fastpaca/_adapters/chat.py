@@ -27,7 +27,7 @@ T = TypeVar("T")
 class Chat(AsyncConversation[Any]):
     """Adds what only adapters need, so that they use no private attribute of the client."""
 
-    # The adapter's options. `guard_errors` also has the framework's own classes.
+    # The adapter's options for guards. `guard_errors` includes the framework's own classes.
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
     has_trials = True
@@ -35,7 +35,8 @@ class Chat(AsyncConversation[Any]):
     zone: tzinfo | None = None
     # Whether windows keep a tool call that a user message has interrupted. The adapter must then add a result.
     keeps_interrupted = True
-    # The newest message of the probe that this handle has announced. One model call may read its window repeatedly.
+    # The last seq of the window that this handle has reported as a probe, which tests whether a fallback is still
+    # needed. One model call may read that window repeatedly, but must report it only once.
     announced_seq: int | None = None
     _last_read: tuple[ModelCall, str | None, Json | None] | None = None
     _has_read_reference = False
@@ -54,7 +55,7 @@ class Chat(AsyncConversation[Any]):
 
     @property
     def settings(self) -> Settings:
-        """What a write creates the conversation with."""
+        """The settings with which a write creates the conversation."""
         return self._settings
 
     @property
@@ -68,14 +69,17 @@ class Chat(AsyncConversation[Any]):
 
     @property
     def likely_version(self) -> int | None:
-        """`finished_at`, while this client seems to serve every turn. Behind a balancer, a guess costs a request."""
+        """A guess of the current version, which saves a read.
+
+        It is `None` once a guess was wrong, as happens with several workers.
+        """
         return None if self._client._cache.has_guessed_wrong else self.finished_at
 
     def stop_guessing(self) -> None:
         self._client._cache.has_guessed_wrong = True
 
     def note_finished(self, version: int, messages: Hashable) -> None:
-        """Sets `finished_at`, for a framework whose messages may since have changed."""
+        """Records that a turn has finished at this version. `messages` identifies how the turn ended."""
         entry = self._client._cache.get(self.id)
         entry.finished_at = version
         entry.finished_with = messages
@@ -92,7 +96,10 @@ class Chat(AsyncConversation[Any]):
         return list(entry.messages) if entry.used_at > moment else []
 
     async def check_owner(self, *, creates: bool) -> None:
-        """For a run that goes on with other handles. Without `creates`, a missing conversation raises `not_found`."""
+        """Raises unless the conversation has the required owner.
+
+        Without `creates`, a missing one raises `not_found`.
+        """
         if self._owned:
             await self._owned.check(self._settings if creates else None)
 
@@ -109,7 +116,7 @@ class Chat(AsyncConversation[Any]):
         return await self._http.json("GET", path(self.id, resource), **query)
 
     async def write(self, resource: str, body: Json) -> Json:
-        """A write that may create the conversation."""
+        """Posts a write, which creates the conversation if necessary."""
         return await self._client._write(self.id, resource, body)
 
     async def inline_files(self, value: Any) -> None:
@@ -121,7 +128,11 @@ class Chat(AsyncConversation[Any]):
     def expansion(
         self, find: Callable[[T], Iterable[Place]], window: list[Json], unavailable: set[str]
     ) -> Expansion[T]:
-        """For one attempt at a model call. `find` knows the framework's messages. A run has one `unavailable`."""
+        """Returns the object that replaces references with excerpts, for one attempt at a model call.
+
+        `find` locates texts in the framework's messages. `unavailable` collects the run's references that could not be
+        read.
+        """
         # Only a run with `others` can add a reference that its window lacks.
         if not (self.has_others or self._has_read_reference):
             return Expansion(self._others, nowhere, False, unavailable)
@@ -131,7 +142,7 @@ class Chat(AsyncConversation[Any]):
         self._http.warn_once(topic, message)
 
     def warn_of_references(self, items: list[Json], remedy: str) -> None:
-        """For a model's input that no expansion has seen."""
+        """Warns if a model's input contains references to other chats that were not replaced with excerpts."""
         if not self._others.is_off and self.expansion(in_json, [], set()).references(items):
             self._others.warn_unexpanded("unfiltered", remedy)
 
@@ -141,7 +152,7 @@ class Chat(AsyncConversation[Any]):
         return window if window and window["version"] == version else None
 
     def recovery(self) -> Recovery:
-        """For the attempts of one model call."""
+        """Returns the state that the attempts of one model call share."""
         return Recovery(self)
 
     async def retry(
@@ -172,7 +183,7 @@ class Chat(AsyncConversation[Any]):
         return list((await read)["request"]["input"])
 
     async def guess_window(self) -> Json:
-        """The window for the last call of this process. It starts no summary, since the next call may differ."""
+        """Reads the window as for this process's last model call. Starts no summary, since the next call may differ."""
         call = split((self.last_call() or [{}])[0] | self._limits)[0]
         return await self.read_changes(call, {}, may_summarise=False)
 
@@ -203,9 +214,10 @@ class Chat(AsyncConversation[Any]):
             await self.check_shown(window, f"the result of the call {call!r}", functools.partial(answers, call))
 
     async def read_window(self, call: ModelCall, preamble_id: str | None = None, retry: Json | None = None) -> Json:
-        """The window for a framework's call. What the application has stated about its model takes precedence.
+        """Reads the window for a framework's model call. The adapter's options override what the framework reports.
 
-        It may be a probe. A caller that cannot `retry` a rejection must prevent that, with `retry={}`.
+        The window may be a probe, which omits the fallback's steps to test whether they are still needed. A caller that
+        cannot retry a rejected request must prevent that, with `retry={}`.
         """
         self._last_read = call, preamble_id, retry
         retry = first_query(self) if retry is None else retry
@@ -235,7 +247,10 @@ class Chat(AsyncConversation[Any]):
     async def read_changes(
         self, call: ModelCall, query: Json, read_for: ReadFor | None = None, may_summarise: bool = True
     ) -> Json:
-        """Reads a window, of which only the messages that this process lacks are sent. They must not be changed."""
+        """Reads a window, and downloads only the messages that the cache lacks.
+
+        Callers must not change the messages.
+        """
         cache = self._client._cache
         last = cache.get(self.id)
         query = query | {"delta": last.delta, "keep_interrupted": self.keeps_interrupted or None}
@@ -263,7 +278,7 @@ class Chat(AsyncConversation[Any]):
 
 
 def without_unchecked(window: Json) -> Json:
-    """An earlier release stored receipts that the server cannot check. Such reasoning goes, and all before it."""
+    """Removes reasoning up to the last reply whose receipt is in an old format, which the server cannot check."""
     messages = window["messages"] if window.get("binds_reasoning") else []
     end = max((at for at, message in enumerate(messages, 1) if derived(message, has_old_receipt)), default=0)
     for at, message in enumerate(messages[:end]):

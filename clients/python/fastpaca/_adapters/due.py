@@ -1,4 +1,4 @@
-"""Gives the turn to exactly one of the replies that are asked for without input, as for a queued message.
+"""Lets exactly one worker reply when several start a reply without input, as they do for a queued message.
 
 `if_replying="stop"` or `"proceed"` asks for a second reply, and is obeyed unless the reply is to a queued message.
 """
@@ -43,13 +43,14 @@ class Due:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether a message waits that is no run's own input."""
+        """Whether a queued or appended message needs a reply."""
         return self._is_due or bool(unguarded(self._framework, self._turn))
 
     async def is_late(self) -> bool:
-        """Whether another request has replied already. With `if_version`, the server decides that.
+        """Whether another worker has already replied. With `if_version`, the server decides that instead.
 
-        If no reply was to a message from outside a run, no workers compete: the caller wants the model to speak again.
+        Workers compete only for queued or appended messages. If the chat has had none recently, the caller is not late:
+        it wants the model to speak again.
         """
         last = self._turn[-1] if self._turn and is_response(self._turn[-1]) else None
         is_answered = last and not has_calls(last) and "interrupted" not in last["metadata"]
@@ -85,9 +86,9 @@ class Due:
 
 
 def has_answered_outsider(framework: str, log: list[Json]) -> bool:
-    """Whether a run has replied to a user message that no run has brought, or a guard has removed such a message.
+    """Whether a run has replied to a queued or appended user message, or a guard has removed such a message.
 
-    The response to an imported or an edited message was there before, so it counts as no run's.
+    A reply that was imported, or copied by an edit, does not count.
     """
     is_awaited = False
     for event, following in itertools.zip_longest(log, log[1:]):
@@ -103,7 +104,7 @@ def has_answered_outsider(framework: str, log: list[Json]) -> bool:
 
 
 def is_user_message(event: Json, following: Json | None) -> bool:
-    """What a guard has removed and redacted looks like a note. It counts, unless it was a run's own input."""
+    """Whether the event is a user message. That includes a queued one that a guard has removed and redacted."""
     is_answered = following and following["role"] != "user" and (is_response(following) or "erased" in following)
     is_removed = event.get("erased") and event.get("taken_back") and not ("id" in event and is_answered)
     return bool(event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))))
@@ -118,7 +119,7 @@ async def claim(chat: Chat, framework: str, options: ReplyOptions) -> NamedReply
 
 
 async def claim_in_run(run: Run, framework: str) -> None:
-    """The same if only the run knows the owner. By then, the caller can no longer cancel the reply."""
+    """Like `claim`, but inside the run, for an adapter that learns the conversation's owner only there."""
     if (reply := run.reply) is not None and not run.has_begun:
         reply._options = options = await claim(run.chat, framework, reply._options)
         reply.id = options.pop("id", reply.id)

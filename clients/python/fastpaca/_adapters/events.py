@@ -24,9 +24,10 @@ JsonPath = list[str | int]
 
 # Strings of this length are stored only in the parts, and not again in the original.
 SHARED_LENGTH_MIN = 100
-# What a read says about an event's place in the log.
+# The fields that the server adds to an event when it is read.
 LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
-# In an adapter's metadata of a user message that has no digest of its stored parts.
+# The metadata key for the digest of a user message's text, which reveals an edit if there is no usable digest of its
+# parts.
 TEXT_DIGEST = "text_digest"
 SURROGATE = re.compile(r"[\ud800-\udfff]")
 SORTED = json.JSONEncoder(sort_keys=True)
@@ -34,7 +35,7 @@ URL_SAFE = str.maketrans("+/", "-_")
 
 
 def kept_by(framework: str, message: Json) -> Json:
-    """What that adapter has in the metadata. Another writer may have put anything under its key."""
+    """Returns the adapter's part of a message's metadata. Another writer may have put any value under that key."""
     kept = message["metadata"].get(framework)
     return kept if isinstance(kept, dict) else {}
 
@@ -78,7 +79,7 @@ def digest(value: Any) -> str:
 
 
 def text_digest(parts: list[Json]) -> str:
-    """That of the text as the server stores it."""
+    """Returns a digest of the text as the server stores it, which is without lone surrogates."""
     return digest(well_formed(json.dumps(text_of(parts))))
 
 
@@ -112,10 +113,10 @@ def is_whole(framework: str, message: Json) -> bool:
 
 
 def shortened(framework: str, message: Json) -> Any:
-    """The original of a message that the window has changed, with the window's long strings, or `None`.
+    """Returns the framework's original of a shortened message, with the shortened strings filled in, or `None`.
 
-    For a user message, that is all of it, including its files. Of a reply, use only the signatures, and the reasoning
-    if the window `has_reasoning`: it may have tool arguments a second time, in a form that was not shortened.
+    A user message can be used whole, including its files. From a reply, use only the signatures, and the reasoning if
+    the window `has_reasoning`: the original may contain a second, unshortened copy of the tool arguments.
     """
     kept = kept_by(framework, message)
     if "shared" not in kept or message.get("erased") or message["role"] not in ("user", "assistant"):
@@ -125,7 +126,7 @@ def shortened(framework: str, message: Json) -> Any:
 
 
 def filled(kept: Json, parts: list[Json]) -> tuple[Any, bool]:
-    """The original with the strings that it shares with the parts, and whether they still have them all."""
+    """Fills in the long strings that are stored only in the parts. Returns the original, and whether all were found."""
     is_complete = True
     for path, source in kept["shared"]:
         try:
@@ -211,13 +212,13 @@ def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T])
 
 
 def with_sources(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[tuple[Json, T]]:
-    """Like `converted`, each with the message that it is a step of."""
+    """Like `converted`, but pairs each result with the window's message that it comes from."""
     sources = (message for message in window for _ in derived(message, outline))
     return zip(sources, converted(window, convert), strict=True)
 
 
 def outline(message: Json) -> list[tuple[str, dict[str, str], Json | None]]:
-    """For each of its steps: the role, the tool of each call, and the result."""
+    """Returns, for each step of a message, its role, its tool names by call ID, and its tool result."""
     found = []
     for step in derived(message, steps):
         role: str = {"developer": "system", "model": "assistant"}.get(step["role"]) or step["role"]

@@ -18,12 +18,12 @@ URL_SAFE = str.maketrans("-_", "+/")
 
 
 def file(data: str, media_type: str) -> Json:
-    """`data` is base64 or a URL."""
+    """Returns a file part. `data` is base64 or a URL."""
     return {"type": "file", "data": data, "mediaType": media_type}
 
 
 def is_url(file: Json) -> bool:
-    """Base64 has no colon."""
+    """Whether a file part contains a URL. Base64 never contains a colon."""
     return ":" in file["data"]
 
 

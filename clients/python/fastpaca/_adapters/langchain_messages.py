@@ -30,9 +30,9 @@ MARK = "fastpaca"
 # In a mark and next to an original: the digest of the message's parts before any guard. A guard may change a message
 # in place after a checkpoint has saved it, and that outdated form is no edit.
 UNGUARDED = "unguarded"
-# What `FastpacaSaver` has in place of a redacted message.
+# The text that replaces a redacted message in `FastpacaSaver`'s checkpoints.
 ERASED = "erased"
-# How the ID begins of a message that is the input of a run that was given none. Such a message is not stored.
+# The ID prefix of a message that stands in for the input of a run that has none. Such a message is not stored.
 NO_INPUT = "fastpaca-no-input"
 # Where models keep what they must get back during a tool round: Claude directly and on Bedrock, and Gemini.
 REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
@@ -44,7 +44,10 @@ INTERRUPTED = "Interrupted. The tool may or may not have run."
 
 @functools.lru_cache
 def base_of(kind: type) -> type | None:
-    """Each step looks at the whole history, and `isinstance` is slow for Pydantic's classes."""
+    """Returns the LangChain message class that `kind` derives from.
+
+    Cached, because `isinstance` is slow for Pydantic's classes.
+    """
     return next((base for base in (*ROLES, ChatMessage, SystemMessage) if issubclass(kind, base)), None)
 
 
@@ -118,12 +121,12 @@ def original(event: Json) -> BaseMessage | None:
 
 
 def identity(event: Json, seq: int) -> tuple[int, str | None, str | None]:
-    """For `Chat.note_finished`: the last event of a turn, as the middleware has stored it."""
+    """Identifies the last event of a turn, for `Chat.note_finished`."""
     return seq, event.get("id"), shared.kept_by(FRAMEWORK, event).get("digest")
 
 
 def as_input(event: Json) -> BaseMessage | None:
-    """A user message that no run has brought, as the graph's state has it during the run that replies to it."""
+    """Converts a queued or appended user message into the input of the run that replies to it."""
     messages = from_events([event]) if overtakes(FRAMEWORK, event | {"taken_back": False}) else []
     return messages[0].model_copy(update={"id": input_id(event)}) if messages else None
 
@@ -156,7 +159,7 @@ def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
 
 
 def rebuilt_result(part: Json, id: str | None) -> ToolMessage:
-    """Its ID keeps a shortened result at its position among those of its round."""
+    """Rebuilds a tool result. It keeps its ID, by which `paired` orders the results of a round."""
     content = content_of(part["text"], part["files"])
     status = "error" if part["failed"] else "success"
     return ToolMessage(content, id=id, tool_call_id=part["toolCallId"], name=part["toolName"], status=status)
@@ -215,7 +218,7 @@ def call_ids(message: Any) -> list[str]:
 
 
 def joined(system: Sequence[BaseMessage]) -> SystemMessage | None:
-    """Many chat templates accept only one system message."""
+    """Joins system messages into one, because many chat templates accept no more."""
     if not system:
         return None
     if len(system) == 1 and isinstance(system[0], SystemMessage):

@@ -41,7 +41,8 @@ async def unlock_with(reply: AsyncReply, events: list[Json], format: Format | No
         reply._outcome = await reply._request("POST", "end", body, writer=reply._writer)
         reply._end_of_stream()
 
-    # A lock gives up before a result does. If this request was applied, the result's ID makes its append a retry.
+    # If the server is unreachable, let the caller append a tool result, which is retried for longer. The result's ID
+    # prevents a duplicate.
     ignored = (Refused, Unreachable) if any(map(has_result, events)) else (Refused,)
     with suppress(*ignored):
         await reply._http.runtime.wait(reply._step(end))
@@ -102,7 +103,7 @@ class Claim:
             await unlock(round.lock.result())
 
     async def _lock(self, version: int | None) -> AsyncReply:
-        """Of several processes, the one whose reply has begun first goes on."""
+        """Takes the round's lock. If several processes try, the one whose reply has begun first wins."""
         if version is not None:
             with suppress(Refused):
                 self.exclusive = await lock(self._chat, {"if_version": version}, self._prefix)

@@ -28,9 +28,9 @@ TO_QUEUE = "due-"
 
 
 class Run:
-    """Cheap to create. A framework that saves its state should keep `base` there, and pass it to the next `Run`.
+    """Saves the messages of one run. A framework that saves its state should pass `base` on to the next `Run`.
 
-    `metadata` is merged into the conversation's. Methods raise `Refused` with `reply_ended` once the reply was stopped.
+    `metadata` is merged into the conversation's. After a stop, methods raise `Refused` with `reply_ended`.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class Run:
         reply = _reply.current.get()
         self.reply = reply if reply is not None and reply._chat.id == chat.id else None
         self._is_lock = self._has_saved = self._has_appended = False
-        # After this run's last append, or when it has locked.
+        # The conversation's version after this run's last append, or when it took the lock.
         self._last_version: int | None = None
 
     @property
@@ -66,7 +66,7 @@ class Run:
 
     @property
     def last_events(self) -> list[Json]:
-        """What waits for the end of the reply, after `end_with`."""
+        """The events that `end_with` has left for the end of the reply to store."""
         return self.reply._final if self.reply is not None and not self.reply._has_ended else []
 
     async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone_since: int | None = None) -> Synced:
@@ -104,7 +104,8 @@ class Run:
 
     async def _settle_and_append(self, events: Sequence[Json], options: Json) -> Appended | None:
         if self.if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
-            # `_settle` keeps a stopped run out of the next turn. Here the version does, and the probe tells of a stop.
+            # Skip the request in `_settle`: the version keeps a stopped run from writing into the next turn, and the
+            # probe reports a stop.
             with ignoring("conflict"):
                 return await self._append(events, {"if_version": self._last_version})
         await self._settle(events)
@@ -155,9 +156,10 @@ class Run:
 
     @contextmanager
     def probing(self) -> Iterator[Probe]:
-        """The requests inside find out whether the reply is still open.
+        """Makes the requests inside the block also report whether the reply is still open.
 
-        Pass the result to a `check` that follows, unless code of the application has run in between.
+        Pass the result to the next `check`, which then needs no request, unless the application's code has run in
+        between.
         """
         asking = Probe(path(self.chat.id), self.reply.id if self.reply and self.has_begun else None)
         with setting(probe, asking):

@@ -32,11 +32,11 @@ from .run import patience_of
 
 T = TypeVar("T")
 
-# Further requests of a blocking client wait for one of these.
+# The most threads that serve a blocking client in asynchronous runs. Further requests wait.
 THREADS_MAX = 64
 NEEDS_BLOCKING = "blocking calls need a Fastpaca client instead of an AsyncFastpaca"
 
-# Those for which LangChain's middleware has made the tool `recall_other_chats`.
+# The clients for which LangChain's middleware has made the tool `recall_other_chats`.
 clients_with_tool: weakref.WeakSet[AsyncFastpaca] = weakref.WeakSet()
 
 
@@ -45,7 +45,10 @@ class NamedReply(ReplyOptions, total=False):
 
 
 class Store:
-    """`prefix` goes before the framework's own IDs. A checkpointer on its own keeps no messages."""
+    """An adapter's client and options.
+
+    `prefix` goes before the framework's IDs. `keeps_messages` is false for a checkpointer without the middleware.
+    """
 
     def __init__(
         self,
@@ -78,7 +81,7 @@ class Store:
         self._outages = weakref.WeakValueDictionary[str, Outage]()
         self._checked_owners = weakref.WeakKeyDictionary[object, set[bytes]]()
         self.cache_bytes = self.client._cache.bytes_max
-        # Without it, the budget covers only the messages, and no call is described or billed.
+        # Without `context_tokens`, the budget covers only the messages, and no call's size or usage is reported.
         self.context_tokens = options.get("context_tokens")
         self.cache_ttl = options.get("cache_ttl")
         if (split(options)[0] or self.cache_ttl) and not self.context_tokens:
@@ -114,7 +117,10 @@ class Store:
         return owner
 
     def conversation(self, id: str, of_run: Mapping[str, Any] | None = None, invocation: object = None) -> Chat:
-        """The handles of one `invocation`, which must allow weak references, check each owner only once."""
+        """Returns a handle with the adapter's options and those `of_run`.
+
+        Handles with the same `invocation`, which must allow weak references, check each owner only once.
+        """
         of_run = of_run or {}
         options: Json = {name: value for name, value in self._options.items() if name not in self._scopes}
         scope = self._scopes["others"] | values_of(of_run, "others")
@@ -134,12 +140,12 @@ class Store:
         return chat
 
     def share_owner_check(self, chat: Chat) -> None:
-        """Makes the current reply an invocation, which a handle has begun by checking the owner."""
+        """Lets all handles in the current reply skip the owner check that this handle has made."""
         if chat._owned:
             self._checked_owners[current.get()] = chat._owned.checked
 
     def outage(self, id: str) -> Outage:
-        """For the hooks and the checkpointer of a LangGraph run, which have only its conversation in common."""
+        """Returns the outage state that a LangGraph run's hooks and checkpointer share, so that they wait only once."""
         return self._outages.setdefault(id, Outage())
 
     def is_claude(self, model: str) -> bool:
@@ -153,7 +159,11 @@ class Store:
         return await for_adapter(work)
 
     def run_blocking(self, work: Work[T]) -> T:
-        """An asynchronous client serves other threads through its event loop, as when a blocking tool runs an agent."""
+        """Runs the work, and blocks until it is done.
+
+        An asynchronous client can do so only for another thread than its event loop's, as when a blocking tool runs an
+        agent.
+        """
         if self._blocks:
             return finish(for_adapter(work))
         if self._loop is None or not self._loop.is_running() or running_loop():
@@ -169,7 +179,7 @@ class Store:
         return await start_reply(self._asynchronous, id, run, options)
 
     def reply_blocking(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> Reply:
-        """The same on a thread. An asynchronous stream gets its own event loop there."""
+        """Like `reply`, but on a thread. An asynchronous stream gets its own event loop there."""
         if not self._blocks:
             raise TypeError(NEEDS_BLOCKING)
         return Reply(self.run_blocking(start_reply(self.client, id, run, options)))
@@ -210,7 +220,10 @@ async def for_adapter(work: Work[T]) -> T:
 
 
 async def on_own_thread(work: Work[T]) -> T:
-    """The work may wait for a reply on the event loop, which needs the loop's own threads to resolve a host name."""
+    """Runs blocking work in our own thread pool.
+
+    The event loop's pool could deadlock: the work may wait for a reply that needs that pool to resolve a host name.
+    """
     run = contextvars.copy_context().run
     outcome: Future[T] = Future()
     # A cancellation must not drop work that still waits for its thread: it may store the end of the run.
@@ -228,7 +241,7 @@ async def on_own_thread(work: Work[T]) -> T:
 
 @functools.cache
 def threads(process: int) -> ThreadPoolExecutor:
-    """A forked process has none of its parent's threads."""
+    """Returns this process's thread pool. A forked process needs a new one, since it inherits no threads."""
     return ThreadPoolExecutor(THREADS_MAX, "fastpaca")
 
 

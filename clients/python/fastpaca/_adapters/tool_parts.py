@@ -84,7 +84,7 @@ def has_results(event: Json) -> bool:
 
 
 def given_parts(event: Json) -> Any:
-    """Until an adapter's event is stored, they are its `content`."""
+    """Returns an event's parts, which are in its `content` until it is stored."""
     return event["parts"] if "parts" in event else event["content"]
 
 
@@ -120,7 +120,7 @@ def finished_use(part: Json, id: str, name: str | None) -> Iterator[Json]:
 
 
 def is_use(part: Json) -> bool:
-    """A `UIMessage` has a call and its result in one part."""
+    """Whether this is a tool part of a `UIMessage`, which contains both the call and its result."""
     return "state" in part and (part["type"] == "dynamic-tool" or part["type"].startswith("tool-"))
 
 
@@ -164,7 +164,7 @@ def with_text(result: Json, text: str, is_mask: bool) -> Json:
 
 
 def like(old: Any, text: str) -> Any:
-    """A page may read the fields of a result."""
+    """Parses the new text as JSON if the old result was JSON, because a page may read its fields."""
     with suppress(ValueError):
         return text if isinstance(old, str) else json.loads(text)
     return text

@@ -165,7 +165,15 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         send: LanguageModelInput | None = None,
         save: bool = True,
     ) -> AIMessage:
-        """The asynchronous version of `invoke`. On Python 3.10, pass the node's `config`."""
+        """The asynchronous version of `invoke`. On Python 3.10, pass the node's `config`.
+
+        Args:
+            model: A chat model, or the result of its `bind_tools`.
+            messages: The thread's messages. System messages are sent, but not stored.
+            config: The model's config, as for `model.invoke`. Defaults to the config of the running node.
+            send: `messages` with changes for this call only, such as retrieved context. Defaults to `messages`.
+            save: Whether to store the reply. Pass `False` if the reply may not join the state. Defaults to `True`.
+        """
         return await self._node(blocks=False).invoke(model, messages, config, send, save)
 
     def save(self, state: Any) -> None:
@@ -236,7 +244,17 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[ReplyOptions],
     ) -> AsyncReply:
-        """The asynchronous version of `reply`. The agent runs as a task of the current event loop."""
+        """The asynchronous version of `reply`. The agent runs as a task of the current event loop.
+
+        Args:
+            agent: An agent that has this middleware, or a graph whose nodes call its `invoke`.
+            input: The input of `agent.invoke`. `None` replies to a queued message, or resumes the graph.
+            config: The config of `agent.invoke`, with a `thread_id`.
+            context: The runtime context of `agent.invoke`. Defaults to `None`.
+            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
+                while another reply is open.
+            **options: The keys of `reply_options`, as keyword arguments.
+        """
         chat = self._chat_of(config)
         input, options = await self._prepare(chat, agent, input, config, (reply_options or {}) | options, False)
 

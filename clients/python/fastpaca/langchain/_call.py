@@ -123,7 +123,10 @@ class Call:
         return await self._with(window) if window and not self._output.has_begun else None
 
     def _error(self) -> Exception:
-        """Once no attempt is left. A checkpointer stores it, unless it only pauses the graph."""
+        """Returns the error to raise after the last attempt.
+
+        Excerpts are removed from it, since a checkpointer stores it.
+        """
         error = self._recovery.error
         may_quote = self._step.chat.has_sent_excerpts and quotes.may_quote(error, self._output.errors)
         return quotes.concealed(error) if may_quote and not isinstance(error, GraphBubbleUp) else error
@@ -235,7 +238,10 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
 
 
 def shape_of(system: Sequence[BaseMessage]) -> str | None:
-    """Texts are joined with the summaries, and blocks are not. Reasoning is bound to that difference too."""
+    """Returns a digest of the system prompt's blocks, or `None` for plain strings.
+
+    The same text is sent differently as blocks, and that change invalidates earlier reasoning too.
+    """
     blocks = blocks_of(system)
     return digest([b.get("text") if isinstance(b, dict) else b for b in blocks]) if blocks else None
 

@@ -35,12 +35,12 @@ def check() -> None:
 
 
 def config() -> Mapping[str, Any]:
-    """That of the node that is running. `ensure_config` would copy it."""
+    """Returns the config of the running node, without the copy that `ensure_config` makes."""
     return var_child_runnable_config.get() or {}
 
 
 def checkpointer() -> object:
-    """That of the current run, or `None`."""
+    """Returns the current run's checkpointer, or `None`."""
     return config().get("configurable", {}).get(CONFIG_KEY_CHECKPOINTER)
 
 
@@ -123,7 +123,7 @@ class Position(NamedTuple):
 
 
 def position() -> Position:
-    """That of the agent whose node is running."""
+    """Returns the position of the agent whose node is running."""
     given = config().get("configurable", {})
     own = given.get("checkpoint_ns", "").rpartition("|")[0]
     return Position(own, {graph: id for graph, id in given.get("checkpoint_map", {}).items() if graph != own})
@@ -136,7 +136,7 @@ def position_of_call() -> Position:
 
 
 def traced(model: object, settings: Mapping[str, Any]) -> Json:
-    """Every integration reports its model and its output limit under the same names, whatever its fields are called."""
+    """Returns a model's tracing parameters, which give its name and output limit in the same way for every provider."""
     return dict(getattr(model, "_get_ls_params", dict)(**settings))
 
 
@@ -149,7 +149,7 @@ def is_blocking(tool: BaseTool | None) -> bool:
 
 
 def is_summary(message: BaseMessage) -> bool:
-    """`SummarizationMiddleware` presents its summary as a user message."""
+    """Whether this is a summary that `SummarizationMiddleware` has written as a user message."""
     return message.additional_kwargs.get("lc_source") == "summarization"
 
 

@@ -41,16 +41,19 @@ class Mark(TypedDict, total=False):
     digest: str
     # If the graph has no message but a waiting one as its input: that one's ID.
     input: str | None
-    # For the ID of a first message that has none.
+    # A random value from which IDs are derived for messages that have none.
     seed: str
-    # Of the model call. An earlier release saved a receipt of its own as `receipt`.
+    # The model's name, the window's receipt, and the digest of the response before any guard.
     model: str | None
     window: Receipt
     unguarded: str
 
 
 class Graph:
-    """`messages` are those of the `given` ones that the log is to have. The `mark` covers the first `start` of them."""
+    """A graph's messages at one step.
+
+    `given` are all of them, and `messages` are those to store. The `mark` covers the first `start` of these.
+    """
 
     def __init__(
         self, conversation: str, state: Mapping[str, Any], has_checkpointer: bool, before_hooks: Sequence[BaseMessage]
@@ -102,7 +105,10 @@ class Graph:
         return bool(self.mark) and any(time == event["inserted_at"] or id == event.get("id", "") for event in log[:1])
 
     def digest(self, count: int) -> str:
-        """Every step digests the history, so this avoids JSON. An outdated digest only costs one read of the log."""
+        """Returns a digest of the first `count` messages.
+
+        It avoids JSON for speed. A mismatch costs only one read of the log.
+        """
         if count not in self._digests:
             contents = [(message.content, message.__dict__.get("tool_calls")) for message in self.messages[:count]]
             try:
@@ -157,7 +163,7 @@ def is_by_hook(message: BaseMessage) -> bool:
 
 
 def with_ids(messages: list[BaseMessage], seed: str) -> list[BaseMessage]:
-    """Some reducers, such as that of deep agents, assign no IDs. Each step must derive the same ones."""
+    """Gives each message without an ID a derived one, which is the same at every step. Some reducers assign none."""
     named: list[BaseMessage] = []
     for message in messages:
         if not message.id:

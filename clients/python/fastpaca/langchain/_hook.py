@@ -27,7 +27,7 @@ class Hook(NamedTuple):
     position: Position
 
     async def run(self, work: Work[T]) -> T:
-        """Requests go through here. The application's code is called outside, on the run's own thread or loop."""
+        """Runs work that sends requests. Call the application's code outside, so that it stays on the run's thread."""
         return await run_work(self.store, self.blocks, work)
 
     @contextmanager

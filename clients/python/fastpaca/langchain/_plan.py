@@ -33,13 +33,13 @@ class Append(NamedTuple):
 
 
 class BeginAgain(NamedTuple):
-    """After an erasure. Even the user message of a failed run may have been erased, so only the last is new."""
+    """Restarts an erased conversation from the last user message. Any earlier one may have been erased on purpose."""
 
     messages: list[BaseMessage]
 
 
 class GoBack(NamedTuple):
-    """The graph may have undone something. `way_back` tells."""
+    """Asks for `way_back`, because the graph may have changed or dropped a stored message."""
 
 
 class Edit(NamedTuple):
@@ -47,7 +47,7 @@ class Edit(NamedTuple):
 
 
 class Remove(NamedTuple):
-    """A hook has removed messages. A rewind would also take the messages that wait after them."""
+    """Removes the messages that a hook has removed. A rewind would also remove the queued messages after them."""
 
     seqs: list[int]
     # By the ID of a reply: the hook's replacement, which can keep that reply's place only as an edit.
@@ -89,7 +89,7 @@ def appending(graph: Graph, log: list[Json], *, in_reply: bool) -> Append:
 
 
 def unknown(messages: list[BaseMessage], log: list[Json]) -> list[BaseMessage]:
-    """Those that the log lacks, except for input before a stored message: a guard has blocked that."""
+    """Returns the messages that the log lacks. Skips input before a stored message, since a guard has blocked it."""
     known = ids_of(log)
     last = max((at for at, message in enumerate(messages) if message.id in known), default=-1)
     return [m for at, m in enumerate(messages) if m.id not in known and (at > last or role_of(m) == "tool")]
@@ -109,13 +109,16 @@ def without_retried(new: list[BaseMessage], log: list[Json]) -> list[BaseMessage
 
 
 def without_rejected(new: list[BaseMessage]) -> list[BaseMessage]:
-    """A checkpointer keeps the input of a rejected run, so each retry adds a copy of the user's message."""
+    """Keeps only the last of equal user messages in a row. A checkpointer keeps one for each rejected attempt."""
     runs = itertools.groupby(new, lambda message: message.content if is_user(message) else object())
     return [list(copies)[-1] for _, copies in runs]
 
 
 def way_back(graph: Graph, log: list[Json], *, has_begun: bool) -> Edit | Remove | Rewind | None:
-    """`log` is whole, and read with `versions`. Once the run's reply `has_begun`, the server rejects a rewind."""
+    """Plans how to undo what the graph has undone. `log` is the whole log, read with `versions`.
+
+    Once the run's reply `has_begun`, the server rejects a rewind.
+    """
     edited = next(iter(edited_events(graph, log)), None)
     if dropped := first_dropped(graph, log):
         if remove := removal(graph, log, dropped):
@@ -132,7 +135,7 @@ def way_back(graph: Graph, log: list[Json], *, has_begun: bool) -> Edit | Remove
 
 
 def rewinding(graph: Graph, log: list[Json], edited: Json | None, dropped: Json | None) -> Edit | Rewind:
-    """A rewind takes the events of other writers too. So if there are any, an edit in place is better."""
+    """Plans a rewind, or edits in place if the rewind would also remove other writers' events."""
     later = since_edit(graph, log, edited, has_dropped=bool(dropped)) if edited else []
     missing = missing_in(graph, later)
     foreign = [event["seq"] for event in missing if FRAMEWORK not in event["metadata"]]

@@ -1,4 +1,4 @@
-"""Gives stored messages their IDs back, after a hook has rebuilt them without. They would be stored a second time.
+"""Restores the IDs of stored messages that a hook has rebuilt, which would otherwise be stored a second time.
 
 A message is recognised by its whole content, and a result of the last round also by its call. Any other one is new.
 """
@@ -32,7 +32,7 @@ def find_response(
 
 
 def restore_earlier(messages: Sequence[BaseMessage], log: list[Json]) -> None:
-    """For the messages before that response. A hook may have trimmed the oldest."""
+    """Restores the IDs of the messages before the last response, newest first, since a hook may trim the oldest."""
     events = defaultdict(list)
     for event in missing(messages, log):
         events[form(event["role"], event["parts"])].append(event)
@@ -42,7 +42,10 @@ def restore_earlier(messages: Sequence[BaseMessage], log: list[Json]) -> None:
 
 
 def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: Callable[[Json], bool]) -> set[str]:
-    """For the response and its results, of which some `may_change`. Returns the IDs that it has restored."""
+    """Restores and returns the IDs of the last response and its results.
+
+    A result that `may_change` is matched by its call.
+    """
     restored = set()
     events = missing(messages, log)
     # What follows a new user message is new too, even if it equals a stored message, as a prefill does.
@@ -57,7 +60,7 @@ def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: 
 
 
 def restore_unchanged(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
-    """For those that the hooks have left in their position. The log may lack them by now, as after a redaction."""
+    """Restores the IDs of messages that have kept their position and content, even if the log no longer has them."""
     before, after = ({message.id for message in each} for each in (before_hooks, messages))
     for message, old in zip(reversed(messages), reversed(before_hooks), strict=False):
         if message.type != old.type:
@@ -70,7 +73,7 @@ def restore_unchanged(messages: Sequence[BaseMessage], before_hooks: Sequence[Ba
 def restore(message: BaseMessage, event: Json) -> None:
     message.id = event["id"]
     if isinstance(message, ToolMessage):
-        # Its absence is no edit.
+        # Restore the tool's name too, so that its absence does not count as an edit.
         message.name = message.name or event["parts"][0]["toolName"]
 
 

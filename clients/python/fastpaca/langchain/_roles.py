@@ -31,7 +31,7 @@ class Messages:
 
 
 def with_name_in_text(message: BaseMessage) -> BaseMessage:
-    """A joined message has only one name."""
+    """Moves the speaker's name into the text, because a joined message can have only one name."""
     if not message.name:
         return message
     label = f"{message.name}: "

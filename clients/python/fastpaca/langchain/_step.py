@@ -39,7 +39,8 @@ from ._framework import hooks
 from ._graph import Graph, Mark, is_by_hook, is_stored, listed_mark
 from ._rebuilt import find_response, restore_earlier, restore_later
 
-# LangGraph writes the ID that it assigns into the caller's message. Passing that object again says it again.
+# The input messages of earlier runs, by ID. LangGraph writes an ID into the caller's object. If the caller passes that
+# object again, it is a new message, not a redelivery.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
 REWOUND = "An edit of the graph's state has rewound %r, including the appended events %s. The log keeps them."
 
@@ -178,7 +179,9 @@ class Step(Run):
         await self.chat.check_turn(FRAMEWORK, window, to_parts(asked) if asked else None, calls)
 
     async def ends_unsaved(self) -> bool:
-        """An input may end with the beginning of the model's reply. It must not be saved before the hooks have run."""
+        """Whether the input ends with an unstored prefill of the model's reply, which hooks must see before it is
+        saved.
+        """
         messages = self.graph.messages
         return bool(messages) and MARK not in messages[-1].response_metadata and not await self._is_logged(messages[-1])
 
@@ -215,7 +218,10 @@ class Step(Run):
             self._alone_since = await self._version() or await self._create()
 
     def _note_stored(self, event: Json, stored: Mapping[str, Any]) -> None:
-        """For the next turn. `stored` is the response to the event's append, or the outcome of its reply."""
+        """Remembers how a turn has ended, which saves the next turn a read.
+
+        `stored` is the response to the event's write.
+        """
         if event["metadata"][FRAMEWORK].get("ends_turn") and "due_version" not in stored:
             self.chat.note_finished(stored["version"], identity(event, stored.get("seq") or stored["seqs"][-1]))
 
@@ -274,7 +280,10 @@ class Step(Run):
         await self._add(plan.messages, version, is_end)
 
     def _hooks_have_met(self, result: Json) -> bool:
-        """Otherwise another result of its call is no mask, but a placeholder for one that the graph has missed."""
+        """Whether hooks have received this result.
+
+        If not, another result for its call is a placeholder instead of a mask.
+        """
         return result["id"] in self.graph.before_hooks if self.graph.is_first else bool(hooks("before_model"))
 
     async def _save_input(self, messages: list[BaseMessage], is_end: bool) -> None:

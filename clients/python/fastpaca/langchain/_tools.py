@@ -48,7 +48,7 @@ calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_c
 
 
 async def save_pause(chat: Chat, state: Mapping[str, Any]) -> None:
-    """For `FastpacaSaver`. No hook of a middleware runs when another one pauses the graph."""
+    """Stores the calls that wait for approval. `FastpacaSaver` calls this, since no hook runs when a graph pauses."""
     if calling.get() != chat.id:
         await Step(chat, Graph(chat.id, {**state, "fastpaca_running": True}, True, ())).save_pause()
 
@@ -133,7 +133,7 @@ class ToolCall:
         return cast(ToolResult, with_messages(command, lambda each: known.get(each.id, each)))
 
     def _serialised(self, command: object) -> list[str] | None:
-        """Stored messages are only named, so that a redaction leaves no copy of them."""
+        """Serialises a tool's `Command`. Stored messages appear only by ID, so that a redaction leaves no copy."""
         known = {self._id, *(message.id for message in self._step.graph.messages)}
         command = with_messages(command, lambda each: HumanMessage("", id=each.id) if each.id in known else each)
         try:
@@ -155,7 +155,7 @@ class ToolCall:
         return [message for message in messages if message.tool_call_id == self._call["id"]]
 
     async def _save_blocked(self, error: Exception) -> None:
-        """If the tool has finished, a hook around it has raised the error. A notice keeps it from running again."""
+        """Stores a notice if a hook has failed after the tool had finished, so that the tool does not run again."""
         finished = [message for message in self._own(self._output.results) if message.status == "success"]
         if finished and not isinstance(error, GraphBubbleUp):
             notice = ToolMessage(WITHHELD, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
@@ -163,7 +163,7 @@ class ToolCall:
                 await self._append(notice, {}, unchecked(self._step.chat, error, to_parts(finished[0])))
 
     async def _append(self, message: ToolMessage, kept: Json, metadata: Json | None = None) -> None:
-        """The tool has run, so a result that is too large is stored with less, rather than not at all."""
+        """Stores a tool's result. If it is too large, stores it without its artifact, or else stores a notice."""
         whole = shared.digest(to_parts(message))
         updates: list[Json] = [{}, {"artifact": None}, {"artifact": None, "content": TOO_LARGE}]
         for update in updates:

@@ -86,7 +86,7 @@ async def before_model(hook: Hook, window: Json) -> list[BaseMessage] | None:
 
 
 async def leaves_waiting(hook: Hook) -> bool:
-    """Whether a message is still unchecked because a hook, such as a call limit, replied before the guards could run."""
+    """Whether a message is still unchecked because a hook, such as a call limit, replied before the guards ran."""
     return any(map(is_by_hook, hook.step.graph.messages[-1:])) and await hook.run(GuardRunner(hook).find())
 
 
@@ -262,7 +262,7 @@ class GuardRunner:
         return messages[:end] if self._graph.has_history else []
 
     def _histories(self) -> tuple[list[BaseMessage], Json, list[list[BaseMessage]]]:
-        """Returns the messages before the failed turn, that turn's user message, and the histories for `try_results`."""
+        """Returns the messages before the failed turn, its user message, and the histories for `try_results`."""
         events = [event for event in self._window if event["seq"] <= self._results[-1]["seq"]]
         asked = max((at for at, event in enumerate(events) if event["role"] == "user"), default=0)
         called = max((at for at, event in enumerate(events) if guards.is_response(event)), default=0)
@@ -272,9 +272,9 @@ class GuardRunner:
         return earlier, events[asked], [[*earlier, *from_events(turn)] for turn in turns]
 
     async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
-        """Runs the trials of tool results, and records the verdicts.
+        """Runs the trials of tool results, and records their verdicts.
 
-        Returns a stop if the hooks fail for another reason.
+        Returns a stop if the hooks fail for another reason than a result.
         """
         earlier, asked, histories = self._histories()
         ids = [event["id"] for event in self._results]

@@ -127,7 +127,15 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         before: RunnableConfig | None = None,
         limit: int | None = None,
     ) -> AsyncIterator[CheckpointTuple]:
-        """The asynchronous version of `list`."""
+        """The asynchronous version of `list`.
+
+        Args:
+            config: Names the thread. Without a thread, all conversations with the prefix are read, one by one.
+            filter: Metadata that a checkpoint must have. By default, all checkpoints match.
+            before: The config of a checkpoint. Only older checkpoints are listed. By default, the list begins with the
+                latest.
+            limit: The most checkpoints to yield. Unlimited by default.
+        """
         for found in await self._store.run(self._select(config, filter, before, limit)):
             if checkpoint := await self._store.run(self._get(found, refresh=False)):
                 yield checkpoint
@@ -168,7 +176,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def aput_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
-        """The asynchronous version of `put_writes`."""
+        """The asynchronous version of `put_writes`.
+
+        Args:
+            config: Names the checkpoint from which the task has started.
+            writes: Pairs of a channel's name and a value.
+            task_id: The ID of the task.
+            task_path: The task's position in the graph, which orders the writes of a step. Empty by default.
+        """
         await self._store.run(self._put_writes(config, writes, task_id, task_path))
 
     def delete_thread(self, thread_id: str) -> None:
@@ -193,7 +208,13 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         self._store.run_blocking(self._prune(thread_ids, strategy))
 
     async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
-        """The asynchronous version of `prune`."""
+        """The asynchronous version of `prune`.
+
+        Args:
+            thread_ids: The threads to prune.
+            strategy: `"keep_latest"`, the default, keeps the current state, without finished subgraphs. `"delete"`
+                keeps no checkpoint.
+        """
         await self._store.run(self._prune(thread_ids, strategy))
 
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
@@ -229,7 +250,12 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def aget_delta_channel_history(
         self, *, config: RunnableConfig, channels: Sequence[str]
     ) -> Mapping[str, DeltaChannelHistory]:
-        """The asynchronous version of `get_delta_channel_history`."""
+        """The asynchronous version of `get_delta_channel_history`.
+
+        Args:
+            config: Names the checkpoint at which to rebuild the channels.
+            channels: The names of the channels.
+        """
         return await self._store.run(self._delta_history(config, channels))
 
     def get_transcript(self, *, config: RunnableConfig, ref: TranscriptRef) -> Transcript:
@@ -242,7 +268,12 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         return self._store.run_blocking(self._thread(place_of(config)[0]).transcript(self.serde, ref))
 
     async def aget_transcript(self, *, config: RunnableConfig, ref: TranscriptRef) -> Transcript:
-        """The asynchronous version of `get_transcript`."""
+        """The asynchronous version of `get_transcript`.
+
+        Args:
+            config: Names the thread.
+            ref: The reference that a checkpoint contains in place of the messages.
+        """
         return await self._store.run(self._thread(place_of(config)[0]).transcript(self.serde, ref))
 
     def get_next_version(self, current: Any, channel: None) -> Any:

@@ -41,7 +41,7 @@ def check() -> None:
 
 
 def encrypts(serde: SerializerProtocol) -> bool:
-    """A sound cipher never gives the same bytes twice."""
+    """Whether a serialiser encrypts. A cipher is recognised by giving different bytes for the same value."""
     return isinstance(serde, EncryptedSerializer) or serde.dumps_typed("text") != serde.dumps_typed("text")
 
 

@@ -74,11 +74,12 @@ WRAPPERS: dict[type, str] = {Send: "arg", Overwrite: "value", DeltaSnapshot: "va
 @dataclass
 class Message:
     node: Node
-    # To compare with. It is never handed out, since graphs change messages in place.
+    # The message as the graph has saved it, for comparisons. It is never returned, since graphs change messages in
+    # place.
     value: BaseMessage
     # What a read returns a clone of. It differs from `value` if the message was redacted during a run.
     stored: BaseMessage
-    # Of `stored`. A message that comes from an event is serialised only when that is needed.
+    # The serialised form of `stored`. For a message that comes from an event, it is `None` until it is needed.
     data: tuple[str, bytes] | None
 
 
@@ -107,14 +108,14 @@ class Known:
     created_at: float = field(default_factory=time.monotonic)
     # By key: the newest small values that this process has stored.
     recent: dict[str, Node] = field(default_factory=dict)
-    # By their digest.
+    # The large values that are stored, by their digest.
     blobs: dict[bytes, Node] = field(default_factory=dict)
     # By first item: the key and the items of the newest chain.
     chains: dict[Node, tuple[str, tuple[Node, ...]]] = field(default_factory=dict)
 
 
 class Values:
-    """For one operation. `refers`: the middleware stores this thread's messages."""
+    """Encodes and decodes values for one operation. `refers` is true if the middleware stores the thread's messages."""
 
     def __init__(self, entries: Entries, known: Known, serde: SerializerProtocol, refers: bool) -> None:
         self._entries = entries
@@ -237,7 +238,7 @@ class Values:
             del chains[next(iter(chains))]
 
     def encode_transcript(self, value: Any, parent: Node | None) -> Node:
-        """Each state of a transcript is a chain of its own, so concurrent runs never conflict."""
+        """Encodes a `TranscriptChannel`. Each state is a separate chain, so concurrent runs never conflict."""
         if isinstance(value, TranscriptRef) and value.transcript_id in self._entries.nodes:
             return Node(Kind.TRANSCRIPT, value.head, (Node(Kind.STORED, value.transcript_id),))
         added = tuple(self.encode(entry.value, "") for entry in getattr(value, "entries", ()))
@@ -464,7 +465,7 @@ class Values:
         return node.detail.type, node.detail.data
 
     def decode(self, node: Node) -> Any:
-        """A new value each time."""
+        """Returns a new copy of a node's value."""
         kind, detail, children = node
         match kind:
             case Kind.MESSAGE:
@@ -544,7 +545,7 @@ def replaced(value: Any, name: str, new: Any) -> Any:
 
 
 def with_mark(message: BaseMessage, mark: Any) -> BaseMessage:
-    """The middleware leaves its mark out of the event."""
+    """Returns the message with the middleware's mark, which its event omits."""
     metadata = {**message.response_metadata, MARK: mark}
     return message if mark is None else message.model_copy(update={"response_metadata": metadata})
 

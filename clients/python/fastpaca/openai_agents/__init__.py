@@ -217,7 +217,17 @@ class FastpacaSession(SessionABC):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[RunOptions],
     ) -> Reply:
-        """The blocking version of `reply`. It needs a `Fastpaca` client, and runs the agent on a thread."""
+        """The blocking version of `reply`. It needs a `Fastpaca` client, and runs the agent on a thread.
+
+        Args:
+            agent: The agent that begins the run.
+            input: The new message or items, a `RunState` to resume, or `[]` to reply to a queued message.
+            on_result: A function that receives the SDK's result before the reply ends, for example to save its approval
+                requests. It may be asynchronous. By default, the result is discarded.
+            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
+                while another reply is open.
+            **options: The options of `run`.
+        """
         run = AgentRun(self, self._log, agent, options)
         claimed = self._store.run_blocking(self._claim(input, reply_options or {}))
         reply = self._store.reply_blocking(self.session_id, lambda: run.text(agent, input, on_result), claimed)

@@ -81,7 +81,7 @@ class Input:
         # The cache breakpoints that the adapter adds, and those of the next attempt. The run's settings have that list.
         self.own_marks: list[Json] = []
         self.marks: list[Json] = []
-        # Once that call has failed.
+        # The state of the retries, once the current model call has failed.
         self._recovery: Recovery | None = None
         # The input of that call before and after `_outgoing`, and its instructions.
         self._unarranged: list[Json] = []
@@ -203,7 +203,7 @@ class Input:
         return list(self._arranged)
 
     async def _read_again(self, items: list[Json]) -> list[Json]:
-        """After a source of excerpts has gone. The new window may lack reasoning."""
+        """Fits the input again after a chat that it quotes was erased. The new window may omit reasoning."""
         if self._fitted is None or not self._has_receipt():
             return items
         window = await self.log.store.run(self._chat.read_again(self._window["version"]))
@@ -216,7 +216,7 @@ class Input:
         return "reserved_tokens" in self._window or (self._chat.has_others and "receipt" in self._window)
 
     def receipt(self, sent: list[Json]) -> Receipt:
-        """For the response to the items that the model got after the last `filter`."""
+        """Returns the receipt to store with the model's response. It says whether `sent` differs from the window."""
         if not self._has_receipt():
             return {}
         sent = self._unarranged if sent == self._arranged else sent

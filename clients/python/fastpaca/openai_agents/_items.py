@@ -56,12 +56,12 @@ def call_id(item: Json) -> str | None:
 
 
 def identity(item: Json, known_fingerprint: str = "") -> str:
-    """Stays the same if a result is shortened or redacted."""
+    """Identifies an item. A call or a result keeps its identity even if it is shortened or redacted."""
     return f"{item.get('type')}:{call}" if (call := call_id(item)) else known_fingerprint or fingerprint(item)
 
 
 def without_orphans(items: list[Json]) -> list[Json]:
-    """Providers reject a result whose call is missing."""
+    """Drops each result whose call is missing, which providers would reject."""
     calls = {item.get("call_id") for item in items if not is_result(item)}
     return [item for item in items if not is_result(item) or not item.get("call_id") or item["call_id"] in calls]
 
@@ -148,7 +148,7 @@ async def to_items(chat: Chat, events: list[Json]) -> list[Json]:
 
 
 async def with_events(chat: Chat, events: list[Json]) -> Found:
-    """The items of a window are shared with later reads, so they must not be changed."""
+    """Converts events into items, each with its event. Later reads share the items, so do not change them."""
     calls: dict[str, str] = {}
     found: Found = []
     for group in groups(events):
@@ -188,7 +188,7 @@ def ordinary_item(event: Json) -> Json | None:
 
 
 def rewritten_items(event: Json) -> list[Json]:
-    """The fallback writes the AI SDK's parts, whatever the event had."""
+    """Converts an event that the fallback has rewritten, which always contains the AI SDK's parts."""
     content = content_of(event["parts"])
     items: list[Json] = [{"role": event["role"], "content": content}] if content else []
     for part in event["parts"]:

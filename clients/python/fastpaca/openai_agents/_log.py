@@ -57,7 +57,8 @@ class SessionLog:
         self.saved: list[str] = []
         self.view: View | None = None
         self.has_filter = False
-        # With `others`: that of the model call in progress, for a plain `Runner`, which has no hook to store it.
+        # With `others`, the receipt of the current model call. `add` stores it for a plain `Runner`, which has no hook
+        # to do so.
         self.receipt: Receipt = {}
         # The newest event that was read or saved.
         self._last_seq: int | None = None
@@ -90,7 +91,10 @@ class SessionLog:
             await self._warn_if_overtaken(known + 1, before)
 
     async def _warn_if_overtaken(self, from_seq: int, to_seq: int) -> None:
-        """An error would lose the record of tools that have run, since a plain `Runner` saves them only afterwards."""
+        """Warns if a user message arrived during the model call.
+
+        Raising would lose the record of tools that have run.
+        """
         message = "A response follows event %d of %r, which it has not seen. Queueing needs the session's `run`."
         async for event in self.chat.events(from_seq, to_seq, include_taken_back=False):
             if event["role"] == "user" and not is_note(event):
@@ -114,7 +118,7 @@ class SessionLog:
         return View(found[-limit:], is_finished=is_reply(found))
 
     async def _read_window(self) -> View:
-        """`over_budget` is no error here: it is about the previous run, and this one brings a new user message."""
+        """Reads the window before a run. Ignores `over_budget`, which still refers to the previous turn."""
         finished_at = self.chat.finished_at
         # Only the filter knows the call, and so the room to plan a summary for. The last one is close.
         is_guess = self.has_filter and self.store.context_tokens

@@ -164,7 +164,11 @@ class AgentRun(RunHooks[Any]):
             return await self._log.store.run(work)
 
     async def _recover(self, error: Exception) -> bool:
-        """An agent that is a tool inherits the retry policy, but calls its model between the run's own calls."""
+        """Replaces the input of a rejected model call, and returns whether to retry.
+
+        An agent that is a tool inherits the retry policy. Its errors are ignored, since `_sent` is `None` while tools
+        run.
+        """
         if self._sent is None or error is self._reported:
             return False
         self._reported = error
@@ -410,5 +414,5 @@ class AgentRun(RunHooks[Any]):
 
 
 def same_call(call: Json) -> str:
-    """Some models give every call the same ID."""
+    """Identifies a call by its ID, name and arguments, because some models give every call the same ID."""
     return digest([call_id(call), call.get("name"), call.get("arguments")])

@@ -200,7 +200,18 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> Reply:
-        """The blocking version of `reply`. It needs a `Fastpaca` client, and runs the agent on a thread."""
+        """The blocking version of `reply`. It needs a `Fastpaca` client, and runs the agent on a thread.
+
+        Args:
+            agent: The agent to run. This capability is added to the run if the agent does not have it.
+            prompt: The new user message. By default, the run replies to the last stored message, such as a queued one.
+            conversation_id: The ID of the conversation, without the prefix.
+            on_result: A function that receives the run's result before the reply ends, for example to save its deferred
+                calls. It may be asynchronous. By default, the result is discarded.
+            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
+                while another reply is open.
+            **run: Further arguments of `Agent.run`.
+        """
         id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
         options = self._store.run_blocking(self._claim(id, prompt, run, reply_options or {}))

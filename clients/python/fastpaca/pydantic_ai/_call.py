@@ -21,7 +21,7 @@ from ._messages import FROM_LOG, prompts_of, to_message
 
 
 def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -> ModelCall:
-    """`messages` have the run's system prompts."""
+    """Returns the model, instructions, tools and output of a request. `messages` contain the run's system prompts."""
     parameters = request.model_request_parameters
     settings = settings_of(request)
     parts = chain.from_iterable(message.parts for message in messages)

@@ -133,7 +133,7 @@ def has_hook(capability: AbstractCapability[Any], name: str) -> bool:
 
 
 def source_of(error: BaseException) -> Source:
-    """No hook tells these apart: a provider's error, a guard's and a reader's all interrupt a stream."""
+    """Classifies an error by its traceback, because no hook tells a provider's error from a guard's or a reader's."""
     if not isinstance(error, Exception):
         return Source.READER
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
@@ -163,7 +163,10 @@ def is_blocked_by(error: BaseException, source: Source, guard_errors: tuple[type
 
 
 def is_failure(error: Exception) -> bool:
-    """With its own errors, such as `ModelRetry`, a hook tells the framework what the model gets for a tool's call."""
+    """Whether a hook has failed.
+
+    With the framework's own errors, such as `ModelRetry`, it only sets a tool's result.
+    """
     return package_of(type(error).__module__) != "pydantic_ai" or isinstance(error, TimeoutError)
 
 
@@ -192,7 +195,7 @@ def with_interrupted_results(messages: list[m.ModelMessage]) -> list[m.ModelMess
 
 
 def detached(ctx: RunContext[Any], **changes: Any) -> RunContext[Any]:
-    """For a further call of hooks. The messages, events and compactions that they ask for do not enter the run."""
+    """Copies a context for an additional call of hooks, so that what they enqueue or emit does not enter the run."""
     empty = {name: type(value)() for name in OUTBOXES if (value := getattr(ctx, name, None)) is not None}
     return replace(ctx, **empty, **changes)
 
@@ -210,7 +213,7 @@ async def run_guards(ctx: RunContext[Any], request: ModelRequestContext) -> Mode
 
 
 def stated_media_type(file: m.FileUrl) -> str | None:
-    """The public property guesses from the URL, and raises if it cannot."""
+    """Returns the media type that the caller has given. The public property would guess, and raise if it cannot."""
     return file._media_type
 
 

@@ -57,7 +57,7 @@ T = TypeVar("T")
 
 # The runs whose tools the current code is part of.
 callers: ContextVar[tuple[RunHistory, ...]] = ContextVar("fastpaca_pydantic_ai_callers", default=())
-# Whether it is part of a reply without input.
+# Whether the current code is part of a reply without input.
 lacks_input: ContextVar[bool] = ContextVar("fastpaca_pydantic_ai_lacks_input", default=False)
 
 
@@ -76,7 +76,10 @@ class Setup:
         return bool(self.of_run.keys() & {"owned_by", "others"})
 
     def owned_conversation(self, ctx: RunContext[Any], run: RunHistory | None = None) -> Chat:
-        """The tools of a run share its check of the owner. Its lock stands for the run, which is not hashable."""
+        """Returns a handle with the run's options.
+
+        A run and its tools share one owner check, keyed by the run's lock.
+        """
         of_run = {name: option and option(ctx) for name, option in self.of_run.items()}
         run = run or next(reversed(callers.get()), None)
         return self.store.conversation(self.store.id_of(ctx.conversation_id), of_run, run and run.busy)
@@ -286,7 +289,7 @@ class RunHistory(AbstractCapability[Any]):
     async def _with_last_window(
         self, ctx: RunContext[Any], request: ModelRequestContext, drift: Drift, may_repeat: bool
     ) -> ModelRequestContext:
-        """The window may have moved since the guards have seen it, because the input was stored or a call failed."""
+        """Updates the request if the window has changed since the guards saw it, as after storing the input."""
         recorder = self._recorder
         if not (recorder.window.is_rewritten or (drift is Drift.ADDED and may_repeat)):
             if drift is not Drift.NONE:

@@ -76,7 +76,7 @@ def removed_by(part: object) -> Sequence[str]:
 
 
 def preamble_id(messages: Sequence[m.ModelMessage], offered: Collection[str]) -> str | None:
-    """The model gets these changes, but the log lacks them. Reasoning is bound to them as it is to instructions."""
+    """Returns a digest of the run's unstored changes to tools and instructions, which invalidate earlier reasoning."""
     changes: list[str] = []
     # The next run may make the same change at a later position.
     position: object = ""

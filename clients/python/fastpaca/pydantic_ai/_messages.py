@@ -37,7 +37,7 @@ def is_input(part: object) -> TypeGuard[m.UserPromptPart | m.RetryFeedbackPart |
 
 
 def is_stored(part: object) -> TypeGuard[m.ToolReturnPart | m.UserPromptPart | m.RetryFeedbackPart | m.CapabilityPart]:
-    """The other parts of a request, such as system prompts and changes of tools, describe only the current run."""
+    """Whether the log keeps this part of a request. Others, such as system prompts, belong only to the current run."""
     return isinstance(part, (m.ToolReturnPart, m.UserPromptPart)) or is_input(part)
 
 
@@ -139,7 +139,7 @@ def converted(events: list[Json]) -> list[m.ModelMessage]:
 
 
 def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
-    """The log has the results of a round in the order in which they were ready."""
+    """Sorts each round's results by their calls. The log has them in the order in which the tools finished."""
     places = []
     # For each call's ID: the position of its response, and its own position there.
     calls: dict[str | None, tuple[int, int]] = {}
@@ -307,7 +307,7 @@ def lost_state(stored: Sequence[m.ModelMessage], run: Sequence[m.ModelMessage]) 
 
 
 def timestamps(messages: Sequence[m.ModelMessage]) -> set[datetime]:
-    """Those of the responses, and of the stored parts of the requests."""
+    """Returns the timestamps of the responses, and of the stored parts of the requests."""
     responses = {message.timestamp for message in messages if isinstance(message, m.ModelResponse)}
     return responses | {part.timestamp for x in messages for part in x.parts if is_stored(part)}
 
@@ -326,7 +326,7 @@ def copies(parts: list[Any]) -> list[Any]:
 
 
 def say_the_same(parts: list[Any], others: list[Any]) -> bool:
-    """An edit gives other writers' messages new timestamps, and stores their results as text."""
+    """Compares parts without what an edit changes as a side effect: timestamps, and whether JSON is stored as text."""
 
     def plain(part: Any) -> object:
         if isinstance(part, m.ToolReturnPart) and not part.files:

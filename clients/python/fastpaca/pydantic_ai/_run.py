@@ -45,7 +45,7 @@ class Drift(IntEnum):
 
 
 class Recorder:
-    """Its methods wait only through the client, and must not overlap. `messages` are always the run's own."""
+    """Stores the steps of one run. Calls of its methods must not overlap. `messages` are always the run's own."""
 
     def __init__(self, run: Run, run_id: str | None, conversation_id: str | None) -> None:
         self._run = run
@@ -144,7 +144,7 @@ class Recorder:
     async def after_failed_hook(
         self, call: m.ToolCallPart, result: m.ModelRequest, notice: m.ModelRequest, error: Exception
     ) -> None:
-        """The hooks around a tool cannot be asked again, so the model gets the notice."""
+        """Stores a notice in place of a result at which a tool hook has failed, since that hook cannot be retried."""
         whole = next(convert.request_events(result, [call.tool_call_id], prompts_of([result])))
         kept = guards.unchecked(self._chat, error, whole["content"])
         events = self.unsaved.events([notice])
@@ -211,7 +211,7 @@ class Recorder:
         return max(drift, Drift.CHANGED)
 
     async def read_again(self) -> Drift:
-        """After a source of excerpts has gone. The new window may lack reasoning, and so have room for more."""
+        """Reads the window again after a chat that it quotes was erased. The new window may omit reasoning."""
         window = await self._chat.read_again(self.window.version)
         return self._replace_window(window) if window else Drift.NONE
 

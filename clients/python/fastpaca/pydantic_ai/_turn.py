@@ -47,7 +47,7 @@ class Turn:
 async def find_turn(
     chat: Chat, id: str | None, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool
 ) -> Turn:
-    """`has_answers` says whether the run was given results or approvals for deferred calls."""
+    """Finds where the run continues. `has_answers` is true if it was given results or approvals for deferred calls."""
     if any(message.run_id is None and ui_id(message) for message in history):
         return await browser_turn(chat, id, history)
     if not history:
@@ -73,7 +73,7 @@ async def find_turn(
 
 
 async def turn_from_log(chat: Chat, id: str | None, has_prompt: bool, has_answers: bool) -> Turn:
-    """For a run without a history."""
+    """Finds where a run without a `message_history` continues."""
     if has_answers:
         turn = resumed(await since(chat, is_user), id)
         if not (turn.open_calls or turn.answered):
@@ -85,7 +85,10 @@ async def turn_from_log(chat: Chat, id: str | None, has_prompt: bool, has_answer
 
 
 async def regenerated(chat: Chat, request: m.ModelMessage) -> Json | None:
-    """If no response marks the place of a history, only an equal user message can be regenerated."""
+    """Returns the first event that a regenerate replaces, for a history without a response.
+
+    The user message must match a stored one.
+    """
     said = list(map(prompt_parts, prompts_of([request])))
 
     def is_same(event: Json) -> bool:
@@ -127,7 +130,7 @@ async def continue_after(chat: Chat, id: str | None, turn: Turn, end: list[m.Mod
 
 
 def feedback_on(results: list[Json], following: list[m.ModelMessage]) -> tuple[Json, m.ModelRequest] | None:
-    """`all_messages(output_tool_return_content=...)` replaces the result of the output tool."""
+    """Finds an output tool's result that the application has replaced, with `output_tool_return_content`."""
     own = [event for event in results if FRAMEWORK in event["metadata"]]
     outputs = {p["toolCallId"]: event for event in own for p in parts_of(event) if p.get("text") == FINAL_RESULT}
     for request in takewhile(lambda message: isinstance(message, m.ModelRequest), following):
@@ -174,7 +177,7 @@ async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]
 
 
 async def user_message(chat: Chat, id: str) -> Json | None:
-    """Raises if the ID names another kind of message."""
+    """Reads the user message with this ID, if any. Raises if the ID names another kind of message."""
     known = [event async for event in chat.events(id=id, include_taken_back=False)]
     if known and not is_user(known[-1]):
         raise moved_on(chat)

@@ -48,7 +48,7 @@ class LastWindow:
         self.is_uncached = window.get("uncached", False)
 
     def conceal_errors(self, response: m.ModelResponse) -> None:
-        """A response records the errors of failed attempts, which may quote excerpts of other chats."""
+        """Removes the details of failed attempts from a response, because they may quote excerpts of other chats."""
         # Older versions record none.
         if self._chat.has_sent_excerpts and (attempts := getattr(response, "failed_attempts", None)):
             attempts[:] = [replace(each, error=each.error and each.error.partition(":")[0]) for each in attempts]
@@ -65,13 +65,13 @@ class LastWindow:
         return [x for x in self.events if not self.replaced or (x.get("to_seq") or x["seq"]) < self.replaced["seq"]]
 
     def kept(self) -> list[m.ModelMessage]:
-        """Other reads share these messages, so the framework may only get `clones`."""
+        """Returns the window's messages. Other reads share them, so the framework may only receive `clones`."""
         if (events := self.kept_events()) != self._converted[0]:
             self._converted = events, converted(events)
         return self._converted[1]
 
     def as_read(self) -> list[m.ModelMessage]:
-        """As the hooks have got it, without their changes."""
+        """Returns the messages as the hooks have received them, without their changes."""
         return merged(to_messages(self.kept_events(), self.conversation_id))
 
     def count_pieces(self) -> int:
@@ -79,30 +79,30 @@ class LastWindow:
         return 1 + sum(map(guards.is_response, guards.unseen(self.kept_events())))
 
     def waiting_results(self) -> list[Json]:
-        """Those of a failed run, and those that `run_stream` has stored before the rest of their response."""
+        """Returns the unchecked tool results: a failed run's, and those that `run_stream` has stored early."""
         results = [event for event in guards.unseen(self.kept_events()) if has_results(event)]
         if not results or (is_finished(results[-1]) and self.count_pieces() == 1):
             return []
         return [x for x in results if not guards.is_notice(x, m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT)]
 
     def shortened_calls(self) -> set[str]:
-        """Those whose results no model has seen, and this window has shortened."""
+        """Returns the IDs of the calls whose results no model has seen, and this window has shortened."""
         unseen = guards.unseen(self.kept_events())
         own = [x for x in unseen if x["role"] == "tool" and FRAMEWORK in x["metadata"]]
         calls = {part.get("toolCallId") for x in own if not shared.is_whole(FRAMEWORK, x) for part in x["parts"]}
         kept = self.kept()
-        # Only its text shows that of another writer's result.
+        # Another writer's result has no digest, so only its text shows whether it was shortened.
         foreign = (x for x in kept[after_last_response(kept) :] if x.run_id is None)
         return calls | {call for x in foreign if (call := call_of(x)) and shared.is_shortened(x.parts)}
 
     def clones(self) -> list[m.ModelMessage]:
-        """A run reuses its clones until a hook changes them."""
+        """Returns copies of the messages for the framework. A run reuses them until a hook changes one."""
         old = {} if self.is_rewritten else self._clones
         self._clones = {id(message): old.get(id(message)) or (message, clone(message)) for message in self.kept()}
         return merged(arranged([own for _, own in self._clones.values()], self.conversation_id))
 
     def _with_times(self, events: list[Json]) -> list[Json]:
-        """The run's unstored parts find their place by timestamps, which a rewritten event must therefore keep."""
+        """Restores the timestamps of events rewritten by the fallback, since unstored parts are placed by them."""
         times = {event["seq"]: time_of(event).isoformat() for event in self.events if "to_seq" not in event}
         return [
             event | {"inserted_at": times[event["seq"]]}

@@ -56,7 +56,7 @@ class Writer:
         self._note_written()
 
     async def write_and_release(self, events: list[Json]) -> None:
-        """In one request, if that is possible. Otherwise the turn stays claimed."""
+        """Writes the events and releases the turn in one request. If that is not possible, only writes them."""
         if await self.run.unlock_with(events):
             self.is_claimed = False
         else:
@@ -138,7 +138,7 @@ class Writer:
         self.window.replaced = None
 
     async def _append(self, events: list[Json]) -> None:
-        """Without a reply, nothing keeps a user message from coming between a request and its response."""
+        """Appends events. Outside a reply, raises if a user message has arrived since the model was called."""
         version = self.version if self.run.reply is None and events[0]["role"] == "assistant" else None
         for _ in range(0 if version is None else ATTEMPTS_MAX - 1):
             with ignoring("conflict"):

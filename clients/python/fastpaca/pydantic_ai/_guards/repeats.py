@@ -26,7 +26,7 @@ Messages = Sequence[m.ModelMessage]
 
 
 def drop_repeats(messages: Messages, waiting: list[Json], has_prompt: bool) -> None:
-    """Removes a prefix or suffix that hooks have added to a waiting message twice: in its trial, and in the real run."""
+    """Removes a prefix or suffix that hooks have added to a waiting message both in its trial and in the real run."""
     if not waiting:
         return
     texts = [text_of(event["parts"]) for event in waiting]
@@ -51,7 +51,7 @@ def unwrap_repeats(messages: Messages, given: Messages) -> None:
 
 
 async def taken_for_repeats(trial: Trial, round: LastRound, left: Messages) -> set[str]:
-    """Returns the calls of a failed run whose results a hook may have replaced as duplicates, instead of masking them."""
+    """Returns the calls of a failed run whose results a hook may have replaced as duplicates, not masked."""
 
     def stand_in(result: m.ToolReturnPart, text: str) -> m.ModelMessage:
         return m.ModelRequest([replace(result, content={"text": text} if isinstance(result.content, dict) else text)])

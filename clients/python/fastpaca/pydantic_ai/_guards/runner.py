@@ -286,7 +286,7 @@ class GuardRunner:
         return bool(self._window.waiting_results()) or any(map(call_of, kept[after_last_response(kept) :]))
 
     def _has_lost_results(self) -> bool:
-        """Whether the request follows tool results that a failed run of this adapter has stored, and no model has seen."""
+        """Whether the request follows tool results that a failed run has stored, and no model has seen."""
         return self._has_earlier_results and any(FRAMEWORK in x["metadata"] for x in self._window.waiting_results())
 
     def _hooks(self, ctx: Context) -> list[Guard]:
