@@ -197,7 +197,9 @@ def test_an_agent_reads_back_what_it_had_and_its_checkpoints_have_no_stored_mess
     assert (conversation["token_budget"], conversation["expires_in_seconds"]) == (5_000, 600)
     assert sorted(shop.stored()) == sorted(map(brief, messages))
 
+    fastpaca.conversation("chat").update(metadata={"user": "ana"})
     shop.saver.copy_thread("chat", "copy")
+    assert fastpaca.get("copy")["metadata"] == {"user": "ana"}
     fastpaca.erase("chat")
     assert shop.states() == []
     shop.config["configurable"]["thread_id"] = "copy"

@@ -427,7 +427,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     async def _copy(self, source: str, target: str) -> None:
         if source != target and (entries := await self._thread(source).export(self.serde)):
-            await self._thread(target).add(self.serde, entries)
+            # The metadata names the user, whose erasure must reach the copy too.
+            metadata = (await self._store.client.get(self._store.id_of(source)))["metadata"]
+            await self._thread(target).add(self.serde, entries, metadata)
 
 
 @contextmanager

@@ -438,8 +438,11 @@ class Thread:
 
         return await self._run(serde, work, refresh=True, whole=True)
 
-    async def add(self, serde: Serde, entries: Sequence[Entry]) -> None:
+    async def add(self, serde: Serde, entries: Sequence[Entry], metadata: Mapping[str, Any]) -> None:
+        """Stores exported entries. If that creates the conversation, it receives `metadata`."""
+
         async def work(_: Values) -> None:
+            self._entries.metadata = dict(metadata)
             self._entries.put(entries)
             await self._entries.send()
             self._forget()
