@@ -20,11 +20,11 @@ from .._runtime import Work
 
 # The oldest and the newest version of each package.
 TESTED = {
-    "langchain": ("1.7.0", "1.7.1"),
-    "langchain-core": ("1.9.4", "1.9.7"),
-    "langgraph": ("1.3.2", "1.3.6"),
-    "langgraph-checkpoint": ("4.3.0", "4.4.2"),
-    "openai-agents": ("0.28.0", "0.30.0"),
+    "langchain": ("1.3.0", "1.7.1"),
+    "langchain-core": ("1.4.0", "1.9.7"),
+    "langgraph": ("1.2.0", "1.3.6"),
+    "langgraph-checkpoint": ("4.1.0", "4.4.2"),
+    "openai-agents": ("0.27.0", "0.30.0"),
     "pydantic-ai-slim": ("2.82.0", "2.85.0"),
 }
 
