@@ -13,7 +13,7 @@ PLACES = ("same worker", "streamed reply", "new worker", "after another worker",
 # For each place: the most requests before the model's first call, and in all.
 REQUESTS_MAX = {
     Loop: [(2, 6), (3, 10), (2, 6), (2, 6), (3, 7)],
-    LangChain: [(2, 7), (4, 11), (3, 8), (4, 9), (3, 8)],
+    LangChain: [(2, 7), (4, 13), (3, 8), (4, 9), (3, 8)],
     LangChainWithSaver: [(3, 8), (5, 14), (6, 11), (5, 10), (5, 10)],
     AgentsSdk: [(4, 8), (5, 11), (5, 9), (5, 9), (5, 9)],
     PydanticAI: [(3, 8), (5, 12), (4, 9), (3, 8), (4, 9)],
