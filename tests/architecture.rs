@@ -44,6 +44,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
     ("sled", &["store"]),
     ("sqlx", &["archive"]),
+    ("object_store", &["cli"]),
     ("axum", &["api"]),
     ("utoipa", &["api"]),
     ("clap", &["cli", "main"]),
@@ -60,6 +61,7 @@ const PURE_DIRS: &[&str] = &["src/conversation", "src/formats", "src/advise"];
 const PURE_FILES: &[&str] = &[
     "placement.rs",
     "plan.rs",
+    "continuous/prune.rs",
     "route.rs",
     "state.rs",
     "change.rs",

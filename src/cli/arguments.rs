@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -73,6 +74,12 @@ pub(super) fn seconds(given: &str) -> Result<u64, String> {
     }
     spelling::seconds(&given)
         .ok_or_else(|| "it must be seconds, or a duration such as 15min, 12h or 30d".to_owned())
+}
+
+/// Accepts a time, or a day, which begins at midnight UTC.
+pub(super) fn time(given: &str) -> Result<Timestamp, String> {
+    let time = given.parse::<Timestamp>().or_else(|_| format!("{given}T00:00:00Z").parse::<Timestamp>());
+    time.map_err(|_| "it must be a day, or a time such as 2026-11-21T08:00:00Z".to_owned())
 }
 
 /// Accepts how long to measure.

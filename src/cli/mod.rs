@@ -122,6 +122,8 @@ enum Command {
     Migrate,
     /// Compare a cluster with its archive, or delete the archive of a cluster that is gone.
     Archive(archive::ArchiveArgs),
+    /// Back a cluster up continuously, to a directory or to object storage.
+    Backups(backup::continuous::BackupsArgs),
     /// Write everything that a cluster holds to a file, while it serves.
     Backup(backup::BackupArgs),
     /// Fill an empty cluster from a backup or an archive.
@@ -193,6 +195,7 @@ fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
         Command::Health(args) => ask(health::run(&args, config)),
         Command::Migrate => ask(archive::migrate(config)),
         Command::Archive(args) => ask(archive::run(&args, config)),
+        Command::Backups(args) => ask(backup::continuous::run(&args, config)),
         Command::Backup(args) => ask(backup::run(&args, config)),
         Command::Restore(args) => ask(backup::restore(&args, config)),
         Command::Scrub(args) => ask(disks::scrub(&args, config)),

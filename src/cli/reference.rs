@@ -17,7 +17,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Read conversations", "list get events tail window"),
     ("Write conversations", "put append reply compact rewind switch fork delete"),
     ("Move and erase conversations", "export import erase erasures"),
-    ("Backups, the archive and disks", "backup restore archive migrate scrub repair salvage"),
+    ("Backups, the archive and disks", "backups backup restore archive migrate scrub repair salvage"),
     ("Shell", "completions man"),
 ];
 

@@ -4,6 +4,7 @@
 //! Exposed as Prometheus text on `/metrics`. No metric carries an id as a label. Children of labelled metrics
 //! are resolved when the registry is built, so that the hot path never looks a label up.
 
+mod backups;
 mod capacity;
 mod counted;
 mod host;
@@ -19,6 +20,7 @@ use prometheus::{
     Opts, Registry, TextEncoder,
 };
 
+pub(crate) use self::backups::BackupMetrics;
 pub(crate) use self::counted::Counted;
 use crate::version::{COMMIT, VERSION};
 

@@ -15,6 +15,9 @@ use support::{small_node, test_dir, until};
 use crate::world::{archive_settings, lag, text};
 
 const NODES: usize = 3;
+/// The recipes of release 0.7.0, which operators have installed.
+const SAVE_LIST: &str = include_str!("save-erasures-0.7.0.sh");
+const RESTORE_WITH_LISTS: &str = "fastpaca restore --from-backup monday.backup tuesday.backup $(printf -- '--erasures=%s ' /var/backups/*.erased)";
 
 /// The operator's machine.
 struct Operator {
@@ -37,6 +40,7 @@ impl Operator {
         let script = script
             .replace("/etc/fastpaca", ".")
             .replace("/var/backups", ".")
+            .replace("s3://acme-backups/chats", ".")
             .replace("/usr/local/bin", programs);
         program("sh").args(["-c", &script]).current_dir(self.dir.path()).output().unwrap()
     }
@@ -86,7 +90,6 @@ async fn a_restore_by_the_manual_keeps_the_living_and_brings_back_nothing_erased
     cluster.wait_ready();
     let client = cluster.client(0);
     let operator = Operator::of(&cluster, &postgres);
-    let save_list = from_manual("backup.md", "incomplete.erased");
     let old = cluster.view().await.unwrap()["cluster_id"].as_str().unwrap().to_owned();
 
     for id in ["erased", "redacted", "reused", "reborn", "misdated", "late"] {
@@ -111,7 +114,7 @@ async fn a_restore_by_the_manual_keeps_the_living_and_brings_back_nothing_erased
     delete(&cluster.client(1), "misdated?erase=true").await;
     cluster.spawn(2);
     cluster.wait_ready();
-    operator.run(&save_list);
+    operator.run(SAVE_LIST);
     let taken_at = operator.run(r#"sed -n '$s/.*"taken_at":"\([^"]*\)".*/\1/p' *.erased"#);
 
     // Only the archive learns of these.
@@ -130,13 +133,11 @@ async fn a_restore_by_the_manual_keeps_the_living_and_brings_back_nothing_erased
         cluster.kill(node);
         cluster.wipe(node);
     }
-    assert!(!operator.try_run(&save_list).status.success());
+    assert!(!operator.try_run(SAVE_LIST).status.success());
     cluster.start_all();
     cluster.wait_ready();
-    operator.run(&save_list);
-    let restore =
-        from_manual("backup.md", "*.erased").replace("monday.backup", "monday.backup tuesday.backup");
-    let said = operator.run(&restore);
+    operator.run(SAVE_LIST);
+    let said = operator.run(RESTORE_WITH_LISTS);
     assert!(said.contains("restored 3 conversations") && said.contains("left out as erased: 4"), "{said}");
     assert!(
         said.contains(&format!("erasures and redactions after {} are undone", taken_at.trim())),
@@ -158,6 +159,7 @@ async fn a_restore_by_the_manual_keeps_the_living_and_brings_back_nothing_erased
     caught_up(&client).await;
     let rejected = operator.try_run(&format!("fastpaca archive retire {old}"));
     assert!(text(&rejected.stderr).ends_with(":\nliving\nreborn\n"), "{rejected:?}");
+    operator.run("fastpaca backups run /var/backups --once");
     let spare_dir = test_dir();
     let spare = small_node(&spare_dir).start().unwrap();
     let recover = from_manual("archive.md", "spare:4000").replace("http://spare:4000", &spare.url(""));
@@ -165,4 +167,40 @@ async fn a_restore_by_the_manual_keeps_the_living_and_brings_back_nothing_erased
     assert!(operator.run("cat reborn.jsonl").contains("only in the archive"));
     operator.run(&format!("fastpaca archive retire {old} --force"));
     assert_eq!(secrets(), "0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archive_is_restored_with_the_erasures_of_a_destination_and_backups_continue() {
+    let Some(postgres) = Postgres::start() else { return };
+    let mut cluster = Cluster::prepare(Shape::of(1), 0).unwrap();
+    let without_archive = cluster.members[0].node.clone();
+    archive_settings(&postgres.url()).iter().for_each(|(name, value)| cluster.set(0, name, value));
+    cluster.start_all();
+    cluster.wait_ready();
+    let operator = Operator::of(&cluster, &postgres);
+    let round = from_manual("backup.md", "--once");
+    for id in ["erased", "redacted", "living"] {
+        begin(&cluster.client(0), id, "hello").await;
+    }
+    caught_up(&cluster.client(0)).await;
+
+    // Only the destination learns of these erasures.
+    cluster.terminate(0);
+    cluster.members[0].node = without_archive;
+    cluster.start_all();
+    cluster.wait_ready();
+    for path in ["erased?erase=true", "redacted/events/1"] {
+        delete(&cluster.client(0), path).await;
+    }
+    operator.run(&round);
+    cluster.kill(0);
+    cluster.wipe(0);
+    cluster.start_all();
+    cluster.wait_ready();
+
+    let said = operator.run(&from_manual("archive.md", "[--cluster ID]").replace("[--cluster ID]", ""));
+    assert!(said.contains("restored 2 conversations") && said.contains("left out as erased: 1"), "{said}");
+    assert_eq!(texts(&cluster.client(0), "redacted").await, ["(redacted)"]);
+    operator.run(&from_manual("backup.md", "backups adopt"));
+    assert!(operator.run(&round).contains("(recent,"));
 }

@@ -13,7 +13,7 @@ use support::{small_node, test_dir};
 
 use crate::run::{asking, command, fails, fed, json_of, succeeds, text};
 
-const DAMAGED: &str = "a rotten message";
+pub(crate) const DAMAGED: &str = "a rotten message";
 
 /// Runs a command whose result is incomplete. Returns its output and its errors.
 #[track_caller]
@@ -25,7 +25,7 @@ fn is_incomplete(command: &mut Command) -> (String, String) {
 }
 
 /// Changes one byte of each [`DAMAGED`] message on the disk.
-fn damage(node: &Node) {
+pub(crate) fn damage(node: &Node) {
     for path in files(&node.data_dir().join("journal")) {
         let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
         for at in memmem::find_iter(&fs::read(&path).unwrap(), DAMAGED) {

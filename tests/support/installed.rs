@@ -1,4 +1,4 @@
-//! Runs the installers in `.ci/install/`, for tests that need Python's or npm's packages.
+//! Runs the installers in `.ci/install/`, for tests that need Python's or npm's packages, or a server.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -16,6 +16,11 @@ pub fn python() -> Option<PathBuf> {
 /// A `PATH` with Node and the tools of the TypeScript package. Without Node, the test is skipped.
 pub fn path_with_node() -> Option<String> {
     install("npm-packages")
+}
+
+/// The program of SeaweedFS, an S3 server. Without micromamba, the test is skipped.
+pub fn seaweedfs() -> Option<String> {
+    install("seaweedfs")
 }
 
 fn install(installer: &str) -> Option<String> {

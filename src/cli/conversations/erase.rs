@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::delete::is_confirmed;
 use super::event_name::EventName;
-use crate::cli::arguments::pair;
+use crate::cli::arguments::{pair, time};
 use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::Listing;
 use crate::cli::operator::backup::erased;
@@ -240,12 +240,6 @@ async fn done(client: &Client, number: u64) -> Result<String, ClientError> {
         }
         sleep(ASKED_APART).await;
     }
-}
-
-/// Accepts a time, or a day, which begins at midnight UTC.
-fn time(given: &str) -> Result<Timestamp, String> {
-    let time = given.parse::<Timestamp>().or_else(|_| format!("{given}T00:00:00Z").parse::<Timestamp>());
-    time.map_err(|_| "it must be a day, or a time such as 2026-11-21T08:00:00Z".to_owned())
 }
 
 fn path_to(number: u64) -> String {

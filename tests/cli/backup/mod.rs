@@ -1,6 +1,7 @@
 //! Backups: taken under load, interrupted, damaged, and restored.
 
 mod chains;
+mod continuous;
 mod erasures;
 
 use std::fs;

@@ -31,10 +31,7 @@ impl Inventory {
         rescue: &Rescue<'_>,
         previous: Option<Inventory>,
     ) -> Result<(Inventory, Vec<String>), ClientError> {
-        let groups = stream::iter(rescue.groups().0).map(async |group| match of_group(rescue, group).await {
-            Err(error) => rescue.lose([group], &rescue.reason(error).await?).map(|()| Vec::new()),
-            listed => listed,
-        });
+        let groups = stream::iter(rescue.groups().0).map(|group| of_group(rescue, group));
         let mut groups = groups.buffer_unordered(CONCURRENCY);
         let mut entries = Vec::new();
         let mut changed = Vec::new();
@@ -57,12 +54,33 @@ impl Inventory {
 
     /// Where the entry of a conversation is.
     pub(super) fn position(&self, id: &str) -> Option<usize> {
-        let id = ConversationId::parse(id).ok()?.digest();
-        self.0.binary_search_by(|entry| entry[..id.len()].cmp(&id)).ok()
+        self.position_of_digest(&ConversationId::parse(id).ok()?.digest())
+    }
+
+    /// Returns the entry of the conversation whose ID has this digest.
+    pub(super) fn get(&self, id: &IdDigest) -> Option<&Entry> {
+        self.position_of_digest(id).map(|at| &self.0[at])
+    }
+
+    fn position_of_digest(&self, id: &IdDigest) -> Option<usize> {
+        self.0.binary_search_by(|entry| id_of(entry).cmp(id)).ok()
     }
 }
 
-async fn of_group(rescue: &Rescue<'_>, group: u16) -> Result<Vec<(String, Entry)>, ClientError> {
+/// Returns the digest of the conversation's ID.
+pub(super) fn id_of(entry: &Entry) -> &IdDigest {
+    entry.first_chunk().expect("an entry begins with the digest of its ID")
+}
+
+/// Lists the IDs and entries of one group. If the group cannot be read, it is given up and the list is empty.
+pub(super) async fn of_group(rescue: &Rescue<'_>, group: u16) -> Result<Vec<(String, Entry)>, ClientError> {
+    match read_pages(rescue, group).await {
+        Err(error) => rescue.lose([group], &rescue.reason(error).await?).map(|()| Vec::new()),
+        listed => listed,
+    }
+}
+
+async fn read_pages(rescue: &Rescue<'_>, group: u16) -> Result<Vec<(String, Entry)>, ClientError> {
     let mut listed = Vec::new();
     let mut after = String::new();
     // It may have been given up together with another group.

@@ -6,8 +6,10 @@
 //! An incremental backup compares an `inventory` with the previous one, and is read as part of a `chain`.
 //! `local` writes a backup of a cluster that has lost its quorum, with the help of an `earlier` one.
 //! `salvage` writes one from the files of a node that cannot start.
+//! `continuous` is `fastpaca backups`, which takes backups on a schedule and manages their files.
 
 mod chain;
+pub(crate) mod continuous;
 mod earlier;
 pub(crate) mod erased;
 mod file;
@@ -26,6 +28,7 @@ use serde_json::{Value, json};
 
 use self::chain::Chain;
 pub(super) use self::chain::Link;
+use self::continuous::{At, Destination, ScratchArgs};
 use self::erased::Erased;
 use self::survey::Survey;
 use self::walk::{Sum, Walk};
@@ -72,10 +75,19 @@ enum BackupCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("source").required(true).args(["from_backup", "from_postgres"])))]
+#[command(group(ArgGroup::new("source").required(true).args(["from", "from_backup", "from_postgres"])))]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     node: NodeArgs,
+    /// From a destination of `fastpaca backups run`, with all the erasures that it has recorded.
+    #[arg(long, value_name = "DESTINATION")]
+    from: Option<String>,
+    /// With --from: the last complete backup that began by this time, or the backup with this number in
+    /// `fastpaca backups list` [default: the newest complete backup].
+    #[arg(long, value_name = "TIME|NUMBER", conflicts_with_all = ["from_backup", "from_postgres"])]
+    at: Option<At>,
+    #[command(flatten)]
+    scratch: ScratchArgs,
     /// From this file, which `fastpaca backup` wrote, or from all files of a chain. With
     /// FASTPACA_POSTGRES_URL, the erasures that the archive has received since then are applied too.
     #[arg(long, value_name = "PATH", num_args = 1..)]
@@ -89,6 +101,9 @@ pub(crate) struct RestoreArgs {
     /// Leave out what was erased later. `fastpaca erasures --since` writes such a file. May be repeated.
     #[arg(long, value_name = "FILE")]
     erasures: Vec<PathBuf>,
+    /// Also apply the erasures that this destination of `fastpaca backups run` has recorded. May be repeated.
+    #[arg(long, value_name = "DESTINATION")]
+    erasures_from: Vec<String>,
     /// Count `expires_in_seconds` from now. Without this, conversations that have expired are left out.
     #[arg(long)]
     restart_expiry: bool,
@@ -117,8 +132,14 @@ pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
 /// Returns the text to print.
 pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    let erased = Erased::of_files(&args.erasures)?;
+    let mut erased = Erased::of_files(&args.erasures)?;
+    for destination in &args.erasures_from {
+        continuous::add_erasures(&Destination::open(destination)?, &mut erased).await?;
+    }
     let expiries = Expiries { restart: args.restart_expiry };
+    if let Some(from) = &args.from {
+        return continuous::restore(client, from, args, erased, expiries, config).await;
+    }
     Ok(match &args.from_backup[..] {
         [] => super::archive::restore(client, args.cluster, erased, expiries, config).await?,
         paths => restore::run(client, paths, erased, expiries, config).await?,

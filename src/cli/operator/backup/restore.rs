@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
 use tokio::task::{JoinError, JoinSet};
 
 use super::chain::Chain;
@@ -192,6 +193,8 @@ async fn check_contents(
     let mut comparing = JoinSet::new();
     let mut differs: Result<(), String> = Ok(());
     while let Some(excerpt) = chain.next()? {
+        // Lets the caller notice a signal: for an empty cluster, nothing else in this loop waits.
+        consume_budget().await;
         bar.set_position(chain.offset());
         let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
         let verdict = survey.take(&excerpt).map_or(Verdict::Living, |saved| erased.judge(&id, &saved));

@@ -38,19 +38,16 @@ pub(super) async fn run(
 ) -> Result<(), Failed> {
     let rescue = Rescue::begin(client).await?;
     let mut header = Header::new(&quorum::cluster_id(client).await?);
-    let partial = PathBuf::from(format!("{}.partial", path.display()));
+    let partial = partial_path(path);
     if since.is_some_and(|since| {
         since.canonicalize().is_ok_and(|since| partial.canonicalize().is_ok_and(|it| it == since))
     }) {
         return Err(format!("{} would be overwritten: rename it first", partial.display()).into());
     }
-    let previous = since.map(|previous| follow(previous, &mut header)).transpose()?;
-    let (inventory, changed) = Inventory::take(&rescue, previous).await?;
-    header.inventory = Some(inventory.0.len());
-    let unchanged = inventory.0.len() - changed.len();
-    let backup = Backup::open(&rescue, partial, &header, inventory, None)?;
-    let resumed = backup.walk.sum().versions > 0;
-    let (walk, bytes) = backup.write(path, since.and(Some(changed))).await?;
+    let previous = since.map(|previous| follow(previous, &mut header)).transpose();
+    let previous =
+        previous.map_err(|why| format!("{why}. Name another backup with --since, or take a full one"))?;
+    let Taken { walk, bytes, unchanged, resumed } = take(&rescue, header, previous, path).await?;
     let (note, more) = match since.map(Path::display) {
         Some(since) => (
             format!("; {unchanged} more are unchanged since {since}"),
@@ -68,13 +65,44 @@ pub(super) async fn run(
     walk.missing().check(path.display())
 }
 
+/// A backup that was written to its end.
+pub(super) struct Taken {
+    pub(super) walk: Walk,
+    pub(super) bytes: u64,
+    /// Number of conversations that an incremental backup did not have to read.
+    unchanged: usize,
+    resumed: bool,
+}
+
+/// Writes a backup to `path`. It is incremental if the inventory of a `previous` backup is given.
+pub(super) async fn take(
+    rescue: &Rescue<'_>,
+    mut header: Header,
+    previous: Option<Inventory>,
+    path: &Path,
+) -> Result<Taken, String> {
+    let is_incremental = previous.is_some();
+    let (inventory, changed) = Inventory::take(rescue, previous).await?;
+    header.inventory = Some(inventory.0.len());
+    let unchanged = inventory.0.len() - changed.len();
+    let backup = Backup::open(rescue, partial_path(path), &header, inventory, None)?;
+    let resumed = backup.walk.sum().versions > 0;
+    let (walk, bytes) = backup.write(path, is_incremental.then_some(changed)).await?;
+    Ok(Taken { walk, bytes, unchanged, resumed })
+}
+
+fn partial_path(path: &Path) -> PathBuf {
+    PathBuf::from(format!("{}.partial", path.display()))
+}
+
 /// Makes `header` that of a backup that follows the one at `path`. Returns the inventory of that one.
-fn follow(path: &Path, header: &mut Header) -> Result<Inventory, String> {
+pub(super) fn follow(path: &Path, header: &mut Header) -> Result<Inventory, String> {
     let mut previous = Reader::open(path)?;
     header.follow(&previous);
-    let checked = previous.check_cluster(&header.cluster_id).and_then(|()| previous.inventory());
-    let checked = checked.and_then(|inventory| previous.check_complete().map(|()| inventory));
-    checked.map_err(|why| format!("{why}. Name another backup with --since, or take a full one"))
+    previous.check_cluster(&header.cluster_id)?;
+    let inventory = previous.inventory()?;
+    previous.check_complete()?;
+    Ok(inventory)
 }
 
 /// A backup that is being written.
@@ -260,14 +288,14 @@ impl<'a> Backup<'a> {
     }
 }
 
-enum Fetched {
+pub(super) enum Fetched {
     Excerpt(Excerpt),
     Erased,
     /// With the reason.
     Unreadable(String),
 }
 
-async fn excerpt(rescue: &Rescue<'_>, id: &str, from: Cursor) -> Result<Fetched, ClientError> {
+pub(super) async fn excerpt(rescue: &Rescue<'_>, id: &str, from: Cursor) -> Result<Fetched, ClientError> {
     let Cursor { version, key, keys, checkpoints, .. } = from;
     let checkpoints =
         checkpoints.map_or(String::new(), |seen| format!("&epoch={}&entry={}", seen.epoch, seen.number));

@@ -150,10 +150,18 @@ impl Walk {
         self.long.get(id)
     }
 
-    /// Adds erasures. Those since the backup began explain why conversations broke off.
+    /// Checks and counts erasures, which follow all excerpts. Keeps only those that may explain why a
+    /// conversation broke off, because every link of a chain repeats all erasures.
     pub(super) fn take_erased(&mut self, erasures: &[Erasure]) -> Result<(), String> {
         self.sum.erasures += erasures.len() as u64;
-        self.erased.add_saved(erasures)
+        let ids = self.broken_off.iter().filter_map(|(id, _)| ConversationId::parse(id).ok());
+        let broken_off: HashSet<IdDigest> = ids.map(|id| id.digest()).collect();
+        for erasure in erasures {
+            if broken_off.contains(&erasure.restored()?.id) {
+                self.erased.add_saved(std::slice::from_ref(erasure))?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds to the totals what another backup holds.

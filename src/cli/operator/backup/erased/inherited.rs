@@ -101,7 +101,7 @@ mod tests {
         for (event_ms, inherited) in [(5, 1), (20, 0)] {
             let identity = Some(Identity { created_ms: 1, first_event_ms: 2, event_ms });
             let redaction = RestoredErasure { seq: 2, at_ms: 10, identity, ..RestoredErasure::default() };
-            let source = Source::Lists(["list".to_owned()].into());
+            let source = Source::list("list");
             let mut erased = Erased::default();
             erased.entries.insert(redaction, Entry { group: Some(0), source, is_due: true });
             assert_eq!(erased.inherited().len(), inherited);

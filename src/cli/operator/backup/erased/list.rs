@@ -1,4 +1,4 @@
-//! A list of erasures: the file that `fastpaca erasures --since` writes.
+//! A list of erasures: the file that `fastpaca erasures --since` and `fastpaca backups run` write.
 //!
 //! It has a line for each erasure, and a last line that describes the list. Without that line, a file that
 //! was cut off would bring people back.
@@ -13,12 +13,18 @@ use std::path::Path;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::super::file::Header;
 use super::{Erasure, Remembered, forgotten_after, lines, parse, remembered, why_forgotten};
 use crate::cli::client::Client;
 use crate::cli::missing::Missing;
 use crate::cli::rescue::Rescue;
 use crate::cli::{EXIT_INCOMPLETE, Failed, quorum, remark, show};
 use crate::text;
+
+pub(in crate::cli) struct List {
+    pub(in crate::cli) erasures: Vec<Erasure>,
+    pub(super) end: End,
+}
 
 /// The last line of a list.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -66,25 +72,50 @@ fn text_of(erasures: &[Erasure], end: &End) -> String {
     format!("{}{}\n", lines(erasures), serde_json::to_string(end).expect("plain values become JSON"))
 }
 
-/// Reads a list, and warns if it is incomplete.
-pub(super) fn read(path: &Path) -> Result<(Vec<Erasure>, End), String> {
-    let text = fs::read(path).map_err(|error| error.to_string())?;
-    let text = text::with_line_feeds(&text::decode(text).map_err(|error| error.to_string())?);
-    let lines = text.trim_end();
-    let (lines, last) = lines.rsplit_once('\n').unwrap_or(("", lines));
-    let end: End = serde_json::from_str(last)
-        .map_err(|_| "it is cut off, or was not written by `fastpaca erasures --since`".to_owned())?;
-    let erasures = parse(lines)?;
-    if erasures.len() != end.erasures {
-        return Err(format!("it has {} erasures, but should have {}", erasures.len(), end.erasures));
+/// Returns the text of a list that is stored together with the backup that has this header.
+pub(in crate::cli::operator::backup) fn text_for_backup(
+    erasures: &[Erasure],
+    header: &Header,
+    missing: &Missing,
+    forgotten_ms: u64,
+) -> String {
+    let end = End {
+        erasures: erasures.len(),
+        missing: Missing::of_groups(missing.groups.clone()),
+        forgotten_until: None,
+        cluster_id: header.cluster_id.clone(),
+        taken_at: header.begun_at.clone(),
+        forgotten_ms,
+    };
+    text_of(erasures, &end)
+}
+
+impl List {
+    pub(super) fn read(path: &Path) -> Result<List, String> {
+        List::parse(fs::read(path).map_err(|error| error.to_string())?)
     }
-    if !end.missing.is_empty() {
-        remark(&format!("warning: {} is incomplete: {}", path.display(), end.missing));
+
+    pub(in crate::cli) fn parse(bytes: Vec<u8>) -> Result<List, String> {
+        let text = text::with_line_feeds(&text::decode(bytes).map_err(|error| error.to_string())?);
+        let lines = text.trim_end();
+        let (lines, last) = lines.rsplit_once('\n').unwrap_or(("", lines));
+        let end: End = serde_json::from_str(last)
+            .map_err(|_| "it is cut off, or was not written by `fastpaca erasures --since`".to_owned())?;
+        let erasures = parse(lines)?;
+        if erasures.len() != end.erasures {
+            return Err(format!("it has {} erasures, but should have {}", erasures.len(), end.erasures));
+        }
+        Ok(List { erasures, end })
     }
-    if let Some(until) = &end.forgotten_until {
-        remark(&format!("warning: {} may lack what was erased until {until}", path.display()));
+
+    pub(super) fn warn_if_incomplete(&self, name: &str) {
+        if !self.end.missing.is_empty() {
+            remark(&format!("warning: {name} is incomplete: {}", self.end.missing));
+        }
+        if let Some(until) = &self.end.forgotten_until {
+            remark(&format!("warning: {name} may lack what was erased until {until}"));
+        }
     }
-    Ok((erasures, end))
 }
 
 #[cfg(test)]
@@ -103,7 +134,7 @@ mod tests {
         let path = dir.path().join("erasures");
         let read = |bytes: &[u8]| {
             fs::write(&path, bytes).unwrap();
-            read(&path).map(|(erasures, _)| erasures)
+            List::read(&path).map(|list| list.erasures)
         };
         let erasures = read(LIST.as_bytes()).unwrap();
         assert_eq!(lines(&erasures), LIST.replace("{\"erasures\":2}\n", ""));

@@ -12,9 +12,11 @@
 //!
 //! `reach` decides which saved conversation an erasure is about, and `redactions` which message. `inherited`
 //! passes the erasures on to the restored cluster, and `undone` reports what a restore cannot know.
+//! `lost` finds the erased data that a rollback has brought back into a running cluster.
 
 mod inherited;
 pub(in crate::cli) mod list;
+pub(super) mod lost;
 mod reach;
 mod redactions;
 mod undone;
@@ -60,7 +62,7 @@ pub(in crate::cli) struct Erasure {
 }
 
 impl Erasure {
-    fn new(group: Option<u16>, erasure: &RestoredErasure) -> Erasure {
+    pub(super) fn new(group: Option<u16>, erasure: &RestoredErasure) -> Erasure {
         Erasure {
             digest: format!("{:032x}", u128::from_be_bytes(erasure.id)),
             seq: (erasure.seq > 0).then_some(erasure.seq),
@@ -101,7 +103,7 @@ impl Erasure {
         Ok(())
     }
 
-    fn restored(&self) -> Result<RestoredErasure, String> {
+    pub(super) fn restored(&self) -> Result<RestoredErasure, String> {
         let at: Timestamp = self.erased_at.parse().map_err(|_| format!("{:?} is no time", self.erased_at))?;
         Ok(RestoredErasure {
             id: self.id()?,
@@ -131,6 +133,9 @@ struct Page {
     forgotten_ms: u64,
     applied_entries: Option<u64>,
 }
+
+/// Distinct erasures, each with its group if that is known.
+pub(super) type ErasureSet = BTreeMap<RestoredErasure, Option<u16>>;
 
 /// For each group, how many entries of its log were applied.
 pub(in crate::cli) type Applied = BTreeMap<u16, u64>;

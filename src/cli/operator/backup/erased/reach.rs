@@ -9,13 +9,14 @@
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
-use super::list::{self, End};
-use super::{Applied, CONCURRENCY, Erasure, milliseconds, of_group};
+use super::list::{End, List};
+use super::{Applied, CONCURRENCY, Erasure, ErasureSet, milliseconds, of_group};
 use crate::archive::ArchivedErasure;
 use crate::cli::client::{Client, ClientError};
 use crate::clock::now_ms;
@@ -24,7 +25,7 @@ use crate::shards::placement::{GROUPS, group_of};
 
 /// No conversation has this identity. An erasure with it reaches none, but the versions of its ID continue
 /// above it, and imports leave the ID out.
-const NOBODY: Identity = Identity { created_ms: 1, first_event_ms: 1, event_ms: 1 };
+pub(super) const NOBODY: Identity = Identity { created_ms: 1, first_event_ms: 1, event_ms: 1 };
 
 /// What a restore or an import leaves out.
 #[derive(Debug, Clone, Default)]
@@ -52,8 +53,8 @@ pub(super) enum Source {
     /// The archive that is being restored has deleted its rows. So any rows of its ID are a later
     /// conversation's.
     Cleared,
-    /// By the names of their files.
-    Lists(BTreeSet<String>),
+    /// By the names of their files. The erasures of one list share the set.
+    Lists(Arc<BTreeSet<String>>),
     Archive,
     Backup,
     /// The cluster that is being filled.
@@ -103,12 +104,12 @@ impl Verdict {
 
 impl Source {
     pub(super) fn lists(&self) -> impl Iterator<Item = &str> {
-        let lists = if let Source::Lists(lists) = self { Some(lists) } else { None };
+        let lists = if let Source::Lists(lists) = self { Some(&**lists) } else { None };
         lists.into_iter().flatten().map(String::as_str)
     }
 
-    fn list(name: &str) -> Source {
-        Source::Lists([name.to_owned()].into())
+    pub(super) fn list(name: &str) -> Source {
+        Source::Lists(Arc::new([name.to_owned()].into()))
     }
 }
 
@@ -118,12 +119,22 @@ impl Erased {
         let mut erased = Erased::default();
         for file in files.iter().map(AsRef::as_ref) {
             let name = file.display().to_string();
-            let failed = |error| format!("{name}: {error}");
-            let (erasures, end) = list::read(file).map_err(failed)?;
-            erased.add(&erasures, &Source::list(&name)).map_err(failed)?;
-            erased.lists.insert(name, end);
+            let list = List::read(file).map_err(|error| format!("{name}: {error}"))?;
+            erased.add_list(name, list)?;
         }
         Ok(erased)
+    }
+
+    /// Adds the erasures of a list, and warns if it is incomplete.
+    pub(in crate::cli) fn add_list(&mut self, name: String, list: List) -> Result<(), String> {
+        list.warn_if_incomplete(&name);
+        self.add(&list.erasures, &Source::list(&name)).map_err(|error| format!("{name}: {error}"))?;
+        self.lists.insert(name, list.end);
+        Ok(())
+    }
+
+    pub(in crate::cli) fn into_set(self) -> ErasureSet {
+        self.entries.into_iter().map(|(erasure, entry)| (erasure, entry.group)).collect()
     }
 
     /// Adds the erasures at the end of a backup.
@@ -201,7 +212,9 @@ impl Erased {
                 let known = slot.get_mut();
                 known.group = known.group.or(group);
                 match (&mut known.source, source) {
-                    (Source::Lists(lists), Source::Lists(more)) => lists.extend(more),
+                    (Source::Lists(lists), Source::Lists(more)) => {
+                        Arc::make_mut(lists).extend(more.iter().cloned())
+                    }
                     (known, source) if *known < source => *known = source,
                     _ => {}
                 }

@@ -5,6 +5,9 @@ use jiff::Timestamp;
 use super::forgotten_after;
 use super::reach::Erased;
 
+/// Most lists that a note names. A destination may have thousands.
+const NAMED_LISTS_MAX: usize = 10;
+
 /// What was restored.
 pub(in crate::cli) struct Restored {
     /// `the backup` or `the archive`.
@@ -49,10 +52,14 @@ impl Erased {
         ];
         lists.retain(|(_, end)| end.taken_at().is_none() || end.taken_at() > known_until);
         if !lists.is_empty() {
+            let mut names = Vec::from_iter(lists.iter().take(NAMED_LISTS_MAX).map(|&(name, _)| name.clone()));
+            if lists.len() > NAMED_LISTS_MAX {
+                names.push(format!("and {} more", lists.len() - NAMED_LISTS_MAX));
+            }
             warnings.push(format!(
                 "note: these lists were applied, but may lack later erasures, because they are undated, \
                  incomplete or of another cluster: {}",
-                Vec::from_iter(lists.iter().map(|(name, _)| name.as_str())).join(", ")
+                names.join(", ")
             ));
         }
         warnings

@@ -1,0 +1,124 @@
+//! A destination in object storage.
+//!
+//! An error never quotes a response: S3 repeats the access key and the session token when it rejects them.
+
+use std::error::Error;
+use std::io::Read;
+use std::iter::successors;
+use std::ops::Range;
+
+use bytes::Bytes;
+use http::StatusCode;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutPayload, RetryError};
+
+use super::{Catalog, Name, PART_BYTES, next_part, parts};
+
+/// Most parts of one upload, in both S3 and Google Cloud Storage.
+const PARTS_MAX: u64 = 10_000;
+
+pub(super) struct Bucket {
+    /// Confined to the destination's prefix.
+    pub(super) store: Box<dyn ObjectStore>,
+    /// The variables from which credentials are taken.
+    pub(super) credential_variables: &'static str,
+    /// Whether those variables are set. If not, the platform is asked for credentials.
+    pub(super) has_credentials: bool,
+}
+
+impl Bucket {
+    pub(super) async fn list(&self) -> Result<Catalog, String> {
+        // The delimiter leaves out longer prefixes, which may be the destinations of other clusters.
+        let listed = self.store.list_with_delimiter(None).await.map_err(|error| self.describe(&error))?;
+        let mut catalog = Catalog::default();
+        for object in listed.objects {
+            if let Some(name) = Name::parse(object.location.as_ref()) {
+                catalog.insert(name, object.size);
+            }
+        }
+        Ok(catalog)
+    }
+
+    pub(super) async fn write(&self, name: &Name, source: &mut dyn Read, size: u64) -> Result<(), String> {
+        let failed = |error: object_store::Error| self.describe(&error);
+        let mut payload =
+            |part| next_part(source, part).map(PutPayload::from).map_err(|error| error.to_string());
+        if size <= PART_BYTES {
+            return self.store.put(&path_of(name), payload(0..size)?).await.map(drop).map_err(failed);
+        }
+        let mut upload = self.store.put_multipart(&path_of(name)).await.map_err(failed)?;
+        let uploading = async {
+            for part in parts(size, PART_BYTES.max(size.div_ceil(PARTS_MAX))) {
+                upload.put_part(payload(part)?).await.map_err(failed)?;
+            }
+            upload.complete().await.map(drop).map_err(failed)
+        };
+        let uploaded = uploading.await;
+        if uploaded.is_err() {
+            // If this fails too, the bucket's lifecycle rule removes the parts.
+            let _ = upload.abort().await;
+        }
+        uploaded
+    }
+
+    pub(super) async fn read(&self, name: &Name, part: Range<u64>) -> Result<Bytes, String> {
+        self.store.get_range(&path_of(name), part).await.map_err(|error| self.describe(&error))
+    }
+
+    pub(super) async fn delete(&self, name: &Name) -> Result<(), String> {
+        match self.store.delete(&path_of(name)).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.describe(&error)),
+        }
+    }
+
+    fn describe(&self, error: &object_store::Error) -> String {
+        let request = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>());
+        let text = match request.map(|request| (request.status(), request.body())) {
+            Some((Some(status), body)) => self.describe_response(status, body.and_then(error_code)),
+            Some((None, _)) => format!("the request to the storage failed: {}", root_cause(error)),
+            None => root_cause(error).to_string(),
+        };
+        if self.has_credentials {
+            return text;
+        }
+        format!("{text}. Without {}, the platform must provide credentials", self.credential_variables)
+    }
+
+    fn describe_response(&self, status: StatusCode, code: Option<&str>) -> String {
+        let cause = match (status, code.unwrap_or_default()) {
+            (_, "NoSuchBucket") => "the bucket does not exist: create it, or correct its name",
+            (_, "NoSuchKey") => "it does not exist",
+            (_, "RequestTimeTooSkewed") => "this machine's clock differs too much from the storage's",
+            (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException") => {
+                "the bucket is probably in another region: check AWS_REGION"
+            }
+            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "ExpiredToken")
+            | (StatusCode::UNAUTHORIZED, _) => {
+                &format!("the credentials are wrong or have expired: check {}", self.credential_variables)
+            }
+            (StatusCode::FORBIDDEN, _) => "the credentials lack this permission",
+            _ => "the storage rejected the request",
+        };
+        format!("{cause} ({} {})", status.as_u16(), code.or(status.canonical_reason()).unwrap_or_default())
+    }
+}
+
+fn path_of(name: &Name) -> Path {
+    Path::from(name.to_string())
+}
+
+/// Extracts the code, such as `NoSuchBucket`, from an error response in XML.
+fn error_code(body: &str) -> Option<&str> {
+    let (_, rest) = body.split_once("<Code>")?;
+    let (code, _) = rest.split_once("</Code>")?;
+    code.chars().all(|c| c.is_ascii_alphanumeric()).then_some(code)
+}
+
+fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    successors(Some(error as &(dyn Error + 'static)), |&cause| cause.source())
+}
+
+pub(super) fn root_cause(error: &object_store::Error) -> &(dyn Error + 'static) {
+    causes(error).last().unwrap_or(error)
+}

@@ -1,0 +1,93 @@
+//! A destination in the file system. The directory is never created: if it is missing, its volume is probably
+//! not mounted, and the backups would land on the wrong disk.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use tokio::task::yield_now;
+
+use super::super::lock;
+use super::{Catalog, Name, PART_BYTES, next_part, parts};
+use crate::files;
+
+/// Follows the name of a file until it is complete.
+const UNFINISHED: &str = ".upload";
+
+pub(super) struct Directory(pub(super) PathBuf);
+
+impl Directory {
+    pub(super) fn list(&self) -> io::Result<Catalog> {
+        let mut catalog = Catalog::default();
+        for entry in fs::read_dir(&self.0)? {
+            let entry = entry?;
+            let Some(name) = entry.file_name().to_str().and_then(Name::parse) else { continue };
+            match fs::metadata(entry.path()) {
+                // A runner has just pruned it.
+                Err(error) if error.kind() == ErrorKind::NotFound && !entry.path().is_symlink() => {}
+                found => catalog.insert(name, found?.len()),
+            }
+        }
+        Ok(catalog)
+    }
+
+    pub(super) async fn write(&self, name: &Name, source: &mut dyn Read, size: u64) -> io::Result<()> {
+        self.remove_abandoned()?;
+        let unfinished = self.0.join(format!("{name}{UNFINISHED}"));
+        let mut file = lock::create(&unfinished)?;
+        let written = async {
+            for part in parts(size, PART_BYTES) {
+                file.write_all(&next_part(source, part)?)?;
+                // Lets the caller notice a signal.
+                yield_now().await;
+            }
+            file.sync_all()?;
+            files::rename(&unfinished, &self.path_of(name))
+        };
+        // If the removal fails too, the next write repeats it.
+        written.await.inspect_err(|_| _ = fs::remove_file(&unfinished))
+    }
+
+    /// Removes the unfinished files of runners that were killed.
+    fn remove_abandoned(&self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.0)? {
+            let entry = entry?;
+            let name =
+                entry.file_name().to_str().and_then(|name| Name::parse(name.strip_suffix(UNFINISHED)?));
+            if name.is_some() && lock::is_abandoned(&entry.path()) {
+                files::remove(&entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn read(&self, name: &Name, part: Range<u64>) -> io::Result<Bytes> {
+        let mut file = File::open(self.path_of(name))?;
+        file.seek(SeekFrom::Start(part.start))?;
+        next_part(&mut file, part).map(Bytes::from)
+    }
+
+    pub(super) fn delete(&self, name: &Name) -> io::Result<()> {
+        files::remove(&self.path_of(name))
+    }
+
+    fn path_of(&self, name: &Name) -> PathBuf {
+        self.0.join(name.to_string())
+    }
+}
+
+pub(super) fn describe(error: io::Error) -> String {
+    match error.kind() {
+        ErrorKind::NotFound => "it does not exist".to_owned(),
+        ErrorKind::NotADirectory => {
+            "it is not a directory. A single file is restored with --from-backup".to_owned()
+        }
+        ErrorKind::PermissionDenied => {
+            format!("user {} has no permission", rustix::process::geteuid().as_raw())
+        }
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "its disk is full".to_owned(),
+        _ => error.to_string(),
+    }
+}

@@ -1,0 +1,166 @@
+//! `fastpaca backups` and `fastpaca restore --from`: backups that are taken on a schedule, verified, stored
+//! in a *destination* and pruned there. The files are ordinary backups and lists of erasures.
+//!
+//! The names of the files are the only state. A file appears atomically and is never overwritten, so a runner
+//! may be killed at any moment, and two runners need no lock.
+//!
+//! Reading order: `name` is what a file's name says, and `catalog` what all names say together. `prune`
+//! decides what to delete. `round` takes and stores one backup, with its `erasures`. `schedule` repeats it,
+//! and `monitor` reports on it. `destination` and `scratch` hold the files. The other files are commands.
+
+mod adopt;
+mod catalog;
+mod destination;
+mod erasures;
+mod list;
+mod lock;
+mod monitor;
+mod name;
+mod prune;
+mod reapply;
+mod restore;
+mod round;
+mod schedule;
+mod scratch;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::catalog::DAY;
+pub(super) use self::destination::Destination;
+pub(super) use self::erasures::add_erasures;
+pub(super) use self::restore::{At, restore};
+use self::round::{Mode, Runner};
+pub(super) use self::scratch::ScratchArgs;
+use crate::cli::client::NodeArgs;
+use crate::cli::{Failed, arguments};
+use crate::config::{Config, spelling};
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupsArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    #[command(subcommand)]
+    command: BackupsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupsCommand {
+    /// Take, verify, store and prune backups until the command is stopped.
+    Run(RunArgs),
+    /// List the backups in a destination, oldest first. Needs no server.
+    List {
+        /// A destination of `fastpaca backups run`.
+        destination: String,
+        /// Print a line of JSON for each file, including the lists of erasures.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Hand a destination over to a restored cluster, by storing that cluster's first full backup.
+    Adopt {
+        /// A destination of `fastpaca backups run`.
+        destination: String,
+        /// Proceed even if the cluster lacks conversations of the destination's newest backup.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        scratch: ScratchArgs,
+    },
+    /// Erase and redact again what a rollback of the cluster's volumes has brought back.
+    ReapplyErasures {
+        /// A destination of `fastpaca backups run`.
+        #[arg(required_unless_present = "erasures")]
+        destination: Option<String>,
+        /// Apply this list, which `fastpaca erasures --since` wrote. May be repeated.
+        #[arg(long, value_name = "FILE")]
+        erasures: Vec<PathBuf>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct RunArgs {
+    /// An existing directory, `s3://BUCKET/PREFIX` or `gs://BUCKET/PREFIX`. The prefix is optional.
+    destination: String,
+    /// The time from one backup to the next, from 1s to 1d.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = interval)]
+    every: Duration,
+    /// Delete backups before they reach this age, which is at least 2d. The newest two full backups always
+    /// stay.
+    #[arg(long, value_name = "DURATION", default_value = "7d", value_parser = retention)]
+    keep: Duration,
+    /// Serve /metrics, /health/live and /health/ready on this address, such as 0.0.0.0:4002 [default: none].
+    #[arg(long, value_name = "IP:PORT", conflicts_with = "once")]
+    listen: Option<SocketAddr>,
+    #[command(flatten)]
+    scratch: ScratchArgs,
+    /// Take one backup, prune, and exit.
+    #[arg(long)]
+    once: bool,
+}
+
+/// Returns the text to print.
+pub(crate) async fn run(args: &BackupsArgs, config: &Config) -> Result<String, Failed> {
+    let client = || args.node.client(config);
+    match &args.command {
+        BackupsCommand::Run(run) => {
+            let client = client()?;
+            let mut runner = Runner::new(Destination::open(&run.destination)?, run.scratch.create(config)?);
+            if run.once {
+                unless_stopped(runner.round(&client, Mode::Regular { keep: run.keep })).await?.print()
+            } else {
+                Ok(schedule::run(runner, &client, run, config).await.map(|()| String::new())?)
+            }
+        }
+        BackupsCommand::List { destination, json } => {
+            Ok(list::run(&Destination::open(destination)?, *json).await?)
+        }
+        BackupsCommand::Adopt { destination, force, scratch } => {
+            let destination = Destination::open(destination)?;
+            unless_stopped(adopt::run(&client()?, destination, scratch.create(config)?, *force))
+                .await?
+                .print()
+        }
+        BackupsCommand::ReapplyErasures { destination, erasures } => {
+            reapply::run(&client()?, destination.as_deref(), erasures).await
+        }
+    }
+}
+
+/// Waits for SIGINT or SIGTERM. Without a handler, a signal would leave messages in the scratch directory,
+/// and would not stop the first process of a container at all.
+async fn stop_signal() -> Result<(), String> {
+    let listen = |kind| signal(kind).map_err(|error| format!("signals cannot be received: {error}"));
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+    tokio::select! {
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+/// Runs `work`, and fails if a signal arrives first.
+async fn unless_stopped<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    tokio::select! {
+        biased;
+        stopped = stop_signal() => stopped.and(Err("interrupted".to_owned())),
+        result = work => result,
+    }
+}
+
+fn interval(given: &str) -> Result<Duration, String> {
+    let interval = spelling::seconds(given.trim()).map(Duration::from_secs);
+    let interval = interval.filter(|interval| !interval.is_zero() && *interval <= DAY);
+    interval.ok_or_else(|| "it must be a duration from 1s to 1d, such as 5m".to_owned())
+}
+
+fn retention(given: &str) -> Result<Duration, String> {
+    let keep = Duration::from_secs(arguments::seconds(given)?);
+    if keep < 2 * DAY {
+        return Err("it must be at least 2d, because two daily full backups always stay".to_owned());
+    }
+    Ok(keep)
+}

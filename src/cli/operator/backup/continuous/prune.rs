@@ -1,0 +1,172 @@
+//! Decides which files to delete once a backup is stored. It is a pure function of the files' names.
+//!
+//! - A recent or an incomplete backup replaces older ones of the same kind and cluster.
+//! - Only a complete full backup deletes chains: those that would exceed the retention before the next full
+//!   backup. It deletes at most two, oldest first, and never the newest two. That limits what a wrong clock
+//!   can destroy.
+//! - A list of erasures stays while a backup with its number or a lower one exists. If a later backup
+//!   contains the erased data too, `erasures` has copied the erasure into a later list.
+
+use std::time::Duration;
+
+use super::catalog::{Catalog, DAY};
+use super::name::{Kind, Name};
+
+/// At the default interval, these cover an hour.
+const RECENT_KEPT: usize = 12;
+const CHAINS_KEPT_MIN: usize = 2;
+/// More than one, so that pruning catches up after a pause.
+const CHAINS_DELETED_MAX: usize = 2;
+
+/// Returns the files that the backup `new`, which is in the catalog, makes obsolete. They are in the order of
+/// deletion: wherever that stops, each remaining backup has its chain and its lists.
+pub(super) fn obsolete(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Name> {
+    match new.kind {
+        Kind::Full => expired(catalog, new, keep),
+        Kind::Recent => replaced(catalog, new, RECENT_KEPT),
+        Kind::Incomplete => replaced(catalog, new, 1),
+        Kind::Hourly | Kind::Erasures => Vec::new(),
+    }
+}
+
+/// The backups like `new`, except for the newest ones. An incremental backup never replaces a full one.
+fn replaced(catalog: &Catalog, new: &Name, kept: usize) -> Vec<Name> {
+    let is_alike = |name: &Name| name.cluster == new.cluster && name.parent.is_some() == new.parent.is_some();
+    catalog.of_kind(new.kind).filter(is_alike).rev().skip(kept).collect()
+}
+
+fn expired(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Name> {
+    let fulls: Vec<Name> = catalog.of_kind(Kind::Full).collect();
+    let candidates = fulls.len().saturating_sub(CHAINS_KEPT_MIN).min(CHAINS_DELETED_MAX);
+    let count = fulls[..candidates].iter().take_while(|full| full.age(new.time) + DAY > keep).count();
+    if count == 0 {
+        return Vec::new();
+    }
+    let (expired, kept) = fulls.split_at(count);
+    let is_before_kept = |name: &Name| name.number < kept[0].number;
+    let is_in_expired_chain =
+        |name: &Name| catalog.chain(name).is_some_and(|chain| expired.contains(&chain[0]));
+    let backups = catalog.backups().rev().filter(|name| is_before_kept(name) || is_in_expired_chain(name));
+    backups.chain(catalog.of_kind(Kind::Erasures).filter(is_before_kept)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::super::catalog::CHAIN_MAX;
+    use super::*;
+    use crate::testing::{Rng, for_seeds};
+
+    const DAY_SECONDS: i64 = 86_400;
+
+    /// A destination with the runners that write to it.
+    struct World {
+        rng: Rng,
+        catalog: Catalog,
+        keep: Duration,
+        now: i64,
+        cluster: u128,
+    }
+
+    impl World {
+        fn begin_backup(&mut self) -> Name {
+            let World { catalog, cluster, .. } = self;
+            let time = Timestamp::from_second(self.now).unwrap();
+            let is_full = catalog.is_full_due(time) || catalog.owner() != Some(*cluster);
+            let increment = catalog.next_increment(time).filter(|_| !is_full);
+            let kind = increment.map_or(Kind::Full, |increment| increment.kind);
+            let parent = increment.map(|increment| increment.parent.id);
+            Name {
+                number: catalog.next_number(),
+                time,
+                cluster: *cluster,
+                kind,
+                id: self.rng.next_u64(),
+                parent,
+            }
+        }
+
+        /// Stores a backup, and deletes up to this many files. Checks each deletion.
+        fn store(&mut self, new: Name, deletions: usize) {
+            let Some(chain) = self.catalog.chain(&new) else { return };
+            assert!(chain.len() <= CHAIN_MAX);
+            if self.rng.one_in(3) {
+                let (number, id) = (self.catalog.next_number(), self.rng.next_u64());
+                self.catalog.insert(Name { number, id, kind: Kind::Erasures, parent: None, ..new }, 1);
+            }
+            self.catalog.insert(new, 1);
+            let fulls: Vec<Name> = self.catalog.of_kind(Kind::Full).collect();
+            for name in obsolete(&self.catalog, &new, self.keep).into_iter().take(deletions) {
+                let was_whole = self.catalog.chain(&name).is_some();
+                self.catalog.remove(&name);
+                assert!(new.kind == Kind::Full || (name.kind, name.cluster) == (new.kind, new.cluster));
+                assert!(
+                    !was_whole || self.catalog.files().all(|other| other.parent != Some(name.id)),
+                    "{name}"
+                );
+                if name.kind == Kind::Erasures {
+                    assert!(self.catalog.backups().all(|backup| backup.number > name.number), "{name}");
+                }
+                if name.kind == Kind::Full {
+                    let position = fulls.binary_search(&name).unwrap();
+                    assert!(position < 2 && position + 2 < fulls.len(), "{name}");
+                    assert!(name.age(new.time) > self.keep - DAY, "{name}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn no_sequence_of_faults_deletes_what_a_restore_needs() {
+        for_seeds(100, |seed| {
+            let mut rng = Rng::new(seed);
+            let keep = DAY * rng.pick(&[2, 3, 7]);
+            let incomplete_percent = rng.pick(&[0, 20, 95]);
+            let mut world = World {
+                rng: Rng::new(!seed),
+                catalog: Catalog::default(),
+                keep,
+                now: 2_000_000_000,
+                cluster: 1,
+            };
+            let mut second_runner = None;
+            for _ in 0..300 {
+                world.now += rng.pick(&[300, 300, 3_600, 3_600, 30_000]);
+                match rng.below(100) {
+                    0 => world.now += DAY_SECONDS * rng.pick(&[-365, 30, 365]),
+                    1 => world.cluster += 1,
+                    2 => {
+                        let deleted_by_hand = world.catalog.files().nth(rng.index(30));
+                        deleted_by_hand.iter().for_each(|name| world.catalog.remove(name));
+                    }
+                    3..30 => match second_runner.take() {
+                        Some(begun) => world.store(begun, usize::MAX),
+                        None => second_runner = Some(world.begin_backup()),
+                    },
+                    _ => {}
+                }
+                let mut new = world.begin_backup();
+                if rng.chance(if new.kind == Kind::Full { incomplete_percent } else { 5 }) {
+                    new.kind = Kind::Incomplete;
+                }
+                let expected =
+                    if new.is_complete_backup() { Some(new) } else { world.catalog.newest_restorable() };
+                let is_killed = rng.one_in(10);
+                world.store(new, if is_killed { rng.index(10) } else { usize::MAX });
+                assert_eq!(world.catalog.newest_restorable(), expected);
+            }
+
+            // Without further faults, pruning catches up, and leaves nothing behind.
+            for _ in 0..60 {
+                world.now += DAY_SECONDS;
+                let new = world.begin_backup();
+                world.store(new, usize::MAX);
+            }
+            let now = Timestamp::from_second(world.now).unwrap();
+            assert!(world.catalog.files().all(|name| name.age(now) < keep));
+            assert_eq!(DAY * world.catalog.backups().count() as u32, keep);
+            format!("{:#?}", world.catalog)
+        });
+    }
+}

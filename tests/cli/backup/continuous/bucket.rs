@@ -1,0 +1,201 @@
+//! Backups in a bucket of a real S3 server: the day of a disaster, an outage, and wrong settings.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use parking_lot::Mutex;
+use reqwest::Method;
+use serde_json::json;
+use support::client::{Client, Response, message};
+use support::cluster::{Cluster, Shape};
+use support::{until, word};
+use tokio::net::TcpListener;
+
+use super::s3::{S3, SECRET};
+use super::{Runner, Server, chats, exits};
+use crate::run::{command, succeeds};
+
+const NEWEST: &str = "fastpaca_backup_newest_timestamp_seconds";
+
+/// What a client knows of a message whose append was acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Fate {
+    Stored,
+    BeingErased,
+    Erased,
+}
+
+/// By the text of each message.
+type Fates = Arc<Mutex<BTreeMap<String, Fate>>>;
+
+/// Writes one chat after the other. Each ID is erased and used again, and then has a message redacted.
+async fn write(client: Client, fates: Fates) {
+    let append = async |path: &str| {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let text = word();
+        let body = json!({"event": message(&text), "idempotency_key": text});
+        client.ask_until(Method::PUT, path, Some(&json!({})), Response::is_success).await;
+        client.ask_until(Method::POST, &format!("{path}/events"), Some(&body), Response::is_success).await;
+        fates.lock().insert(text.clone(), Fate::Stored);
+        text
+    };
+    let erase = async |path: String, text: String| {
+        fates.lock().insert(text.clone(), Fate::BeingErased);
+        client.ask_until(Method::DELETE, &path, None, Response::is_success).await;
+        fates.lock().insert(text, Fate::Erased);
+    };
+    loop {
+        let path = format!("/v1/conversations/{}", word());
+        erase(format!("{path}?erase=true"), append(&path).await).await;
+        let first = append(&path).await;
+        append(&path).await;
+        erase(format!("{path}/events/1"), first).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_command_restores_a_cluster_that_has_lost_all_its_disks_under_load() {
+    let Some(s3) = S3::start().await else { return };
+    let mut cluster = Cluster::start(Shape::of(3)).unwrap();
+    let url = format!("http://{}", cluster.addresses().all()[0]);
+    let client = cluster.client(0);
+    for id in ["erased", "redacted", "reused"] {
+        super::say(&client, id, "in the full backup").await;
+    }
+    let fates = Fates::default();
+    let writers = [0, 1, 2].map(|node| tokio::spawn(write(cluster.client(node), fates.clone())));
+    let runner = Runner::start(&mut s3.command("writer", "backups run s3://backups/chats/", &url));
+    runner.logs("backup_stored", 1).await;
+    for path in ["erased?erase=true", "redacted/events/1", "reused?erase=true"] {
+        super::delete(&client, path).await;
+    }
+    super::say(&client, "reused", "second visit").await;
+    until("the clients have written", async || fates.lock().len() >= 30).await;
+
+    // A second runner takes the last round, so that the test knows when that began.
+    let acknowledged = fates.lock().clone();
+    exits(&mut s3.command("writer", "backups run s3://backups/chats --once", &url), 0, "(recent,");
+    for node in 0..3 {
+        cluster.kill(node);
+        cluster.wipe(node);
+    }
+    writers.iter().for_each(|writer| writer.abort());
+    cluster.start_all();
+    cluster.wait_ready();
+    exits(&mut s3.command("writer", "backups run s3://backups/chats --once", &url), 1, "belongs to cluster");
+    assert!(runner.monitor().await.metric(NEWEST).await > 0.0);
+
+    let said =
+        exits(&mut s3.command("reader", "restore --from s3://backups/chats", &url), 0, "backups adopt");
+    assert!(!said.contains("doubt"), "{said}");
+    let restored = chats(&cluster.client(1)).await.join("\n");
+    assert!(
+        restored.contains("reused: second visit") && !restored.contains("in the full backup"),
+        "{restored}"
+    );
+    for (text, fate) in acknowledged {
+        match (fate, fates.lock()[&text]) {
+            (Fate::Erased, _) => assert!(!restored.contains(&text), "{text} is back"),
+            (_, Fate::Stored) => assert_eq!(restored.matches(&text).count(), 1, "{text}"),
+            // Its erasure overlapped or followed the last round.
+            _ => {}
+        }
+    }
+    succeeds(&mut s3.command("writer", "backups adopt s3://backups/chats", &url));
+    exits(&mut s3.command("writer", "backups run s3://backups/chats --once", &url), 0, "(recent,");
+    exits(&mut s3.command("reader", "backups list s3://backups", &url), 0, "There is no complete backup");
+    runner.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_runner_outlasts_an_outage_in_the_middle_of_an_upload() {
+    let Some(s3) = S3::start().await else { return };
+    let server = Server::start();
+    // About 10 MiB after compression, so the upload has two parts.
+    for chat in 0..100 {
+        server.say(&format!("chat-{chat}"), &String::from_iter((0..6_500).map(|_| word()))).await;
+    }
+    s3.fail_after(9 << 20);
+    let runner = Runner::start(&mut s3.command("writer", "backups run s3://backups", &server.url()));
+    let monitor = runner.monitor().await;
+    runner.logs("cannot write to s3://backups: the request to the storage failed", 1).await;
+    assert_eq!(monitor.metric(NEWEST).await, 0.0);
+    assert!(monitor.metric("fastpaca_backup_failures_total").await >= 1.0);
+    monitor.get("/health/ready").await.expect(503);
+    monitor.get("/health/live").await.expect(200);
+
+    s3.recover();
+    runner.logs(r#""number":1,"kind":"full""#, 1).await;
+    until("the runner is healthy", async || monitor.get("/health/ready").await.status == 200).await;
+    assert!(monitor.metric(NEWEST).await > 0.0);
+    let metrics = monitor.get("/metrics").await.text;
+    assert!(!metrics.contains(SECRET) && runner.count(SECRET) == 0);
+    let manual = include_str!("../../../../docs/backup.md");
+    for (name, _) in metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
+        assert!(manual.contains(name), "{name} is not documented");
+    }
+    runner.stop();
+    let new = Server::start();
+    succeeds(&mut s3.command("reader", "restore --from s3://backups", &new.url()));
+    assert!(new.chats().await == server.chats().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_is_pruned_and_wrong_settings_are_named_without_their_secrets() {
+    let Some(s3) = S3::start().await else { return };
+    let server = Server::start();
+    let round = |user, destination: &str| {
+        s3.command(user, &format!("backups run --once {destination}"), &server.url())
+    };
+    for _ in 0..14 {
+        succeeds(&mut round("writer", "s3://backups/a"));
+    }
+    let listed = succeeds(&mut s3.command("reader", "backups list s3://backups/a --json", &server.url()));
+    assert!(listed.lines().count() == 13 && !listed.contains(r#""number":2,"#), "{listed}");
+
+    let with = |name: &str, value: &str| {
+        let mut command = round("writer", "s3://backups");
+        command.env(name, value);
+        command
+    };
+    for (mut command, code, cause) in [
+        (round("nobody", "s3://backups"), 1, "the credentials are wrong"),
+        (with("AWS_SECRET_ACCESS_KEY", &format!("{SECRET}-typo")), 1, "the credentials are wrong"),
+        (with("AWS_SECRET_ACCESS_KEY", ""), 2, "SecretAccessKey"),
+        (
+            round("reader", "s3://backups"),
+            1,
+            "cannot write to s3://backups: the credentials lack this permission",
+        ),
+        (round("writer", "s3://absent"), 1, "the bucket does not exist"),
+        (round("writer", &format!("s3://user:{SECRET}@backups")), 2, "belong in variables"),
+        (with("AWS_ENDPOINT_URL", &format!("{}/?key={SECRET}", server.url())), 2, "without credentials"),
+    ] {
+        let said = exits(&mut command, code, cause);
+        assert!(!said.contains(SECRET), "{said}");
+    }
+}
+
+/// Amazon S3 quotes the request's credentials when it rejects a signature. SeaweedFS does not.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_that_repeats_the_credentials_is_not_printed() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let echo = axum::Router::new().fallback(async |headers: axum::http::HeaderMap| {
+        assert!(format!("{headers:?}").contains(SECRET));
+        (StatusCode::FORBIDDEN, format!("<Error><Code>SignatureDoesNotMatch</Code>{headers:?}</Error>"))
+    });
+    tokio::spawn(axum::serve(listener, echo).into_future());
+    for destination in ["s3://backups", "gs://backups"] {
+        let mut list = command(&["backups", "list", destination]);
+        list.env_clear().env("AWS_ENDPOINT_URL", &endpoint).env("GOOGLE_BASE_URL", &endpoint);
+        list.envs(
+            ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "GOOGLE_BEARER_TOKEN"]
+                .map(|name| (name, SECRET)),
+        );
+        let said = exits(&mut list, 1, "the credentials are wrong");
+        assert!(!said.contains(SECRET), "{said}");
+    }
+}
