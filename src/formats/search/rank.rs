@@ -104,7 +104,7 @@ impl Query {
         passages.sort_by(|(one, score), (other, other_score)| {
             best_first((one.text, *score), (other.text, *other_score))
         });
-        repetitions_last(passages.into_iter().take(PASSAGES_MAX).map(|(passage, _)| passage), texts)
+        repetitions_last(passages.into_iter().take(PASSAGES_MAX), texts)
     }
 
     /// The passages that score, in order. `chunks` has the ends of each text's chunks.
@@ -302,6 +302,7 @@ mod tests {
     fn statements_that_differ_in_a_fact_are_no_repetitions() {
         for facts in [
             &["peanuts", "kiwi", "shellfish", "penicillin", "latex", "sesame", "eggs", "milk"][..],
+            &["E102", "E110", "E120", "E122", "E124", "E129", "E211", "E621"],
             &["kiwi", "kiwi no longer"],
             &["2 drugs", "20 drugs"],
             &["blood of type A+", "blood of type A-"],
@@ -326,6 +327,9 @@ mod tests {
         let lines = String::from_iter((0..40).map(|line| format!("let value{line} = read(input{line});\n")));
         let file = format!("{lines}let total = invoice(overdue);\n{}", lines.replace("value", "other"));
         let runs = Vec::from_iter((0..120).map(|day| format!("List each overdue invoice on day {day}.")));
+        let advice = "The oldest has been open for weeks, so a reminder would be appropriate if nobody has spoken \
+                      to the customer yet. Everything else is within the usual terms.";
+        let reports = Vec::from_iter(runs.iter().map(|run| format!("{run} {advice}")));
         let reads = Vec::from_iter((0..120).map(|skipped| file[7 * skipped..].to_owned()));
         let numbered = |separator: &str| {
             let from = |first| {
@@ -334,7 +338,8 @@ mod tests {
             Vec::from_iter((1..120).map(|first: u32| String::from_iter(from(first))))
         };
         let shifted = ["\t", "→", " | ", ": "].map(|separator| (numbered(separator), 1));
-        for (repeated, before_max) in [(runs, 5), (reads, 1)].into_iter().chain(shifted) {
+        // Short runs and long reports take about the same room: some 500 letters, or two passages.
+        for (repeated, before_max) in [(runs, 13), (reports, 2), (reads, 1)].into_iter().chain(shifted) {
             let texts =
                 Vec::from_iter([wanted].into_iter().chain(repeated.iter().flat_map(|text| ["", text, ""])));
             let hits = ranked("overdue invoice", &texts);

@@ -1,9 +1,10 @@
 //! Keeps repeated text from filling a page of hits. Agents read a file many times, and scheduled runs repeat
 //! their prompt.
 //!
-//! Similar words do not make a repetition: "allergic to peanuts" and "allergic to kiwi" are two facts. So a
-//! passage that resembles better ones moves to the end only if one of them has its very words, or if many of
-//! them come first.
+//! A passage moves to the end if a better one has its very words. But similar words do not make a repetition:
+//! "allergic to peanuts" and "allergic to kiwi" are two facts. Such a *variant* only loses some of its score,
+//! by the number of words that better variants have repeated already. So each further run of a long report
+//! ranks much lower, and each further short fact only a little.
 
 use std::cell::LazyCell;
 use std::ops::Range;
@@ -13,51 +14,45 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::rank::{CHUNK_LETTERS, Passage, Text};
 use super::terms::is_separator;
 
-/// This many similar passages keep their ranks. More of them come from a template, as with a date or an order
-/// number.
-const VARIANTS_MAX: usize = 5;
-/// More of them stay if they have no number, and fit into this many bytes. Replies echo a user's statements.
-const VARIANTS_BYTES: usize = 800;
+/// The score of a variant is halved for every this many triples of words that it shares with better ones.
+const TRIPLES_PER_HALVING: f32 = 50.0;
+/// A variant with a smaller share of its score left counts as a repetition. This bounds the comparisons.
+const SHARE_MIN: f32 = 0.02;
 /// Two copies of a long text may be cut into passages at different points. So a passage is looked for in a
 /// better one, and within this many bytes around that.
 const MARGIN_BYTES: usize = 6 * CHUNK_LETTERS;
 
-/// `passages` begins with the best.
-pub(super) fn repetitions_last(passages: impl Iterator<Item = Passage>, texts: &[Text<'_>]) -> Vec<Passage> {
-    let passages = Vec::from_iter(passages);
+/// Ranks passages again, given their scores. `scored` begins with the best.
+pub(super) fn repetitions_last(
+    scored: impl Iterator<Item = (Passage, f32)>,
+    texts: &[Text<'_>],
+) -> Vec<Passage> {
+    let (passages, scores): (Vec<Passage>, Vec<f32>) = scored.unzip();
     let triples = Vec::from_iter(passages.iter().map(|it| triples(&texts[it.text].text[it.bytes.clone()])));
     let (shared, shared_count) = shared(&triples);
-    // For each shared triple, the positions of the passages that have it and keep their ranks.
+    // For each shared triple, the positions of the passages that have it and are no repetitions.
     let mut owners = vec![Vec::<usize>::new(); shared_count];
     let mut widened = vec![None; passages.len()];
-    let mut is_new = |at: usize| {
-        let resembles = |shared: usize| 3 * shared > triples[at].len();
-        let better = || shared[at].iter().map(|triple| &owners[*triple]);
-        let variants_max = variants_max(&texts[passages[at].text].text[passages[at].bytes.clone()]);
-        if resembles(better().filter(|variants| variants.len() >= variants_max).count()) {
-            return false;
-        }
+    let mut share_of_score = |at: usize| {
         let mut shared_with = vec![0; at];
-        better().flatten().for_each(|other| shared_with[*other] += 1);
+        shared[at].iter().flat_map(|triple| &owners[*triple]).for_each(|other| shared_with[*other] += 1);
+        let mut variants = (0..at).filter(|other| 3 * shared_with[*other] > triples[at].len());
+        let repeated: usize = variants.clone().map(|other| shared_with[other]).sum();
+        let share = 0.5_f32.powf(repeated as f32 / TRIPLES_PER_HALVING);
         let own = LazyCell::new(|| wording(texts[passages[at].text].text, passages[at].bytes.clone()));
-        for other in (0..at).filter(|other| resembles(shared_with[*other])) {
-            if widened[other].get_or_insert_with(|| with_margins(&passages[other], texts)).contains(&*own) {
-                return false;
-            }
+        let has_same_words = |other: usize| {
+            widened[other].get_or_insert_with(|| with_margins(&passages[other], texts)).contains(&*own)
+        };
+        if share < SHARE_MIN || variants.any(has_same_words) {
+            return 0.0;
         }
         shared[at].iter().for_each(|triple| owners[*triple].push(at));
-        true
+        share
     };
-    let (new, repeated): (Vec<_>, Vec<_>) = (0..passages.len()).partition(|at| is_new(*at));
-    new.into_iter().chain(repeated).map(|at| passages[at].clone()).collect()
-}
-
-fn variants_max(passage: &str) -> usize {
-    if passage.bytes().any(|byte| byte.is_ascii_digit()) {
-        VARIANTS_MAX
-    } else {
-        VARIANTS_MAX.max(VARIANTS_BYTES / passage.len().max(1))
-    }
+    let mut ranked =
+        Vec::from_iter(scores.iter().enumerate().map(|(at, score)| (at, score * share_of_score(at))));
+    ranked.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+    ranked.into_iter().map(|(at, _)| passages[at].clone()).collect()
 }
 
 /// Numbers the triples that several passages have. Returns the numbers of each passage, and how many there
