@@ -212,7 +212,7 @@ async fn a_search_at_its_limit_says_how_to_go_on() {
 
 /// An import may give many chats the same creation time, and some of them are in one group.
 #[tokio::test]
-async fn chats_with_the_same_time_and_group_are_told_apart() {
+async fn chats_with_one_key_are_told_apart_if_equally_long_messages_were_appended_at_different_times() {
     let me = User::new().await;
     let group = |id: &String| group_of(&ConversationId::parse(id).unwrap());
     let first = fresh("imported");
@@ -316,6 +316,33 @@ async fn of_searches_that_overflow_together_as_many_as_fit_stay_whole() {
                 "{}",
                 window.text
             );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_policy_skips_a_reference_by_the_type_of_its_part() {
+    let me = User::new().await;
+    me.chat(json!([user("My passport is X-4471.")])).await;
+    let reference = me.search("q=passport").await["result"].take();
+    let tool = "recall_other_chats";
+    let call = json!({"type": "tool-call", "toolCallId": "c", "toolName": tool, "input": {}});
+    let output = json!({"type": "text", "value": reference});
+    let result = json!({"type": "tool-result", "toolCallId": "c", "toolName": tool, "output": output});
+    let of_sdk =
+        [json!({"role": "assistant", "content": [call]}), json!({"role": "tool", "content": [result]})];
+    let of_openai = [calling("c", tool), tool_result("c", reference.as_str().unwrap())];
+    for ([call, result], stays) in [(of_sdk, false), (of_openai, true)] {
+        let id =
+            me.chat(json!([user("Which?"), call, result, said("assistant", "That."), user("Thanks.")])).await;
+        for pairing in ["on", "off"] {
+            let config = json!({"skip_kinds": ["tool-result"], "pairing": pairing});
+            me.client
+                .put(&id, json!({"policy": {"strategy": "skip_parts", "config": config}}))
+                .await
+                .expect(200);
+            let window = me.client.get(&format!("{id}/window")).await.expect(200).json;
+            assert_eq!(window.to_string().contains("excerpts of other chats"), stays, "{window}");
         }
     }
 }

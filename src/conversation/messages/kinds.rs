@@ -54,6 +54,9 @@ pub(crate) fn is_indivisible(kind: &str) -> bool {
 
 /// Ends the kind of a result that is useless in part, such as a reference to other chats.
 pub(crate) const ALL_OR_NOTHING: &str = "#whole";
+/// The kind of such a result of the AI SDK. Its type `tool-result` cannot simply get the suffix, since that
+/// would be the kind of a user interface's tool.
+pub(crate) const WHOLE_SDK_RESULT: &str = "tool_result#sdk#whole";
 
 /// Whether this call has arguments that may be shortened: those of any shape, a patch or a command. Providers
 /// check those of their other tools.
@@ -110,11 +113,18 @@ fn aliases(part: &StoredPart) -> [&'static str; 2] {
     }
 }
 
+/// Whether the type of a part of this kind begins with `prefix`.
+pub(crate) fn has_type_prefix(kind: &PartKind, prefix: &str) -> bool {
+    match kind.as_str() {
+        WHOLE_SDK_RESULT => "tool-result".starts_with(prefix),
+        kind => kind.starts_with(prefix),
+    }
+}
+
 /// Whether `skip_kinds` contains a name for this part.
 pub(crate) fn is_skipped(skip_kinds: &[String], part: &StoredPart) -> bool {
-    let names = |skipped: &String| {
-        part.kind.as_str().starts_with(skipped.as_str()) || aliases(part).contains(&skipped.as_str())
-    };
+    let names =
+        |skipped: &String| has_type_prefix(&part.kind, skipped) || aliases(part).contains(&skipped.as_str());
     skip_kinds.iter().any(names)
 }
 

@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::head::{PartHead, Role, is_blank, scalar};
 use super::kinds::{
-    ALL_OR_NOTHING, ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, UNRESOLVED, is_indivisible, is_of_interface,
-    is_signed,
+    ALL_OR_NOTHING, ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, UNRESOLVED, WHOLE_SDK_RESULT, is_indivisible,
+    is_of_interface, is_signed,
 };
 
 /// Most parts that the edge accepts in one message.
@@ -212,9 +212,11 @@ impl PartFacts {
         if is_indivisible(self.kind.as_str()) {
             return;
         }
-        // With a suffix, the kind of the AI SDK's results would be that of a user interface's tool.
-        let kind = if self.kind.as_str() == "tool-result" { TOOL_TEXT } else { self.kind.as_str() };
-        if let Some(marked) = PartKind::new(&format!("{kind}{ALL_OR_NOTHING}")) {
+        let marked = match self.kind.as_str() {
+            "tool-result" => PartKind::new(WHOLE_SDK_RESULT),
+            kind => PartKind::new(&format!("{kind}{ALL_OR_NOTHING}")),
+        };
+        if let Some(marked) = marked {
             self.kind = marked;
         }
     }

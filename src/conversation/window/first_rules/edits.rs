@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::messages::kinds::is_silent;
+use crate::messages::kinds::{has_type_prefix, is_silent};
 use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
 use crate::messages::part::PartKind;
 use crate::policy::Policy;
@@ -30,11 +30,10 @@ impl<'a> Rules<'a> {
     }
 
     pub(in crate::window) fn edit(&self, part: &StoredPart) -> PartEdit {
-        let kind = part.kind.as_str();
         match part.tool {
             ToolLink::Result(_) if self.strip_tool_results => PartEdit::Drop,
             ToolLink::Call if self.strip_tool_results && !is_silent(&part.kind) => PartEdit::Marker,
-            _ if self.skip_kinds.iter().any(|skipped| kind.starts_with(skipped.as_str())) => PartEdit::Drop,
+            _ if self.skip_kinds.iter().any(|skipped| has_type_prefix(&part.kind, skipped)) => PartEdit::Drop,
             _ => PartEdit::Keep,
         }
     }
