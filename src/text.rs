@@ -3,6 +3,8 @@
 //! Code pages are not guessed, because a wrong guess would silently give wrong letters. Such a file is
 //! rejected, and the error names the line.
 
+use std::io::{self, Read, Write};
+
 /// Why bytes are not text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotText {
@@ -53,7 +55,7 @@ pub(crate) fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
                 NotText::Utf8 { line: 1 + memchr::memchr_iter(b'\n', whole).count() as u64 }
             })
         }
-        Encoding::Utf16 { mark, big_endian } => decode_utf16(&bytes[mark..], big_endian),
+        Encoding::Utf16 { mark, big_endian } => decode_utf16(&bytes[mark..], big_endian, &mut 1),
     }
 }
 
@@ -62,18 +64,35 @@ pub(crate) fn with_line_feeds(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
-fn decode_utf16(bytes: &[u8], big_endian: bool) -> Result<String, NotText> {
+/// Copies UTF-16 without a byte-order mark as UTF-8, in bounded memory.
+pub(crate) fn copy_utf16(mut from: impl Read, big_endian: bool, to: &mut impl Write) -> io::Result<()> {
+    const PIECE_BYTES: usize = 64 << 10;
+    let mut line = 1;
+    let mut piece = Vec::new();
+    while from.by_ref().take(PIECE_BYTES as u64).read_to_end(&mut piece)? > 0 {
+        // Complete a character whose first half ends the piece.
+        let last_high_byte = piece.get(PIECE_BYTES - 1 - usize::from(big_endian));
+        if matches!(last_high_byte, Some(0xd8..=0xdb)) {
+            from.by_ref().take(2).read_to_end(&mut piece)?;
+        }
+        to.write_all(decode_utf16(&piece, big_endian, &mut line).map_err(io::Error::other)?.as_bytes())?;
+        piece.clear();
+    }
+    Ok(())
+}
+
+/// `line` is the number of the current line, and advances with the text.
+fn decode_utf16(bytes: &[u8], big_endian: bool, line: &mut u64) -> Result<String, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let unit =
         |pair: &[u8; 2]| if big_endian { u16::from_be_bytes(*pair) } else { u16::from_le_bytes(*pair) };
     let mut text = String::with_capacity(pairs.len());
-    let mut line = 1;
     for letter in char::decode_utf16(pairs.iter().map(unit)) {
-        let letter = letter.map_err(|_| NotText::Utf16 { line })?;
-        line += u64::from(letter == '\n');
+        let letter = letter.map_err(|_| NotText::Utf16 { line: *line })?;
+        *line += u64::from(letter == '\n');
         text.push(letter);
     }
-    if rest.is_empty() { Ok(text) } else { Err(NotText::Utf16 { line }) }
+    if rest.is_empty() { Ok(text) } else { Err(NotText::Utf16 { line: *line }) }
 }
 
 #[cfg(test)]

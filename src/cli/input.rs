@@ -1,21 +1,22 @@
 //! The input of a command: a file or standard input, as text in any common encoding.
 //!
 //! The lines can be read several times, so that all of them are checked before the first one is sent.
-//! Standard input that is not a file is copied for this, to memory or, if it is large, to a temporary file.
+//! Standard input that is not a file is [spooled](super::spool) for this, and so is text in UTF-16.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, IsTerminal, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, IsTerminal, Read, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use tempfile::SpooledTempFile;
-
+use super::spool::SpoolDir;
+use crate::config::Config;
 use crate::text::{self, Encoding, NotText};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Most bytes of a copied input that are kept in memory.
-const MEMORY_BYTES_MAX: usize = 8 << 20;
+/// Most bytes of a line or a text. No setting allows a message of more than 64 MiB.
+const TEXT_BYTES_MAX: u64 = 65 << 20;
+const TOO_LARGE: &str = "it is larger than 65 MiB, which no server accepts";
 /// Number of bytes that are read to recognise the kind of a file.
 pub(super) const BEGINNING_BYTES: u64 = 64 << 10;
 
@@ -51,21 +52,26 @@ pub(super) struct Line {
 
 impl Input {
     /// Opens this file, or standard input for `-` or `None`.
-    pub(super) fn open(path: Option<&Path>) -> Result<Input, String> {
-        Input::of(opened(path)?).map_err(|error| format!("{}: {error}", name(path)))
+    pub(super) fn open(path: Option<&Path>, config: &Config) -> Result<Input, String> {
+        let spool_dir = SpoolDir::choose(config);
+        let source = opened(path).and_then(|file| repeatable(file, &spool_dir));
+        source
+            .and_then(|source| Input::of(source, &spool_dir))
+            .map_err(|error| format!("{}: {error}", name(path)))
     }
 
-    fn of(mut source: Box<dyn Source>) -> io::Result<Input> {
+    fn of(mut source: Box<dyn Source>, spool_dir: &SpoolDir) -> io::Result<Input> {
         let begin = source.stream_position()?;
         let mut first = Vec::new();
         source.by_ref().take(4).read_to_end(&mut first)?;
         source.seek(SeekFrom::Start(begin))?;
         let offset = match Encoding::of(&first) {
             Encoding::Utf8 { mark } => begin + mark as u64,
-            Encoding::Utf16 { .. } => {
-                let mut bytes = Vec::new();
-                source.read_to_end(&mut bytes)?;
-                source = Box::new(Cursor::new(text::decode(bytes).map_err(io::Error::other)?));
+            Encoding::Utf16 { mark, big_endian } => {
+                source.seek(SeekFrom::Start(begin + mark as u64))?;
+                let mut in_utf8 = spool_dir.spool();
+                text::copy_utf16(source, big_endian, &mut in_utf8)?;
+                source = Box::new(in_utf8);
                 0
             }
         };
@@ -84,14 +90,11 @@ impl Input {
     pub(super) fn next(&mut self) -> Result<Option<Line>, String> {
         loop {
             let number = self.at.lines + 1;
-            let mut line = Vec::new();
-            let left = self.end.saturating_sub(self.at.offset);
-            let read = self.source.by_ref().take(left).read_until(self.line_end, &mut line);
-            let read = read.map_err(|error| format!("line {number}: {error}"))?;
-            if read == 0 {
+            let mut line = self.read_line().map_err(|error| format!("line {number}: {error}"))?;
+            if line.is_empty() {
                 return Ok(None);
             }
-            self.at = InputPosition { offset: self.at.offset + read as u64, lines: number };
+            self.at = InputPosition { offset: self.at.offset + line.len() as u64, lines: number };
             // Files that were joined each bring their byte-order mark.
             if line.starts_with(BYTE_ORDER_MARK) {
                 line.drain(..BYTE_ORDER_MARK.len());
@@ -101,6 +104,20 @@ impl Input {
                 return Ok(Some(Line { number, text }));
             }
         }
+    }
+
+    /// Reads the next line with its end. Empty at the end of the input.
+    fn read_line(&mut self) -> io::Result<Vec<u8>> {
+        let mut line = Vec::new();
+        let mut rest = self.source.by_ref().take(self.end.saturating_sub(self.at.offset));
+        let read = rest.by_ref().take(TEXT_BYTES_MAX).read_until(self.line_end, &mut line)?;
+        if read as u64 == TEXT_BYTES_MAX && !line.ends_with(&[self.line_end]) {
+            if !begins_exported_conversation(&line) {
+                return Err(io::Error::other(TOO_LARGE));
+            }
+            rest.read_until(self.line_end, &mut line)?;
+        }
+        Ok(line)
     }
 
     /// Continues at `position`.
@@ -145,12 +162,22 @@ impl Input {
     }
 }
 
+/// Whether `fastpaca export` wrote this line to begin a conversation. It holds all summaries and queued
+/// messages, so the limit of one message does not apply.
+fn begins_exported_conversation(line: &[u8]) -> bool {
+    line.starts_with(br#"{"conversation":{"#) && memchr::memmem::find(line, br#","last_seq":"#).is_some()
+}
+
 /// Reads a whole file, or standard input, as text.
 pub(super) fn read_text(path: Option<&Path>) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let read = opened(path)?.read_to_end(&mut bytes);
-    let text = read.and_then(|_| text::decode(bytes).map_err(io::Error::other));
-    text.map_err(|error| format!("{}: {error}", name(path)))
+    let read = || {
+        let mut bytes = Vec::new();
+        if opened(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)? as u64 == TEXT_BYTES_MAX {
+            return Err(io::Error::other(TOO_LARGE));
+        }
+        text::decode(bytes).map_err(io::Error::other)
+    };
+    read().map_err(|error| format!("{}: {error}", name(path)))
 }
 
 /// Reads all of standard input as text, without its last line break.
@@ -162,26 +189,23 @@ pub(super) fn standard_input() -> Result<String, String> {
     Ok(text)
 }
 
-/// Opens a source that can be read several times.
-fn opened(path: Option<&Path>) -> Result<Box<dyn Source>, String> {
-    let source = match path {
-        Some(path) if path != Path::new("-") => File::open(path).and_then(repeatable),
-        _ => {
-            if io::stdin().is_terminal() {
-                super::remark("reading what you type; Ctrl-D on a line of its own ends it, Ctrl-C gives up");
-            }
-            io::stdin().as_fd().try_clone_to_owned().and_then(|stdin| repeatable(File::from(stdin)))
-        }
-    };
-    source.map_err(|error| format!("{}: {error}", name(path)))
+/// Opens this file, or standard input for `-` or `None`.
+fn opened(path: Option<&Path>) -> io::Result<File> {
+    if let Some(path) = path.filter(|path| *path != Path::new("-")) {
+        return File::open(path);
+    }
+    if io::stdin().is_terminal() {
+        super::remark("reading what you type; Ctrl-D on a line of its own ends it, Ctrl-C gives up");
+    }
+    io::stdin().as_fd().try_clone_to_owned().map(File::from)
 }
 
 /// Returns a file as it is. Copies the contents of a pipe or a terminal.
-fn repeatable(mut file: File) -> io::Result<Box<dyn Source>> {
+fn repeatable(mut file: File, spool_dir: &SpoolDir) -> io::Result<Box<dyn Source>> {
     if file.metadata()?.is_file() {
         return Ok(Box::new(file));
     }
-    let mut aside = SpooledTempFile::new(MEMORY_BYTES_MAX);
+    let mut aside = spool_dir.spool();
     io::copy(&mut file, &mut aside)?;
     aside.rewind()?;
     Ok(Box::new(aside))
@@ -197,7 +221,8 @@ mod tests {
     use super::*;
 
     fn input(bytes: &[u8]) -> Input {
-        Input::of(Box::new(Cursor::new(bytes.to_vec()))).unwrap()
+        Input::of(Box::new(io::Cursor::new(bytes.to_vec())), &SpoolDir::choose(&Config::for_test(".")))
+            .unwrap()
     }
 
     fn lines(bytes: &[u8]) -> Vec<(u64, String)> {

@@ -18,6 +18,7 @@ mod reference;
 mod rescue;
 mod responses;
 mod show;
+mod spool;
 #[cfg(test)]
 mod testing;
 

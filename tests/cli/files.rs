@@ -6,25 +6,26 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use support::process::Process;
-use support::skip::has;
+use support::faults::under_mounts;
+use support::process::{Process, program};
+use support::skip::{has, skip};
 use support::{small_node, test_dir};
 
 use crate::run::{asking, fails, fed, given, json_of, succeeds, text};
 
 /// A server, and a folder for files.
-struct Desk {
+pub(crate) struct Desk {
     server: Process,
     dir: tempfile::TempDir,
 }
 
 impl Desk {
-    fn new() -> Desk {
+    pub(crate) fn new() -> Desk {
         let dir = test_dir();
         Desk { server: small_node(&dir).start().unwrap(), dir }
     }
 
-    fn run(&self, arguments: &[&str]) -> Command {
+    pub(crate) fn run(&self, arguments: &[&str]) -> Command {
         asking(&self.server, arguments)
     }
 
@@ -36,11 +37,11 @@ impl Desk {
 
     /// Runs a command that must be rejected, and returns its error line.
     #[track_caller]
-    fn rejects(&self, arguments: &[&str], input: impl AsRef<[u8]>) -> String {
+    pub(crate) fn rejects(&self, arguments: &[&str], input: impl AsRef<[u8]>) -> String {
         fails(self.run(arguments).arg(self.file(input)), 1)
     }
 
-    fn log(&self, id: &str) -> Vec<Value> {
+    pub(crate) fn log(&self, id: &str) -> Vec<Value> {
         succeeds(&mut self.run(&["events", id, "--json"])).lines().map(json_of).collect()
     }
 
@@ -567,4 +568,56 @@ fn only_their_owner_can_read_messages() {
         let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode, expected, "{}", path.display());
     }
+}
+
+#[test]
+fn a_line_that_no_server_accepts_is_rejected_before_it_is_read_whole() {
+    let desk = Desk::new();
+    let path = desk.file("{\"conversation\": {\"id\": \"a\"}}\n");
+    // The rest of the file is a hole, which takes no space on the disk.
+    fs::File::options().write(true).open(&path).unwrap().set_len(100 << 30).unwrap();
+    let said = fails(desk.run(&["import"]).arg(&path), 1);
+    assert!(
+        said.contains("line 2: it is larger than 65 MiB") && said.contains("Nothing was imported"),
+        "{said}"
+    );
+    assert!(fails(desk.run(&["append", "a", "--file"]).arg(&path), 1).contains("larger than 65 MiB"));
+}
+
+#[test]
+fn a_long_text_in_utf_16_keeps_the_characters_that_take_two_units() {
+    let desk = Desk::new();
+    let long = "a🦙".repeat(40_000);
+    let line = json!({"role": "user", "content": long, "token_count": 1}).to_string();
+    fed(desk.run(&["append", "a", "--create", "--ndjson"]), utf16(&line));
+    assert!(desk.texts("a") == [long]);
+}
+
+#[test]
+fn a_large_pipe_needs_no_tmp_and_leaves_no_file() {
+    let desk = Desk::new();
+    let input =
+        format!("{{\"conversation\": {{\"id\": \"a\"}}}}\n{}\n{}\n", " ".repeat(9 << 20), event("Hi"));
+    let mut import = desk.run(&["import"]);
+    import.env("TMPDIR", "/missing");
+    assert!(
+        text(&given(import, input.as_bytes()).stderr).contains("cannot write a temporary file in /missing")
+    );
+
+    // As in the container image, only the data directory is writable.
+    let data = test_dir();
+    let with_read_only_tmp = |command: &[&str]| {
+        let words = under_mounts("mount -t tmpfs -o ro none /tmp");
+        let mut unshare = program(&words[0]);
+        unshare.args(&words[1..]).args(command);
+        unshare.env_remove("TMPDIR").env("FASTPACA_DATA_DIR", data.path());
+        unshare
+    };
+    let binary = env!("CARGO_BIN_EXE_fastpaca");
+    if !with_read_only_tmp(&[binary, "--version"]).output().is_ok_and(|output| output.status.success()) {
+        return skip("Allow mount namespaces, and build outside /tmp.");
+    }
+    fed(with_read_only_tmp(&[binary, "import", "--url", &desk.server.url("")]), input);
+    assert_eq!(desk.texts("a"), ["Hi"]);
+    assert_eq!(fs::read_dir(data.path()).unwrap().count(), 0);
 }

@@ -5,6 +5,7 @@
 mod backup;
 mod commands;
 mod copies;
+mod dates;
 mod disks;
 mod files;
 mod health;

@@ -68,7 +68,7 @@ pub(crate) struct AppendArgs {
 
 pub(crate) async fn run(args: &AppendArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    Ok(if args.ndjson { many(args, &client).await? } else { one(args, &client).await? })
+    Ok(if args.ndjson { many(args, &client, config).await? } else { one(args, &client).await? })
 }
 
 async fn create(args: &AppendArgs, client: &Client) -> Result<(), String> {
@@ -161,8 +161,8 @@ fn check_is_one_message(args: &AppendArgs, content: &str) -> Result<(), String> 
     }
 }
 
-async fn many(args: &AppendArgs, client: &Client) -> Result<String, String> {
-    let mut input = Input::open(args.file.as_deref())?;
+async fn many(args: &AppendArgs, client: &Client, config: &Config) -> Result<String, String> {
+    let mut input = Input::open(args.file.as_deref(), config)?;
     let last = match check(&mut input, args.from_line) {
         Ok(last) => last,
         Err(error) => return Err(explained(error, &mut input)),

@@ -146,7 +146,7 @@ impl<'a> Run<'a> {
     }
 
     /// Whether the server knows the batch from run number `repetition`. Nothing is appended.
-    async fn has_sent(&self, batch: &Batch, repetition: u64) -> Result<bool, String> {
+    pub(crate) async fn has_sent(&self, batch: &Batch, repetition: u64) -> Result<bool, String> {
         match self.post(batch, repetition, &format!(r#","if_version":{NO_VERSION}"#)).await {
             Ok(_) => Ok(true),
             Err(ClientError::Rejected { current_version: Some(_), .. }) => Ok(false),

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use tempfile::SpooledTempFile;
 
 use super::edits::Edits;
 use super::events::{NDJSON, RANGE_PATIENCE};
@@ -24,13 +23,12 @@ use crate::cli::listing::{Amount, Listing, warn_if_empty};
 use crate::cli::missing::Missing;
 use crate::cli::rescue::Rescue;
 use crate::cli::responses::{Conversation, Described, parse};
+use crate::cli::spool::SpoolDir;
 use crate::cli::{Failed, progress, show};
 use crate::config::Config;
 use crate::files;
 use crate::formats::json::get_field;
 
-/// A longer conversation waits in a temporary file until it is whole.
-const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// The header that says at which version the exported conversation began.
 const FIRST_VERSION: &str = "fastpaca-first-version";
 
@@ -74,6 +72,7 @@ pub(crate) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Fa
         is_single: args.ids.len() == 1,
         is_compact: args.compact,
         missing: Missing::default(),
+        spool_dir: SpoolDir::choose(config),
     };
     if is_listed {
         let mut pages = listing();
@@ -111,15 +110,17 @@ struct Export<'a> {
     is_single: bool,
     is_compact: bool,
     missing: Missing,
+    /// Where a long conversation waits until it is whole.
+    spool_dir: SpoolDir,
 }
 
 impl Export<'_> {
     async fn add(&mut self, described: &Described) -> Result<(), String> {
-        let mut held = SpooledTempFile::new(MEMORY_BYTES_MAX);
+        let mut held = self.spool_dir.spool();
         let temporary = |error: io::Error| format!("a temporary file: {error}");
         let mut write = |line: &[u8]| match self.is_single {
             true => self.out.write(line),
-            false => held.write_all(line).map_err(temporary),
+            false => held.write_all(line).map_err(|error| error.to_string()),
         };
         if let Err(stopped) = one(self.rescue, described, self.is_compact, &mut write, &self.bar).await {
             return self.leave_out(&described.conversation.id, stopped).await;

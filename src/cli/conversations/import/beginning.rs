@@ -6,9 +6,9 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::dates;
 use super::destination::{Existing, Options};
 use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
-use crate::formats::date::date;
 use crate::formats::json::fields_of;
 
 /// The settings of a new conversation, unless the file or the options have others. The packages choose this
@@ -68,6 +68,9 @@ impl<'a> ConversationFields<'a> {
         }
         let fields: ConversationFields =
             serde_json::from_str(described).map_err(|error| error.to_string())?;
+        for date in [fields.created_at, fields.updated_at].into_iter().flatten() {
+            dates::read(date.get())?;
+        }
         if let Some(edit) = fields.edits.iter().flatten().find(|edit| !fits(edit)) {
             return Err(format!(
                 "the edit after event {} is about other events than those before it",
@@ -89,7 +92,7 @@ impl<'a> ConversationFields<'a> {
     }
 
     pub(super) fn updated(&self) -> Option<Timestamp> {
-        date(self.updated_at?.get())
+        dates::read(self.updated_at?.get()).ok()?
     }
 
     pub(super) fn is_deleted(&self) -> bool {
@@ -159,7 +162,7 @@ fn fits(edit: &Edit) -> bool {
     edit.kind == Kind::Settings || (1..=edit.to_seq).contains(&edit.from_seq) && edit.to_seq <= edit.after_seq
 }
 
-/// A date as JSON, in the form in which the server writes it. Other products also write seconds since 1970.
+/// A date as JSON, in the form in which the server writes it.
 pub(super) fn written(value: Option<&RawValue>) -> Option<String> {
-    Some(format!(r#""{:.3}""#, date(value?.get())?))
+    Some(format!(r#""{:.3}""#, dates::read(value?.get()).ok()??))
 }

@@ -1,12 +1,58 @@
 //! The line of an event in an export: what it becomes in the new log, and how it is recognised there.
 
+use std::borrow::Cow;
+
+use jiff::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::dates;
 use super::products::without_directives;
 use crate::conversation::ToolRef;
 use crate::formats::date::date;
 use crate::formats::intake::{Digests, Message, Part};
-use crate::formats::json::{get_field, items, string};
+use crate::formats::json::{fields_of, get_field, items, string};
+
+/// The fields that may have the date of an event, the best first.
+const DATE_FIELDS: [&str; 2] = ["created_at", "inserted_at"];
+
+/// Returns an event with its date in a spelling that the server reads. Fails if the date is unreadable.
+pub(super) fn with_readable_date(event: &str) -> Result<Cow<'_, str>, String> {
+    let Some(given) = date_field(event) else { return Ok(event.into()) };
+    match dates::normalised(given) {
+        Ok(normalised) if normalised == given => Ok(event.into()),
+        // The server stores any value under this name, and an export must import unchanged.
+        _ if is_exported(event) => Ok(event.into()),
+        normalised => {
+            Ok(format!(r#"{{{},"created_at":{}}}"#, fields_without_date(event), normalised?).into())
+        }
+    }
+}
+
+/// Whether `fastpaca export` wrote this line.
+fn is_exported(event: &str) -> bool {
+    ["seq", "parts", "token_count", "inserted_at"].iter().all(|name| get_field(event, name).is_some())
+}
+
+fn fields_without_date(object: &str) -> String {
+    let others = fields_of(object).filter(|field| field.name != "created_at");
+    Vec::from_iter(others.map(|field| field.text)).join(",")
+}
+
+/// Returns an event without `created_at`, whatever its value. Imports up to release 0.7.0 stored an unknown
+/// spelling as an ordinary field, which for an item of OpenAI Responses is in its only part.
+fn without_date(event: &str) -> String {
+    let undated = |object| format!("{{{}}}", fields_without_date(object));
+    match item_of(event) {
+        Some(item) => undated(event).replacen(item, &undated(item), 1),
+        None => undated(event),
+    }
+}
+
+/// The only part of a logged item of OpenAI Responses.
+fn item_of(event: &str) -> Option<&str> {
+    get_field(event, "sent_as").filter(|sent_as| *sent_as == r#""item""#)?;
+    items(get_field(event, "parts")?).next()
+}
 
 /// Adds the time at which an event was stored as its own date, unless it has one.
 pub(super) fn dated(event: String) -> String {
@@ -19,8 +65,7 @@ pub(super) fn dated(event: String) -> String {
 
 /// The ID of a message. The log has that of a Responses item in its only part.
 pub(super) fn id_of(event: &str) -> Option<String> {
-    let is_item = || get_field(event, "sent_as") == Some(r#""item""#);
-    let in_item = || get_field(items(get_field(event, "parts").filter(|_| is_item())?).next()?, "id");
+    let in_item = || get_field(item_of(event)?, "id");
     string(get_field(event, "id").or_else(in_item)?).filter(|id| !id.is_empty()).map(String::from)
 }
 
@@ -56,24 +101,47 @@ pub(super) fn is_result(event: &str) -> bool {
     Message::read(event.trim_ascii(), None).is_ok_and(|mut message| message.parts.iter_mut().any(is_result))
 }
 
-/// Whether an event of the log equals this one. Fields that the server adds are ignored, and so are dates:
-/// those of the log may come from an earlier import. If one of them was redacted, only their roles and first
-/// dates are left to compare.
-pub(super) fn is_logged_as(event: &str, logged: &[u8]) -> bool {
-    let Ok(logged) = std::str::from_utf8(logged) else { return false };
+/// How an event of a file compares with one of the log.
+pub(super) enum Comparison {
+    Equal,
+    Different,
+    /// One of them was redacted, and their dates differ. But a redaction drops an [unread](has_unread_date)
+    /// date, so they may be the same message.
+    OtherDate,
+}
+
+/// Compares an event with one of the log. Fields that the server adds are ignored, and so are dates: those of
+/// the log may come from an earlier import. If one of them was redacted, only their roles and first dates are
+/// left to compare.
+pub(super) fn compared_with(event: &str, logged: &str) -> Comparison {
     let is_redacted = [event, logged].iter().any(|line| get_field(line, "erased") == Some("true"));
-    let first_date =
-        |line| ["created_at", "inserted_at"].iter().find_map(|name| date(get_field(line, name)?));
-    if is_redacted && first_date(event).is_some_and(|at| Some(at) != first_date(logged)) {
-        return false;
-    }
-    let (Ok(mut event), Ok(logged)) = (Message::read(event.trim_ascii(), None), Message::read(logged, None))
-    else {
-        return false;
+    let has_other_date = is_redacted && first_date(event).is_some_and(|at| Some(at) != first_date(logged));
+    let (event, logged) = (without_date(event.trim_ascii()), without_date(logged));
+    let (Ok(mut event), Ok(logged)) = (Message::read(&event, None), Message::read(&logged, None)) else {
+        return Comparison::Different;
     };
-    if is_redacted {
-        return event.role == logged.role;
-    }
     event.token_count = event.token_count.or(logged.token_count);
-    Digests::of(&[event.undated()]).whole == Digests::of(&[logged.undated()]).whole
+    let is_alike = if is_redacted {
+        event.role == logged.role
+    } else {
+        Digests::of(&[event]).whole == Digests::of(&[logged]).whole
+    };
+    match (is_alike, has_other_date) {
+        (false, _) => Comparison::Different,
+        (true, true) => Comparison::OtherDate,
+        (true, false) => Comparison::Equal,
+    }
+}
+
+fn first_date(event: &str) -> Option<Timestamp> {
+    DATE_FIELDS.iter().find_map(|name| dates::read(get_field(event, name)?).ok()?)
+}
+
+/// Whether an event has a date that the server cannot read. Imports up to release 0.7.0 stored it unchanged.
+pub(super) fn has_unread_date(event: &str) -> bool {
+    date_field(event).is_some_and(|given| given != "null" && date(given).is_none())
+}
+
+fn date_field(event: &str) -> Option<&str> {
+    DATE_FIELDS.iter().find_map(|name| get_field(event, name))
 }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::beginning::{Beginning, ConversationFields};
 use super::destination::{Destination, Options};
-use super::event::text_digest_of;
+use super::event::{text_digest_of, with_readable_date};
 use super::load::Load;
 use super::log::Begun;
 use super::parents::{self, Child};
@@ -101,6 +101,7 @@ fn check(input: &mut Input, options: &Options) -> Result<Checked, String> {
             is_whole.push(false);
         } else {
             recognise::check_event(&line.text).map_err(at)?;
+            with_readable_date(&line.text).map_err(at)?;
             is_whole.push(true);
         }
         before = input.position();

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::beginning::{ConversationFields, written};
 use super::copies::CopiedLines;
 use super::destination::Destination;
-use super::event::{dated, is_logged_as, is_result};
+use super::event::{Comparison, compared_with, dated, has_unread_date, is_result, with_readable_date};
 use super::lines::EventLines;
 use super::repeat::Target;
 use super::report::{Imported, Stopped};
@@ -147,6 +147,7 @@ impl<'a> Begun<'a> {
         run.done = Appended { events: known, known };
         run.keeps_ids = self.edits.has_ids;
         run.is_copy = true;
+        let keeps_spelling = known == 0 && self.last_seq > 0 && was_sent_unconverted(&run, lines).await?;
         let mut batches = Batches::after(known);
         let mut copied = CopiedLines::of(edits);
         for _ in 0..known {
@@ -189,6 +190,7 @@ impl<'a> Begun<'a> {
             copied.pass(&text);
             last_seq += 1;
             target.version += 1;
+            let text = if keeps_spelling { text } else { with_readable_date(&text)?.into_owned() };
             let event = Line { number, text: dated(text) };
             send(&mut run, batches.add(&event)).await?;
             bar.set_position(lines.input.read_bytes());
@@ -265,14 +267,23 @@ impl<'a> Begun<'a> {
         let mut compared = 0;
         let mut equal = 0;
         let mut first_different = None;
+        let mut with_other_dates = Vec::new();
+        let mut has_unread_dates = false;
         while let Some(event) = lines.next().map_err(FailedAt::Here)? {
             let Some(logged) = log.next(RANGE_PATIENCE).await.map_err(FailedAt::Node)? else { break };
             compared += 1;
-            if is_logged_as(&event.text, &logged) {
-                equal += 1;
-            } else {
-                first_different.get_or_insert((event.number, compared));
+            let logged = String::from_utf8_lossy(&logged);
+            has_unread_dates |= has_unread_date(&event.text) || has_unread_date(&logged);
+            match compared_with(&event.text, &logged) {
+                Comparison::Equal => equal += 1,
+                Comparison::Different => _ = first_different.get_or_insert((event.number, compared)),
+                Comparison::OtherDate => with_other_dates.push((event.number, compared)),
             }
+        }
+        if has_unread_dates {
+            equal += with_other_dates.len() as u64;
+        } else {
+            first_different = with_other_dates.into_iter().chain(first_different).min();
         }
         match first_different {
             None => Ok(equal),
@@ -282,6 +293,27 @@ impl<'a> Begun<'a> {
             ))),
             Some(_) => Ok(0),
         }
+    }
+}
+
+/// Whether a release up to 0.7.0 has appended these lines, without converting their dates. After other
+/// events, only the keys of their batches prevent duplicates, so the lines must keep their spelling.
+async fn was_sent_unconverted(run: &Run<'_>, lines: &mut EventLines<'_>) -> Result<bool, Stopped> {
+    let first = lines.input.position();
+    let mut batches = Batches::after(0);
+    let mut needs_conversion = false;
+    let batch = loop {
+        let Some(Line { number, text }) = lines.next()? else { break batches.end() };
+        let full = batches.add(&Line { number, text: dated(text.clone()) });
+        if needs_conversion && full.is_some() {
+            break full;
+        }
+        needs_conversion |= with_readable_date(&text)? != text;
+    };
+    lines.input.go_to(first)?;
+    match batch {
+        Some(batch) if needs_conversion => run.has_sent(&batch, 0).await.map_err(Stopped::Unfit),
+        _ => Ok(false),
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod beginning;
 mod copies;
+mod dates;
 mod destination;
 pub(super) mod event;
 mod lines;
@@ -53,7 +54,7 @@ pub(crate) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Fa
         products::import(destination, Archive::folder(folder)?).await?
     } else {
         let name = input::name(path);
-        let mut input = Input::open(path)?;
+        let mut input = Input::open(path, config)?;
         match input.beginning()? {
             zip if zip.starts_with("PK\u{3}\u{4}") || zip.starts_with("PK\u{5}\u{6}") => {
                 products::import(destination, Archive::zip(name, input)?).await?

@@ -74,7 +74,7 @@ pub(super) fn read(chat: Json<'_>, library: &Library, left_out: &mut LeftOut) ->
 
     let ends_message = |at: usize| is_last[at] || steps[at].stands_alone();
     let node = |(at, step): (usize, &Step<'_>)| {
-        let created_at = step.message.get("create_time").date();
+        let created_at = step.message.get("create_time").date()?;
         let mut message = None;
         if ends_message(at) {
             let ancestors = || std::iter::successors(parents[at], |at| parents[*at]).take(steps.len());
@@ -91,14 +91,14 @@ pub(super) fn read(chat: Json<'_>, library: &Library, left_out: &mut LeftOut) ->
             )
             .or_else(|| (is_version && !step.is_user).then(|| Message::stopped(created_at)));
         }
-        Node { id: step.id.clone(), parent: step.parent.clone(), message }
+        Ok(Node { id: step.id.clone(), parent: step.parent.clone(), message })
     };
     let mut read = Chat {
         id: chat.get("conversation_id").text().or_else(|| chat.get("id").text()),
         title: chat.get("title").text(),
-        created_at: chat.get("create_time").date(),
-        updated_at: chat.get("update_time").date(),
-        nodes: steps.iter().enumerate().map(node).collect(),
+        created_at: chat.get("create_time").date()?,
+        updated_at: chat.get("update_time").date()?,
+        nodes: steps.iter().enumerate().map(node).collect::<Result<_, String>>()?,
         leaf: chat.get("current_node").text(),
         is_archived: chat.get("is_archived").is_true(),
         is_pinned: chat.get("is_starred").is_true() || !chat.get("pinned_time").is_missing(),
@@ -366,7 +366,7 @@ impl Library {
                     .by_chat
                     .entry(chat)
                     .or_default()
-                    .insert(message.clone(), file.get("created_at").date());
+                    .insert(message.clone(), file.get("created_at").date().unwrap_or_default());
             }
             library.by_message.entry(message).or_default().push(Attachment {
                 name: file.get("file_name").text(),

@@ -31,7 +31,7 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
             Json("") => nodes.last().map(|previous| previous.id.clone()),
             parent => parent.text(),
         };
-        let at = message.get("created_at").date();
+        let at = message.get("created_at").date()?;
         if at >= newest.0 {
             newest = (at, Some(own_id.clone()));
         }
@@ -41,8 +41,8 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
     Ok(Chat {
         id,
         title: chat.get("name").text(),
-        created_at: chat.get("created_at").date(),
-        updated_at: chat.get("updated_at").date(),
+        created_at: chat.get("created_at").date()?,
+        updated_at: chat.get("updated_at").date()?,
         leaf: chat.get("current_leaf_message_uuid").text().or(newest.1.filter(|_| has_branches(&nodes))),
         nodes,
         is_pinned: chat.get("is_starred").is_true(),

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use jiff::Timestamp;
 
-use crate::formats::date::date;
+use crate::cli::conversations::import::dates;
 use crate::formats::json::{fields_of, items, string};
 
 /// The text of a value. Empty if there is none.
@@ -38,9 +38,9 @@ impl<'a> Json<'a> {
         self.0.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or_default()
     }
 
-    /// Converters also write the number of seconds as a string.
-    pub(super) fn date(self) -> Option<Timestamp> {
-        date(self.0).or_else(|| date(self.word()))
+    /// Reads a date, which may be missing. Any other value is an error, or the date would become today's.
+    pub(super) fn date(self) -> Result<Option<Timestamp>, String> {
+        dates::read(self.0)
     }
 
     pub(super) fn is_true(self) -> bool {

@@ -16,10 +16,10 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
     }
     let tree = chat.get("messagesTree");
     let mut nodes = Vec::new();
-    let mut updated_at = None;
+    let mut dates = Vec::new();
     flatten(if tree.is_array() { tree } else { chat.get("messages") }, |position, message| {
         // An edit in place changes no other date.
-        updated_at = updated_at.max(message.get("updatedAt").date()).max(message.get("createdAt").date());
+        dates.extend([message.get("updatedAt").date(), message.get("createdAt").date()]);
         nodes.push((position, node(message, left_out)));
     });
     nodes.sort_by_key(|(position, _)| *position);
@@ -31,7 +31,7 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
         id: chat.get("conversationId").text(),
         title: chat.get("title").text(),
         nodes: nodes.into_iter().map(|(_, node)| node).collect::<Result<_, _>>()?,
-        updated_at,
+        updated_at: dates.into_iter().try_fold(None, |newest, date| date.map(|date| date.max(newest)))?,
         is_archived: field("isArchived").is_true(),
         is_pinned: field("pinned").is_true(),
         tags: field("tags").items().filter_map(Json::text).collect(),
@@ -119,7 +119,7 @@ fn node(message: Json<'_>, left_out: &mut LeftOut) -> Result<Node<Message>, Stri
         parts.extend(attachment.get("filename").text().map(|_| file(attachment)));
     }
     let parent = message.get("parentMessageId").text();
-    let at = message.get("createdAt").date();
+    let at = message.get("createdAt").date()?;
     Ok(Node { id, parent, message: Message::new(is_user, parts, at, message.get("model")) })
 }
 

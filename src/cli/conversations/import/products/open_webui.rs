@@ -7,6 +7,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde_json::Value;
 
+use jiff::Timestamp;
+
 use super::json::Json;
 use super::message::{
     Attachment, CITED_PASSAGES, Content, ERRORS, LABELS, Message, Part, RATINGS, RESULTS_WITHOUT_CALL,
@@ -35,7 +37,11 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
         let named = message.get("parentId").text();
         let is_known = named.as_deref().is_some_and(|parent| ids.contains(parent));
         let parent = listed_by.remove(&*id).filter(|_| !is_known).or(named);
-        nodes.push(Node { id: id.into_owned(), parent, message: read_message(message, left_out) });
+        nodes.push(Node {
+            id: id.into_owned(),
+            parent,
+            message: read_message(message, message.get("timestamp").date()?, left_out),
+        });
     }
     // Programs that use its API may write only the list of the open branch.
     if nodes.is_empty() {
@@ -45,7 +51,7 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
             nodes.push(Node {
                 id: own_id.ok_or("it has no `id`")?,
                 parent,
-                message: read_message(message, left_out),
+                message: read_message(message, message.get("timestamp").date()?, left_out),
             });
         }
     }
@@ -57,8 +63,8 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
         id,
         title: record.get("title").text().or_else(|| chat.get("title").text()),
         owner: record.get("user_id").text(),
-        created_at: record.get("created_at").date().or_else(|| chat.get("timestamp").date()),
-        updated_at: record.get("updated_at").date(),
+        created_at: record.get("created_at").date()?.or(chat.get("timestamp").date()?),
+        updated_at: record.get("updated_at").date()?,
         nodes,
         leaf: history.get("currentId").text(),
         is_archived: record.get("archived").is_true(),
@@ -88,7 +94,7 @@ fn count_unplaced(chat: Json<'_>, nodes: &[Node<Message>], left_out: &mut LeftOu
     }
 }
 
-fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
+fn read_message(message: Json<'_>, at: Option<Timestamp>, left_out: &mut LeftOut) -> Option<Message> {
     let role = message.get("role").word();
     let content = message.get("content");
     if !matches!(role, "user" | "assistant") {
@@ -123,7 +129,7 @@ fn read_message(message: Json<'_>, left_out: &mut LeftOut) -> Option<Message> {
         source.get("document").items().for_each(|_| left_out.add(CITED_PASSAGES));
     }
     count_extras(message, left_out);
-    Message::new(role == "user", parts, message.get("timestamp").date(), message.get("model"))
+    Message::new(role == "user", parts, at, message.get("model"))
 }
 
 /// Counts what Open WebUI keeps alongside a message, and what has no part here.

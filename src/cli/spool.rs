@@ -1,0 +1,63 @@
+//! Holds data that a command reads again: in memory, or in a temporary file if it is large.
+//!
+//! The data is users' text. The file has no name, so it disappears with the command, even if that is killed.
+
+use std::env;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::PathBuf;
+
+use tempfile::SpooledTempFile;
+
+use crate::config::Config;
+
+/// Most bytes that are kept in memory.
+const MEMORY_BYTES_MAX: usize = 8 << 20;
+
+/// Where temporary files go.
+pub(super) struct SpoolDir(PathBuf);
+
+impl SpoolDir {
+    /// Chooses `TMPDIR`, or else the system's default. If that is not writable, as in the container image,
+    /// chooses the data directory.
+    pub(super) fn choose(config: &Config) -> SpoolDir {
+        let is_usable = env::var_os("TMPDIR").is_some() || tempfile::tempfile().is_ok();
+        SpoolDir(if is_usable { env::temp_dir() } else { config.data_dir.clone() })
+    }
+
+    pub(super) fn spool(&self) -> Spool {
+        Spool { data: SpooledTempFile::new_in(MEMORY_BYTES_MAX, &self.0), dir: self.0.clone() }
+    }
+}
+
+/// Temporary data. An error in writing it names the directory.
+pub(super) struct Spool {
+    data: SpooledTempFile,
+    dir: PathBuf,
+}
+
+impl Write for Spool {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.data.write(bytes).map_err(|error| {
+            let dir = self.dir.display();
+            let why =
+                format!("cannot write a temporary file in {dir}: {error}; set TMPDIR to another directory");
+            io::Error::new(error.kind(), why)
+        })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.data.flush()
+    }
+}
+
+impl Read for Spool {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.data.read(bytes)
+    }
+}
+
+impl Seek for Spool {
+    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+        self.data.seek(position)
+    }
+}

@@ -1,0 +1,109 @@
+//! An import keeps each date, or rejects its file. It never dates a message by the time of the import.
+
+use serde_json::{Value, json};
+use support::messages::user;
+
+use crate::files::Desk;
+use crate::run::{fails, fed, given, json_of, succeeds, text};
+
+const RAILS: &str = "2024-03-01 09:00:00 UTC";
+const ISO: &str = "2024-03-01T09:00:00Z";
+
+fn ndjson(lines: &[Value]) -> String {
+    lines.iter().map(|line| line.to_string() + "\n").collect()
+}
+
+fn dated(mut message: Value, at: impl Into<Value>) -> Value {
+    message["created_at"] = at.into();
+    message
+}
+
+fn file(id: &str, messages: &[Value]) -> String {
+    ndjson(&[json!({"conversation": {"id": id}})]) + &ndjson(messages)
+}
+
+#[test]
+fn the_spellings_of_databases_and_languages_are_read() {
+    const BERLIN: &str = "2024-03-01T10:00:00+01:00";
+    const UTC: &str = "2024-03-01T09:00:00+00:00";
+    let unchanged =
+        ["2024-03-01 10:00:00+01", "2024-03-01 09:00:00.000000", ISO].map(|it| (json!(it), json!(it)));
+    let converted = [
+        (json!(RAILS), json!(UTC)),
+        (json!("2024-03-01 10:00:00 +0100"), json!(BERLIN)),
+        (json!("2024-03-01 10:00:00.000 +0100 CET"), json!(BERLIN)),
+        (json!("2024/03/01 10:00:00 +0100"), json!(BERLIN)),
+        (json!("Fri, 01 Mar 2024 09:00:00 GMT"), json!(UTC)),
+        (json!("Fri, 01 Mar 2024 10:00:00.000000000 CET +01:00"), json!(BERLIN)),
+        (json!("Fri Mar 01 2024 10:00:00 GMT+0100 (Central European Standard Time)"), json!(BERLIN)),
+        (json!("Fri Mar 01 09:00:00 2024 UTC"), json!(UTC)),
+        (json!("March 01, 2024 09:00"), json!(UTC)),
+        (json!({"$date": ISO}), json!(ISO)),
+        (json!({"$date": 1_709_283_600_000_u64}), json!(ISO)),
+        (json!({"$date": {"$numberLong": "1709283600000"}}), json!(ISO)),
+        (json!("1709283600000"), json!(1_709_283_600_000_u64)),
+        (json!(1_709_283_600_000_000_u64), json!(ISO)),
+        (json!(1_709_283_600_000_000_000_u64), json!(ISO)),
+        (json!(2_460_370.875), json!(ISO)),
+    ];
+    let desk = Desk::new();
+    for (number, (at, stored)) in unchanged.into_iter().chain(converted).enumerate() {
+        let id = format!("chat-{number}");
+        let begins = json!({"conversation": {"id": id, "created_at": at, "updated_at": at}});
+        fed(desk.run(&["import"]), ndjson(&[begins, dated(user("Hi"), at.clone())]));
+        assert_eq!(desk.log(&id)[0]["created_at"], stored, "{at}");
+        let described = json_of(&succeeds(&mut desk.run(&["get", &id, "--json"])));
+        assert_eq!([&described["created_at"], &described["updated_at"]], ["2024-03-01T09:00:00.000Z"; 2]);
+    }
+    fed(desk.run(&["import"]), file("undated", &[user("a"), dated(user("b"), ""), dated(user("c"), ())]));
+    assert_eq!(desk.log("undated").len(), 3);
+}
+
+#[test]
+fn an_ambiguous_date_is_rejected_before_anything_is_stored() {
+    let desk = Desk::new();
+    let texts =
+        ["03/01/2024 09:00:00", "03/01/24", "2024-03-01 09:00:00 CST", "2024-02-30", "0000-00-00", "2024"];
+    for at in
+        texts.map(Value::from).into_iter().chain([json!(20_240_301), json!(true), json!({"seconds": 1})])
+    {
+        let message = dated(json!({"id": "b", "role": "user", "content": "Hi"}), at.clone());
+        let child = json!({"parent": "a", "event": message});
+        for line in [message, child, json!({"conversation": {"id": "next", "updated_at": at}})] {
+            let lines = [json!({"id": "a", "role": "user", "content": "Hi"}), line];
+            let said = desk.rejects(&["import"], file("chat", &lines));
+            assert!(said.contains(&format!("line 3: the date {at} is ambiguous")), "{said}");
+        }
+    }
+    let message = json!({"uuid": "m", "sender": "human", "text": "Hi", "created_at": "03/01/2024"});
+    let of_claude = json!([{"uuid": "chat", "chat_messages": [message]}]).to_string();
+    let output = given(desk.run(&["import"]), of_claude.as_bytes());
+    assert!(!output.status.success() && text(&output.stderr).contains("is ambiguous"), "{output:?}");
+    fails(&mut desk.run(&["get", "chat"]), 1);
+}
+
+/// `append` stores lines as imports up to release 0.7.0 did: unchanged, and under the same keys.
+#[test]
+fn messages_that_were_stored_with_an_unread_date_are_not_duplicated() {
+    let desk = Desk::new();
+    let messages = |at: &str| {
+        [user("Secret"), user("Hi"), json!({"type": "reasoning", "summary": []})].map(|it| dated(it, at))
+    };
+    succeeds(&mut desk.run(&["append", "continued", "--create", "Before the import"]));
+    for id in ["imported", "continued"] {
+        fed(desk.run(&["append", id, "--create", "--ndjson"]), ndjson(&messages(RAILS)));
+    }
+    succeeds(&mut desk.run(&["erase", "imported", "--event", "1"]));
+    for (id, at, count) in [("imported", RAILS, 3), ("imported", ISO, 3), ("continued", RAILS, 4)] {
+        fed(desk.run(&["import"]), file(id, &messages(at)));
+        assert_eq!(desk.log(id).len(), count, "{id}, {at}");
+    }
+}
+
+#[test]
+fn an_export_imports_whatever_its_messages_have_as_a_date() {
+    let desk = Desk::new();
+    fed(desk.run(&["append", "a", "--create", "--ndjson"]), ndjson(&[dated(user("Hi"), "yesterday")]));
+    fed(desk.run(&["import", "--prefix", "copy-"]), succeeds(&mut desk.run(&["export", "a"])));
+    assert_eq!(desk.log("copy-a")[0]["created_at"], "yesterday");
+}
