@@ -1,7 +1,7 @@
 //! What a message keeps when it is edited in place.
 //!
-//! - It keeps its ID, date and metadata, unless the edit has its own date or metadata. A pin stays even
-//!   then, unless that metadata has `window.pinned`.
+//! - It keeps its ID, date and metadata, unless the edit has its own date or metadata. The flags
+//!   `window.pinned` and `window.timed` stay even then, unless that metadata sets them.
 //! - It keeps its role, and its tool calls and results. Arguments and results may change, but a call that
 //!   waits in a `UIMessage` and an approval may not: the tool could run again, or without approval.
 
@@ -17,6 +17,7 @@ use super::intake::Message;
 use super::json::{fields_of, get_field};
 use super::json_digest::digest;
 use super::stored::Stored;
+use super::timed::is_timed;
 
 /// Keys of a message's metadata in which the server and the adapters describe its content.
 pub const RESERVED_KEYS: [&str; 5] = ["reply", "interrupted", "langchain", "openai_agents", "pydantic_ai"];
@@ -31,7 +32,7 @@ pub fn completed<'a>(sent: &'a str, format: Option<Format>, old: &Stored<'_>) ->
     let metadata = fields_of(old.metadata).filter(|key| !RESERVED_KEYS.contains(&&*key.name));
     let metadata = metadata.map(|key| key.text).collect::<Vec<_>>().join(",");
     let metadata = match get_field(sent, "metadata").filter(|_| !is_absent("metadata")) {
-        Some(own) => with_pin(own, old.metadata),
+        Some(own) => Some(with_flags(own, old.metadata)),
         None => (!metadata.is_empty()).then(|| format!("{{{metadata}}}")),
     };
     let id = own_id(old).filter(|_| id_of(&message).is_none());
@@ -47,11 +48,16 @@ pub fn completed<'a>(sent: &'a str, format: Option<Format>, old: &Stored<'_>) ->
     format!("{{{}}}", fields.join(",")).into()
 }
 
-/// The metadata of an edit with the pin of the `old` metadata. `None` if it needs none, or has its own.
-fn with_pin(own: &str, old: &str) -> Option<String> {
-    let decides = get_field(own, "window").is_some_and(|window| get_field(window, "pinned").is_some());
-    let inherits = is_pinned(old) && own.starts_with('{') && !decides;
-    inherits.then(|| with_field(own, &["window", "pinned"], Some("true")))
+/// Returns the metadata of an edit, with each flag of the `old` metadata that the edit does not set itself.
+fn with_flags(own: &str, old: &str) -> String {
+    let is_set = |flag| get_field(own, "window").is_some_and(|window| get_field(window, flag).is_some());
+    let mut metadata = own.to_owned();
+    for (flag, was_on) in [("pinned", is_pinned(old)), ("timed", is_timed(old))] {
+        if was_on && own.starts_with('{') && !is_set(flag) {
+            metadata = with_field(&metadata, &["window", flag], Some("true"));
+        }
+    }
+    metadata
 }
 
 /// What an edit from `old` to `new` would change, although it must not.

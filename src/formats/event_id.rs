@@ -10,6 +10,7 @@ use super::json_digest::{digest, of_array, of_object, of_string};
 use super::receipt;
 use super::reply::report::is_report;
 use super::stored::{SentAs, Stored, kind};
+use super::timed;
 use fastpaca_conversation::EventId;
 
 /// Placeholders that SDKs send if they have no ID: the AI SDK without `generateMessageId`, and the OpenAI
@@ -37,11 +38,11 @@ pub(super) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
 }
 
 /// The digest of the message as one object. Where it had its parts makes no difference, and neither does what
-/// belongs to the server: its token count, its date in the usual forms, the report of its reply, and its
-/// receipt.
+/// belongs to the server: its token count, its date in the usual forms, the report of its reply, its
+/// receipt, and whether it is timed.
 fn content(stored: &Stored<'_>) -> u64 {
     let parts = of_array(stored.sent_parts().iter().map(|part| digest(part)));
-    let metadata = receipt::removed_from(stored.metadata);
+    let metadata = timed::without_flag(receipt::removed_from(stored.metadata));
     let metadata = fields_of(&metadata).filter(|field| !is_report(field));
     let metadata = of_object(metadata.map(|field| (of_string(&field.name), digest(field.value))));
     let own = [("role", of_string(&stored.role)), ("parts", parts), ("metadata", metadata)].into_iter();

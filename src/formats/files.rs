@@ -173,12 +173,17 @@ impl Slot<'_> {
         Base64::of_data_url(&head).is_some() || is_typed && !head.is_empty() && Base64::of(&head).is_some()
     }
 
+    /// The media type in its object or its `data:` URL. Empty if there is none.
+    pub(crate) fn declared_type(&self) -> &str {
+        let in_url = || self.json.strip_prefix("\"data:")?.split(';').next();
+        self.media_type.as_deref().or_else(in_url).unwrap_or_default()
+    }
+
     /// Whether it is a file of text, by its declared media type.
     pub(crate) fn is_text(&self) -> bool {
-        let in_url = self.json.strip_prefix("\"data:").and_then(|url| url.split(';').next());
+        let mime = self.declared_type();
         let base64 = self.json.split_once(',').map_or(&self.json[1..], |(_, base64)| base64);
-        let is_csv = |mime| is_csv_typed_as_excel(mime, self.name.and_then(string).as_deref(), base64);
-        self.media_type.as_deref().or(in_url).is_some_and(|mime| is_text_type(mime) || is_csv(mime))
+        is_text_type(mime) || is_csv_typed_as_excel(mime, self.name.and_then(string).as_deref(), base64)
     }
 
     pub fn decode(&self) -> File {

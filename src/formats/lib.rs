@@ -21,13 +21,14 @@
 //! `sent_as`.
 //!
 //! A [`date`] that came with a message belongs to the server, as metadata and the token count do: every
-//! format admits it, and no model is shown it. The same holds for the field `erased`.
+//! format admits it, and no model is shown the field. The same holds for the field `erased`.
 //!
 //! - [`intake`] reads a message into the stored form.
 //! - [`redacted`] makes the placeholder for a redacted message.
 //! - [`original`] gives a stored message back as it was sent.
 //! - [`reduce`] makes a stored message smaller for a window.
 //! - [`request`] makes a request to a model from a window.
+//! - [`timed`] makes the line that tells a model when a user message was sent.
 //! - [`family`] has the rules that depend on the model, whatever the format.
 //! - [`reply`] reads the chunks of a streamed reply, and assembles its messages.
 //! - [`sync`] compares a history that a caller holds with the log.
@@ -77,6 +78,7 @@ mod shape;
 pub mod steps;
 pub mod stored;
 pub mod sync;
+pub mod timed;
 pub mod tokens;
 pub mod unread;
 pub mod view;

@@ -217,7 +217,7 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
 fn text_of(seq: u64, body: &[u8], converted: &ConvertedTools) -> Option<(String, Vec<Option<ToolPart>>)> {
     let unlimited = u64::from(u32::MAX);
     let limits = SummaryInputLimits { whole: unlimited, tool: unlimited, task: 0 };
-    let mut summary_input = SummaryInput::new(limits, |_| 0, converted.clone());
+    let mut summary_input = SummaryInput::new(limits, |_| 0, converted.clone()).without_times();
     let source = Source { seq, location: Location::default(), kind: SourceKind::Message };
     summary_input.add(&source, body).ok()?;
     summary_input.retain(|label, text| {

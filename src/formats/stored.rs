@@ -7,6 +7,7 @@ use super::bare::SENT_TYPE;
 use super::date::is_date;
 use super::json::{Field, fields_of, items, string};
 use super::providers::ai_sdk::v4::ADDED_PART;
+use super::timed;
 
 /// Where a message had its parts, if the message itself does not show it. See the table in
 /// [`formats`](super).
@@ -115,6 +116,11 @@ impl<'a> Stored<'a> {
     /// Its parts, without one that the server has added for the planner.
     pub(crate) fn sent_parts(&self) -> &[&'a str] {
         if self.parts == [ADDED_PART] { &[] } else { &self.parts }
+    }
+
+    /// The line that a model reads before the message, if it is [timed](crate::timed).
+    pub(crate) fn time_line(&self) -> Option<String> {
+        timed::line(&self.role, self.metadata, || self.created_at)
     }
 
     /// The value of an extra field.

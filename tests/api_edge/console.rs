@@ -4,10 +4,12 @@ use fastpaca::config::Secret;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::messages::user;
 
 use crate::browser::Browser;
 use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
 use crate::replies::Reply;
+use crate::timed::timed;
 
 /// Text that would run as a script if the page took it for markup.
 const HOSTILE: &str = r#"</pre><img src="x" onerror="window.hacked=1"><script>window.hacked=1</script>"#;
@@ -40,6 +42,22 @@ async fn the_page_can_be_turned_off() {
     for path in ["/console", "/console/main.js"] {
         Response::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
     }
+}
+
+#[tokio::test]
+async fn a_timed_message_shows_the_line_that_its_model_reads() {
+    let Some(mut page) = Browser::open().await else { return };
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("console-timed"));
+    let dates = [json!("2027-03-26T23:59:30.5-09:30"), json!("2027-03-26 09:00:00"), json!(1_806_051_600)];
+    let events = dates.map(|date| timed(user("Hi"), date));
+    client.post(&id, json!({"create": {}, "events": events})).await.expect(201);
+    let window = client.get(&format!("{id}/window?format=openai-chat")).await.expect(200).json;
+
+    page.go(&format!("http://{}/console#/conversations/{id}", client.address)).await;
+    page.until("document.querySelectorAll('.time-line').length === 3").await;
+    let shown = "[...document.querySelectorAll('.time-line')]\
+        .map((line) => ({role: 'user', content: line.textContent + '\\nHi'}))";
+    assert_eq!(page.eval(shown).await, window["request"]["messages"]);
 }
 
 /// Fills a conversation with a summary, a message that does not fit the window, and hostile text.

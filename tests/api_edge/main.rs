@@ -6,6 +6,7 @@
 
 mod access;
 mod ai_sdk_4;
+mod async_tools;
 mod auto;
 mod browser;
 mod checkpoints;
@@ -42,9 +43,11 @@ mod search;
 mod secure;
 mod sent;
 mod shared_copies;
+mod spreadsheets;
 mod streams;
 mod summaries;
 mod sync;
+mod timed;
 mod transcript;
 mod tree;
 mod turns;

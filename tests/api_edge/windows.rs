@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use support::messages::{tool_call, tool_result};
+use support::messages::{calling, tool_call, tool_result, user};
 
 use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
 
@@ -255,4 +255,15 @@ async fn a_request_has_refusals_and_late_results_of_the_providers_tools() {
     client.post(&id, json!({"events": sent})).await.expect(201);
     sent[5] = said("assistant", json!("No."));
     assert_eq!(window(&client, &id, "?format=anthropic").await["request"]["messages"], json!(sent));
+}
+
+#[tokio::test]
+async fn a_window_without_a_format_keeps_an_interrupted_call_on_request() {
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("interrupted"));
+    let events = [user("Book it."), calling("c1", "book"), user("Wait.")];
+    client.post(&id, json!({"create": {"policy": "auto"}, "events": events})).await.expect(201);
+    for keeps in [false, true, false] {
+        let window = client.get(&format!("{id}/window?keep_interrupted={keeps}")).await.expect(200).json;
+        assert_eq!(window["messages"].as_array().unwrap().len(), 2 + usize::from(keeps), "{window}");
+    }
 }

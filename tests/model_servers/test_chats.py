@@ -104,12 +104,18 @@ class Shop:
     format: str
     streams: bool = False
     context_tokens: int = CONTEXT_TOKENS
+    time_zone: str | None = None
     extra_body: dict = field(default_factory=dict)
     calls: list[Call] = field(default_factory=list)
 
     def __post_init__(self):
         self.chat = self.fp.conversation(
-            "shop", self.format, model=MODEL, context_tokens=self.context_tokens, output_tokens=OUTPUT_TOKENS
+            "shop",
+            self.format,
+            model=MODEL,
+            context_tokens=self.context_tokens,
+            output_tokens=OUTPUT_TOKENS,
+            time_zone=self.time_zone,
         )
         # llama.cpp may close a connection after a stream without saying so.
         connection = {"api_key": self.server.key, "max_retries": 0, "default_headers": {"connection": "close"}}
@@ -202,6 +208,18 @@ def test_a_thinking_model_with_tools_runs_past_its_context(start, fp, caplog, se
     has_empty_messages = (server, format, streams) == ("litellm", "openai-responses", False)
     notes = ["An empty message is left out."] if has_empty_messages else []
     check_long_chat(Shop(fp, start(server), format, streams), caplog, notes)
+
+
+@pytest.mark.parametrize("format", FORMATS)
+@pytest.mark.parametrize("server", ["llama.cpp", "ollama"])
+def test_the_model_reads_when_each_message_was_sent(start, fp, caplog, server, format):
+    shop = Shop(fp, start(server), format, time_zone="Asia/Kolkata")
+    for turn in range(6):
+        shop.turn(turn)
+        assert len(re.findall(r"\[Sent \w+day [-\d]+ [:\d]+ \+05:30]", shop.calls[-1].request)) == turn + 1
+    assert not any(call.error for call in shop.calls)
+    assert not warnings(caplog)
+    assert "[Sent" not in json.dumps(shop.chat.messages())
 
 
 @pytest.mark.parametrize("server", ["llama.cpp"])

@@ -49,6 +49,21 @@ export function dateOf({ created_at, inserted_at }) {
   return Math.abs(own.getUTCFullYear()) <= 9_999 ? own.toISOString() : inserted_at;
 }
 
+const ISO_8601 = /^(\d{4}-\d\d-\d\d)(?:[t ](\d\d:\d\d)[:.,\d]*(?:([+-]\d\d):?(\d\d)?)?)?/i;
+/** Larger Unix times are in milliseconds. */
+const SECONDS_MAX = 1e11;
+
+/** Returns the line that a model reads before a timed user message, or `null` for any other message. */
+export function timeLine({ role, metadata, created_at }) {
+  if (metadata?.window?.timed !== true || !/^(user|human)$/i.test(role)) return null;
+  const fromUnix = (number) => new Date(number > SECONDS_MAX ? number : number * 1_000).toJSON();
+  const fields = ISO_8601.exec(typeof created_at === "number" ? fromUnix(created_at) : created_at);
+  if (fields === null) return null;
+  const [, day, clock = "00:00", hours = "+00", minutes = "00"] = fields;
+  const weekday = new Date(day).toLocaleDateString("en-GB", { weekday: "long", timeZone: "UTC" });
+  return `[Sent ${weekday} ${day} ${clock} ${hours}:${minutes}]`;
+}
+
 /** 7, or 7–12 */
 export function range(from, to) {
   return from === to ? `${count(from)}` : `${count(from)}–${count(to)}`;

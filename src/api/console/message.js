@@ -1,7 +1,7 @@
 // Shows a message of the log or of a window.
 
 import { h } from "./dom.js";
-import { count, dateOf, plural, range, time } from "./format.js";
+import { count, dateOf, plural, range, time, timeLine } from "./format.js";
 import { blocksOf, json } from "./parts.js";
 
 /** Longer texts are folded until the user unfolds them. */
@@ -50,6 +50,7 @@ export function message(event, actions = () => [], footer = null, link = null) {
   const role = isResult ? "tool" : event.role;
   const seq = range(event.seq, event.to_seq ?? event.seq);
   const date = dateOf(event);
+  const line = isResult ? null : timeLine(event);
   const tokens = plural(event.token_count, "token");
   const metadata = Object.entries(event.metadata ?? {}).filter(([key]) => !RESERVED.includes(key));
   const details = h("div", { class: "details", hidden: true });
@@ -90,6 +91,7 @@ export function message(event, actions = () => [], footer = null, link = null) {
       { class: "body" },
       h("span", { class: "chip if-rewound" }, "rewound"),
       event.metadata?.window?.pinned === true && h("span", { class: "chip" }, "pinned"),
+      line !== null && h("p", { class: "muted time-line", title: "Only the model reads this line" }, line),
       event.erased === true ? h("span", { class: "chip" }, "redacted") : blocks.map(draw),
       event.erased !== true && blocks.length === 0 && h("p", { class: "muted" }, "No content"),
       INTERRUPTIONS.has(event.metadata?.interrupted) &&

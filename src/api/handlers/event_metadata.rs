@@ -20,6 +20,7 @@ use crate::conversation::{Action, MAX_PATCHES_BYTES, Outcome, PatchEvent, Reject
 use crate::formats::edit::RESERVED_KEYS;
 use crate::formats::hints::is_pinned;
 use crate::formats::json::{fields_of, get_field};
+use crate::formats::timed::is_timed;
 use crate::shards::ReadOptions;
 
 /// The metadata of a message after a patch.
@@ -52,6 +53,12 @@ pub(crate) async fn patch(
     let is_about_pin = |window| get_field(window, "pinned").is_some() || appended.is_some_and(is_pinned);
     if keys().any(|key| key.name == "window" && is_about_pin(key.value)) {
         let message = "A message is pinned or not when it is appended. To change that, append it again";
+        return Err(ApiError::InvalidRequest(message.into()));
+    }
+    // Requests read the stored message, which a patch does not change.
+    let is_about_time = |window| get_field(window, "timed").is_some() || appended.is_some_and(is_timed);
+    if keys().any(|key| key.name == "window" && is_about_time(key.value)) {
+        let message = "A patch cannot change metadata.window.timed. Set it when you append the message";
         return Err(ApiError::InvalidRequest(message.into()));
     }
     let appended: std::collections::BTreeSet<_> =

@@ -174,6 +174,11 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
             Kind::Flag,
             "Placeholders name the recall tool, as they do if it is among posted tools.",
         )
+        .query(
+            "keep_interrupted",
+            Kind::Flag,
+            "Without `format`: keep the tool calls that a user message has interrupted. Off by default.",
+        )
         .query("format", Kind::FORMAT, "Respond with the next request to this provider's model.")
         .query("strict", Kind::Flag, "With `openai-chat`: also obey strict chat templates.")
         .query("names", Kind::Flag, "With `format`: put each speaker's `name` before the text.")
@@ -234,6 +239,8 @@ impl FromQuery for WindowRequest {
             at_version: params.number("at_version", 0..=u64::MAX)?,
             explain: params.flag("explain", false)?,
             for_request: format.is_some(),
+            keep_interrupted: params.flag("keep_interrupted", false)?,
+            for_responses: format == Some(Format::OpenaiResponses),
             reserved_tokens: params.number("reserved_tokens", 0..=u64::from(u32::MAX))?,
             // Speakers' names change the text of every message.
             preamble: params

@@ -73,8 +73,9 @@ pub(super) struct RoundPosition {
 
 pub(super) struct Editor<'a> {
     rules: &'a Rules<'a>,
-    /// For requests, calls that were interrupted stay.
     pub(super) for_request: bool,
+    /// Whether calls that were interrupted stay, as they do for requests.
+    keeps_interrupted: bool,
     /// Whether the window is for Claude, but has no format. Frameworks keep signatures in places of their
     /// own, so all reasoning then counts as signed.
     pub(super) is_stored_for_claude: bool,
@@ -110,6 +111,7 @@ impl<'a> Editor<'a> {
         Editor {
             rules,
             for_request: query.for_request,
+            keeps_interrupted: query.for_request || query.keep_interrupted,
             is_stored_for_claude: !query.for_request && query.reasoning.is_some(),
             edits: Vec::new(),
             signed: Vec::new(),
@@ -316,7 +318,7 @@ impl<'a> Editor<'a> {
             Some(false) => Reason::PartsSkipped,
             None if known.round_position.is_newest && !known.user_follows => return 0,
             None if known.round_position.is_cut_off => Reason::ResultCompacted,
-            None if self.for_request => return MADE_UP_TOKENS,
+            None if self.keeps_interrupted => return MADE_UP_TOKENS,
             None => Reason::PartsSkipped,
         };
         edited.parts[call.1 as usize] = PartEdit::Drop;

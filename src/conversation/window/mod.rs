@@ -89,6 +89,12 @@ pub struct WindowQuery {
     /// plan has a `cut`.
     #[serde(default)]
     pub for_request: bool,
+    /// Interrupted calls stay even if the window is not made into a request. The client adds their results.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_interrupted: bool,
+    /// The request is for OpenAI Responses, which reads only the first rows of a CSV in an `input_file`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub for_responses: bool,
     /// For the budget of a whole request: the tokens of its instructions and tools. `budget_tokens` is what
     /// they leave.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -239,10 +239,8 @@ impl Writer {
         let count = written.len();
         let stored_form = |(index, (role, parts)): (usize, (&str, Vec<String>))| {
             let parts = parts.join(",");
-            let fields = if index + 1 == count { own_fields(body) } else { String::new() };
-            format!(
-                r#""role":"{role}","parts":[{parts}],"metadata":{{"window":{{"fallback":true}}}}{fields}"#
-            )
+            let fields = own_fields(if index + 1 == count { Stored::read(body) } else { None });
+            format!(r#""role":"{role}","parts":[{parts}]{fields}"#)
         };
         written.into_iter().enumerate().map(stored_form).collect()
     }
@@ -368,14 +366,20 @@ fn record(label: &str, text: &str) -> String {
     record + "\n[End of the record]"
 }
 
-/// The speaker's name, and the message's ID unless a provider has issued it.
-fn own_fields(body: &str) -> String {
-    let Some(stored) = Stored::read(body) else { return String::new() };
+/// Returns the fields that follow the parts of a rewritten message. Of the `stored` message, it keeps the
+/// speaker's name, the ID unless a provider has issued it, and the date if the model reads that.
+fn own_fields(stored: Option<Stored<'_>>) -> String {
+    const UNTIMED: &str = r#"{"window":{"fallback":true}}"#;
+    const TIMED: &str = r#"{"window":{"fallback":true,"timed":true}}"#;
+    let Some(stored) = stored else { return format!(r#","metadata":{UNTIMED}"#) };
+    let date = stored.time_line().and(stored.created_at);
+    let metadata = if date.is_some() { TIMED } else { UNTIMED };
     let is_providers = |id: &str| id.starts_with("\"msg") || stored.extra_field("type").is_some();
     let id = stored.extra_field("id").filter(|id| !is_providers(id));
     let name = stored.extra_field("name").filter(|_| stored.role != "tool");
     let field = |(name, value): (&str, Option<&str>)| Some(format!(r#","{name}":{}"#, value?));
-    [("id", id), ("name", name)].into_iter().filter_map(field).collect()
+    let fields = [("metadata", Some(metadata)), ("id", id), ("name", name), ("created_at", date)];
+    fields.into_iter().filter_map(field).collect()
 }
 
 /// The input of a call as a JSON object.

@@ -1,10 +1,12 @@
 //! Computes digests of what a request appends. They tell a repeated request from a different one with the
 //! same idempotency key.
 
+use std::borrow::Cow;
+
 use sha2::{Digest, Sha256};
 
 use super::{EMPTY_METADATA, Message, NO_METADATA, NULL_METADATA};
-use crate::receipt;
+use crate::{receipt, timed};
 
 /// Digests of the messages in one request, as they were sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,6 +24,7 @@ const DELIMITER: u64 = u64::MAX;
 
 impl Digests {
     pub fn of(messages: &[Message<'_>]) -> Digests {
+        let messages = &*without_dates_of_timed(messages);
         let by_first = messages.iter().any(|message| !message.is_plain())
             && messages.iter().all(|message| message.kept_by_first.is_some());
         Digests { whole: digest(messages, true), by_first: by_first.then(|| digest(messages, false)) }
@@ -35,6 +38,17 @@ impl Message<'_> {
     }
 }
 
+/// Removes the date of each timed message, because a client that retries a request dates the message again.
+fn without_dates_of_timed<'m, 'a>(messages: &'m [Message<'a>]) -> Cow<'m, [Message<'a>]> {
+    let mut undated = Cow::Borrowed(messages);
+    for (at, message) in messages.iter().enumerate() {
+        if timed::is_timed(message.metadata) {
+            undated.to_mut()[at] = message.clone().undated();
+        }
+    }
+    undated
+}
+
 fn digest(messages: &[Message<'_>], whole: bool) -> [u8; 16] {
     let mut hash = Sha256::new();
     for message in messages {
@@ -44,7 +58,7 @@ fn digest(messages: &[Message<'_>], whole: bool) -> [u8; 16] {
         };
         let metadata = match message.metadata {
             EMPTY_METADATA | NULL_METADATA => NO_METADATA.into(),
-            given => receipt::removed_from(given),
+            given => timed::without_flag(receipt::removed_from(given)),
         };
         text(&mut hash, |piece| piece(message.role_json));
         text(&mut hash, |piece| message.write_parts(parts, piece));

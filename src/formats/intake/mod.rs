@@ -28,6 +28,7 @@ use super::others::mark_references;
 use super::providers::ai_sdk::v4::{ADDED_PART, Outside};
 use super::shape::{self, Shape};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
+use super::timed;
 use super::tokens::BilledInput;
 use fastpaca_conversation::{EventId, Hints, PartFacts, PartKind, Speaker};
 
@@ -209,6 +210,12 @@ impl<'a> Message<'a> {
     /// The texts in extra fields that a model is shown.
     pub fn extra_text(&self) -> impl Iterator<Item = Cow<'a, str>> {
         crate::stored::extra_text(self.extra_fields.iter().copied(), self.sent_as)
+    }
+
+    /// The line that a model reads before the message, if it is [timed](crate::timed).
+    pub(crate) fn time_line(&self) -> Option<String> {
+        let created_at = || self.extra_fields.iter().find_map(|field| json::get_field(field, "created_at"));
+        timed::line(&self.role, self.metadata, created_at)
     }
 
     /// What a message of AI SDK 4 has outside its parts.

@@ -2,12 +2,13 @@
 //!
 //! - [`without_media`] replaces inline images and files with placeholders.
 //! - [`with_shortened`] cuts the middle out of tool results, arguments and texts.
-//! - [`without_outside`] removes the files and calls of AI SDK 4 that are [`Unplanned`].
+//! - [`without_unplanned`] removes the files and calls that are [`Unplanned`].
 //! - [`without_reasoning`] removes what a model would not read again. Only this changes the number of parts.
 //!
 //! The result is again a stored message, in the shape of the same provider. Everything else in it stays byte
 //! for byte.
 
+mod csv;
 mod media;
 mod reasoning;
 mod results;
@@ -24,8 +25,7 @@ pub(crate) use self::reasoning::{
 pub use self::reasoning::{without_reasoning, without_think_block};
 pub use self::results::with_shortened;
 pub(super) use self::results::{OMITTED, ends, output_of, unwrapped};
-pub use self::unplanned::{Removals, Unplanned, without_outside};
-pub use crate::providers::ai_sdk::v4::may_have_outside;
+pub use self::unplanned::{Removals, Unplanned, without_unplanned};
 
 /// Values that are nested deeper are left alone. Each level scans its content again.
 const DEPTH_MAX: usize = 16;

@@ -1,11 +1,13 @@
-//! Finds the files and calls that a message of AI SDK 4 has [outside its parts](Outside), if the plan of the
-//! window does not cover them.
+//! Finds content that a request would have, although the plan of the window does not cover it:
 //!
-//! Releases up to 0.5.0 did not count that content, and a client's `token_count` may omit it too. The planner
-//! cannot shorten it, and a policy's rules do not reach it.
+//! - The files and calls that a message of AI SDK 4 has [outside its parts](Outside). Releases up to 0.5.0
+//!   did not count them, and a client's `token_count` may omit them too. The planner cannot shorten them, and
+//!   a policy's rules do not reach them.
+//! - [CSV files](csv) that were counted only in part.
 
-use super::Patch;
-use crate::providers::ai_sdk::v4::{Outside, WITHHELD};
+use super::media::part_without_media;
+use super::{Patch, csv};
+use crate::providers::ai_sdk::v4::{Outside, WITHHELD, may_have_outside};
 use crate::stored::Stored;
 use crate::tokens::Estimator;
 
@@ -30,27 +32,48 @@ pub struct Unplanned {
 }
 
 impl Unplanned {
+    /// Whether a stored message may have such content. Much cheaper than [`Unplanned::of`].
+    pub fn is_possible(body: &[u8], planned_tokens: u32) -> bool {
+        may_have_outside(body) || csv::may_be_undercounted(body, planned_tokens)
+    }
+
     /// `None` if a stored message has no such content.
-    pub fn of(body: &str, planned_tokens: u32, removals: Removals) -> Option<Unplanned> {
-        let is_files = matches!(Outside::of_stored(&Stored::read(body)?)?, Outside::Attachments(_));
+    pub fn of(body: &str, planned_tokens: u32, removals: Removals, for_responses: bool) -> Option<Unplanned> {
+        let stored = Stored::read(body)?;
+        let Some(outside) = Outside::of_stored(&stored) else {
+            let whole: u32 = csv::sent_whole(&stored, for_responses).iter().map(|(_, tokens)| tokens).sum();
+            let tokens = exceeds(whole, planned_tokens).then(|| whole - planned_tokens)?;
+            return Some(Unplanned { tokens, is_files: true, is_removed: false });
+        };
+        let is_files = matches!(outside, Outside::Attachments(_));
         let is_removed = if is_files { removals.files } else { removals.calls };
         let tokens = if is_removed { 0 } else { uncounted_tokens(body, planned_tokens)? };
         Some(Unplanned { tokens, is_files, is_removed })
     }
 }
 
-/// A stored message without the content outside its parts. The request then has a note.
-pub fn without_outside(body: &str) -> Option<String> {
-    let outside = Outside::of_stored(&Stored::read(body)?)?;
+/// Returns a stored message without its unplanned content, and the note that the window needs. For content
+/// outside the parts, the request writes the note itself.
+pub fn without_unplanned(body: &str, for_responses: bool) -> Option<(String, Option<&'static str>)> {
+    let stored = Stored::read(body)?;
     let mut patch = Patch::new(body);
-    patch.replace(outside.json(), WITHHELD.to_owned());
-    Some(patch.apply())
+    if let Some(outside) = Outside::of_stored(&stored) {
+        patch.replace(outside.json(), WITHHELD.to_owned());
+        return Some((patch.apply(), None));
+    }
+    for (part, _) in csv::sent_whole(&stored, for_responses) {
+        patch.replace(part, part_without_media(part));
+    }
+    Some((patch.apply(), Some("a CSV file is replaced with a placeholder to fit the budget")))
+}
+
+fn exceeds(tokens: u32, planned_tokens: u32) -> bool {
+    u64::from(tokens) > u64::from(planned_tokens) * (100 + TOLERANCE_PERCENT) / 100
 }
 
 /// By the first of the [`ESTIMATORS`]. `None` if any of them agrees with the plan.
 fn uncounted_tokens(body: &str, planned_tokens: u32) -> Option<u32> {
-    let exceeds =
-        |tokens: u32| u64::from(tokens) > u64::from(planned_tokens) * (100 + TOLERANCE_PERCENT) / 100;
+    let exceeds = |tokens| exceeds(tokens, planned_tokens);
     let measured = ESTIMATORS.iter().filter_map(|name| Estimator::parse(name).ok()?.measure_stored(body));
     let mut counts = measured.map(|count| count.total);
     let first = counts.next()?;

@@ -5,7 +5,7 @@
 //!   the calls.
 //! - A result that came too late becomes text and keeps its position. So adding messages does not change the
 //!   beginning of a request. The exceptions are calls that may stay open: one of Anthropic that reports more
-//!   results to come, and an asynchronous one of OpenAI.
+//!   results to come, also through the AI SDK, and an asynchronous one of OpenAI.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -140,6 +140,8 @@ pub(crate) struct Arranger<'a> {
     round: Option<Round<'a>>,
     /// Calls whose results may come in later rounds. Maps the id as sent to the id in the request.
     running: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
+    /// Calls of the AI SDK whose last result says that they are still running, by their id as sent.
+    acknowledged: BTreeMap<Cow<'a, str>, CallOutcome<'a>>,
     done: Arranged<'a>,
 }
 
@@ -155,6 +157,7 @@ impl<'a> Arranger<'a> {
             calls: Calls::new(target, spared),
             round: None,
             running: BTreeMap::new(),
+            acknowledged: BTreeMap::new(),
             done,
         }
     }
@@ -310,6 +313,7 @@ impl<'a> Arranger<'a> {
             }
             is_new_step = false;
             self.current_round();
+            self.follow_async_call(&piece, notes);
             let position = (self.done.turns.len(), kept.len());
             let Some(round) = &mut self.round else { continue };
             match &piece.block {
@@ -460,6 +464,7 @@ impl<'a> Arranger<'a> {
         piece: MessagePart<'a>,
         notes: &mut Notes<'a>,
     ) -> Vec<MessagePart<'a>> {
+        self.follow_async_call(&piece, notes);
         self.end_output(at);
         let Block::ToolResult(ToolResult { id, is_running, .. }) = &piece.block else { return Vec::new() };
         let format = self.target.format;
@@ -495,6 +500,24 @@ impl<'a> Arranger<'a> {
             }
         }
         Vec::new()
+    }
+
+    /// Prepares the round for a result of an asynchronous tool of the AI SDK. An acknowledgement records its
+    /// call. A late result makes that call wait again, so that it joins the results of the current round.
+    fn follow_async_call(&mut self, piece: &MessagePart<'a>, notes: &mut Notes<'a>) {
+        let Block::ToolResult(ToolResult { id: Some(id), is_running, .. }) = &piece.block else { return };
+        let Some(round) = self.round.as_mut().filter(|_| self.target.replays_async_tools()) else { return };
+        if let Some(call) = self.acknowledged.remove(id)
+            && round.accepts_results()
+            && !round.awaits(Some(id.clone()))
+        {
+            round.add_call(call);
+        }
+        if *is_running && let Some(call) = round.awaited(id.clone()) {
+            self.acknowledged.insert(id.clone(), CallOutcome { permitted: None, ..call.clone() });
+            // The late result may come after a boundary.
+            notes.dependencies.forbids_reuse = true;
+        }
     }
 
     /// Gives a late result the name of its tool, if its call was made in one of the last turns.

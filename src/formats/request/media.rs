@@ -10,6 +10,7 @@ use crate::Format;
 use crate::fields::{inner, literal};
 use crate::tokens::base64::Base64;
 
+pub(crate) const CSV: &str = "text/csv";
 pub(crate) const EXCEL: &str = "application/vnd.ms-excel";
 
 /// File extensions with their media types. Where several have the same type, the first is Bedrock's name.
@@ -24,7 +25,7 @@ const TYPES: [(&str, &str); 38] = [
     ("pdf", "application/pdf"),
     ("txt", "text/plain"),
     ("md", "text/markdown"),
-    ("csv", "text/csv"),
+    ("csv", CSV),
     ("html", "text/html"),
     ("doc", "application/msword"),
     ("docx", "application/vnd.openxmlformats-officedocument.wordprocessingml.document"),

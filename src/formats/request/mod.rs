@@ -116,6 +116,12 @@ impl Target {
             && self.model.rules.reasoning == Reasoning::RequiredWithTools
     }
 
+    /// Whether a call of the AI SDK may get an acknowledgement first, and its result in a later round. Only
+    /// Claude accepts that, and a model of no known family may be Claude.
+    pub(crate) fn replays_async_tools(self) -> bool {
+        self.format == Format::AiSdk && (self.model.is_claude() || self.model.family().is_none())
+    }
+
     /// Whether a system message may load tools, as Kimi allows from K3 on. A model of no known family may be
     /// that one, unless it needs a strict request.
     pub(crate) fn loads_tools(self) -> bool {
@@ -235,7 +241,7 @@ fn make<'a>(
         target.strict || target.format == Format::OpenaiChat && target.model.roles() == Roles::Alternating;
     let target = Target { strict, ..target };
     let count = window.messages.len();
-    let mut reader = Reader::new(target, window.rebound);
+    let mut reader = Reader::new(target, window.rebound).with_times(purpose == Purpose::NextCall);
     let mut messages = Vec::with_capacity(count);
     let mut arranger = Arranger::new(target, count, spared);
     let mut gaps_ahead = gaps.iter().peekable();

@@ -154,6 +154,16 @@ impl<'a> Round<'a> {
         id.is_some_and(|id| self.next_of(true, id).is_some())
     }
 
+    /// The call with this id that waits for its result.
+    pub(crate) fn awaited(&mut self, id: Cow<'a, str>) -> Option<&CallOutcome<'a>> {
+        self.next_of(true, id).map(|index| &self.calls[index])
+    }
+
+    /// Whether a result can still join this round without changing what precedes it in the request.
+    pub(crate) fn accepts_results(&self) -> bool {
+        self.end.is_none() || !self.calls.is_empty() && !self.has_user_spoken
+    }
+
     /// Records a request for permission to run a call. Returns the id that the call has in the request.
     pub(crate) fn permission(&mut self, id: Cow<'a, str>, call: Cow<'a, str>) -> Option<&str> {
         let known = self.known(true, &call).next_back()?;

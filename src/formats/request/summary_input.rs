@@ -52,6 +52,7 @@ pub struct SummaryInput<C> {
     /// Counts the tokens of a text.
     count: C,
     converted: ConvertedTools,
+    shows_times: bool,
     passages: Vec<Passage>,
     /// The names of tools, by the id of their call.
     tools: BTreeMap<String, String>,
@@ -73,7 +74,19 @@ pub(crate) enum ToolPart {
 
 impl<C: Fn(&str) -> u64> SummaryInput<C> {
     pub fn new(limits: SummaryInputLimits, count: C, converted: ConvertedTools) -> SummaryInput<C> {
-        SummaryInput { limits, count, converted, passages: Vec::new(), tools: BTreeMap::new() }
+        SummaryInput {
+            limits,
+            count,
+            converted,
+            shows_times: true,
+            passages: Vec::new(),
+            tools: BTreeMap::new(),
+        }
+    }
+
+    /// Leaves out the lines of [timed](crate::timed) messages, so that a search does not match them.
+    pub(crate) fn without_times(self) -> SummaryInput<C> {
+        SummaryInput { shows_times: false, ..self }
     }
 
     /// Adds the next message, given its stored form.
@@ -85,8 +98,8 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
         // This also finds files in the JSON of a tool result.
         let reduced = std::str::from_utf8(body).ok().and_then(without_binary_media);
         let body = reduced.as_ref().map_or(body, |(reduced, _)| reduced.as_bytes());
-        let (message, content) =
-            Reader::new(plainest(), 0).next(&Shown { seq: source.seq, to_seq: None, body })?;
+        let mut reader = Reader::new(plainest(), 0).with_times(self.shows_times);
+        let (message, content) = reader.next(&Shown { seq: source.seq, to_seq: None, body })?;
         let (label, tokens_max) = match (source.kind, message.speaker) {
             (SourceKind::Summary, _) => ("summary of earlier messages", self.limits.whole),
             (SourceKind::Task, _) => ("user, for context only", self.limits.task),

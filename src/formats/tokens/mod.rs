@@ -29,6 +29,7 @@ mod schema;
 mod spec;
 mod visible;
 
+use std::borrow::Cow;
 use std::panic::catch_unwind;
 
 use tiktoken_rs::tokenizer::Tokenizer;
@@ -199,6 +200,7 @@ impl Estimator {
         let stored = Stored::read(body).filter(|stored| !stored.is_redacted)?;
         let measured = self.measure(&stored.role, &stored.parts, None);
         let extra = extra_text(stored.extra_fields.iter().map(|field| field.text), stored.sent_as);
+        let extra = extra.chain(stored.time_line().map(Cow::Owned));
         let total = extra.map(|text| self.count(&text)).fold(measured.total, u32::saturating_add);
         Some(Measured {
             total: total.saturating_add(self.count_outside(Outside::of_stored(&stored))),
@@ -208,7 +210,8 @@ impl Estimator {
 
     /// Counts what a model is shown of the extra fields of a new message.
     pub fn count_extra_fields(&self, message: &Message<'_>) -> u32 {
-        let texts = message.extra_text().map(|text| self.count(&text));
+        let texts =
+            message.extra_text().chain(message.time_line().map(Cow::Owned)).map(|text| self.count(&text));
         texts.fold(self.count_outside(message.outside()), u32::saturating_add)
     }
 

@@ -52,7 +52,8 @@ impl<'a> Message<'a> {
     /// Without a format, the message is read in its own.
     fn read(body: &'a str, format: Option<Format>) -> Option<Message<'a>> {
         let own = || Stored::read(body).and_then(|stored| stored.sent_format.or(Shape::of(&stored).only()));
-        let mut reader = Reader::new(format.or_else(own).unwrap_or(Format::OpenaiChat).into(), 0);
+        let mut reader =
+            Reader::new(format.or_else(own).unwrap_or(Format::OpenaiChat).into(), 0).with_times(true);
         let (message, content) = reader.next(&Shown { seq: 1, to_seq: None, body: body.as_bytes() }).ok()?;
         let parts = match content {
             Content::Text(text) => vec![MessagePart::made(Block::Text(String::from_utf8_lossy(text)))],

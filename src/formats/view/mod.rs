@@ -165,7 +165,7 @@ impl View {
                 _ if is_report(&field) => self.report(field.value),
                 View::Text => picked(field.value, &below(["interrupted"].into_iter(), &field.name))?,
                 // The rest of it tells what the request cost.
-                View::Messages if field.name == "window" => picked(field.value, &["pinned"])?,
+                View::Messages if field.name == "window" => picked(field.value, &["pinned", "timed"])?,
                 View::Messages | View::All => field.value.into(),
             };
             Some([&field.text[..field.text.len() - field.value.len()], &value].concat())

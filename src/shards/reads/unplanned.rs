@@ -1,12 +1,12 @@
-//! Fits the [`Unplanned`] content of AI SDK 4 into a window.
+//! Fits [`Unplanned`] content into a window.
 //!
 //! The oldest content is withheld first. What the model must respond to is never withheld: the last message,
 //! and the user's files during the steps of a reply.
 
 use crate::conversation::OverBudget;
-use crate::formats::reduce::{Removals, Unplanned, may_have_outside, without_outside};
+use crate::formats::reduce::{Removals, Unplanned, without_unplanned};
 use crate::shards::blocking::run_blocking;
-use crate::shards::{ReadError, Window, WindowMessage};
+use crate::shards::{ReadError, Window, WindowMessage, WindowNote};
 use crate::tokens::LARGE_TEXT_BYTES;
 
 /// Content is withheld in steps of one part in this many of the budget, since each step misses the prompt
@@ -14,7 +14,12 @@ use crate::tokens::LARGE_TEXT_BYTES;
 const STEPS: u64 = 4;
 
 /// `spare_tokens` is the part of the budget that the plan has left.
-pub(super) async fn fit(window: &mut Window, spare_tokens: u64, removals: Removals) -> Result<(), ReadError> {
+pub(super) async fn fit(
+    window: &mut Window,
+    spare_tokens: u64,
+    removals: Removals,
+    for_responses: bool,
+) -> Result<(), ReadError> {
     let budget_tokens = spare_tokens.saturating_add(window.used_tokens);
     let after_gaps = window.reused.last().map_or(0, |gap| gap.before);
     let mut is_open_turn = true;
@@ -23,7 +28,9 @@ pub(super) async fn fit(window: &mut Window, spare_tokens: u64, removals: Remova
     for (age, (at, message)) in window.messages.iter_mut().enumerate().rev().enumerate() {
         // The model has yet to read the results in the last message.
         let removals = Removals { calls: removals.calls && age > 0, ..removals };
-        let Some(Unplanned { tokens, is_files, is_removed }) = unplanned(message, removals).await? else {
+        let Some(Unplanned { tokens, is_files, is_removed }) =
+            unplanned(message, removals, for_responses).await?
+        else {
             is_open_turn = false;
             continue;
         };
@@ -34,7 +41,7 @@ pub(super) async fn fit(window: &mut Window, spare_tokens: u64, removals: Remova
         uncounted += u64::from(tokens);
         let token_count = message.token_count.saturating_add(tokens);
         if is_removed {
-            withhold(message);
+            window.notes.extend(withhold(message, for_responses));
         } else if !is_required {
             optional.push((at, tokens));
         } else if u64::from(token_count) > budget_tokens {
@@ -45,24 +52,30 @@ pub(super) async fn fit(window: &mut Window, spare_tokens: u64, removals: Remova
     while excess > 0
         && let Some((at, tokens)) = optional.pop()
     {
-        withhold(&mut window.messages[at]);
+        window.notes.extend(withhold(&mut window.messages[at], for_responses));
         excess = excess.saturating_sub(tokens.into());
     }
+    window.notes.sort_by_key(|note| note.seq);
     Ok(())
 }
 
-async fn unplanned(message: &WindowMessage, removals: Removals) -> Result<Option<Unplanned>, ReadError> {
-    if !may_have_outside(&message.body) {
+async fn unplanned(
+    message: &WindowMessage,
+    removals: Removals,
+    for_responses: bool,
+) -> Result<Option<Unplanned>, ReadError> {
+    if !Unplanned::is_possible(&message.body, message.token_count) {
         return Ok(None);
     }
     let (body, tokens) = (message.body.clone(), message.token_count);
-    let count = move || Ok::<_, ReadError>(Unplanned::of(&String::from_utf8_lossy(&body), tokens, removals));
+    let count = move || {
+        Ok::<_, ReadError>(Unplanned::of(&String::from_utf8_lossy(&body), tokens, removals, for_responses))
+    };
     if message.body.len() > LARGE_TEXT_BYTES { run_blocking(count).await } else { count() }
 }
 
-fn withhold(message: &mut WindowMessage) {
-    let withheld = without_outside(&String::from_utf8_lossy(&message.body));
-    if let Some(body) = withheld {
-        message.body = body.into();
-    }
+fn withhold(message: &mut WindowMessage, for_responses: bool) -> Option<WindowNote> {
+    let (body, note) = without_unplanned(&String::from_utf8_lossy(&message.body), for_responses)?;
+    message.body = body.into();
+    Some(WindowNote { seq: message.seq, text: note?.to_owned() })
 }

@@ -14,7 +14,7 @@ use crate::conversation::{
 };
 use crate::formats::family::{Model, Roles, Template, is_from_signing_provider, named_by};
 use crate::formats::recall::marker;
-use crate::formats::reduce::{Removals, may_have_outside, with_shortened, without_reasoning};
+use crate::formats::reduce::{Removals, Unplanned, with_shortened, without_reasoning};
 use crate::formats::unread;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -304,9 +304,10 @@ async fn fetch(
         reused,
         fingerprints,
     };
-    if query.for_request && window.messages.iter().any(|message| may_have_outside(&message.body)) {
+    if query.for_request && window.messages.iter().any(|it| Unplanned::is_possible(&it.body, it.token_count))
+    {
         let removals = Removals { calls: removes_calls, files: removes_files };
-        Box::pin(unplanned::fit(&mut window, spare_tokens, removals)).await?;
+        Box::pin(unplanned::fit(&mut window, spare_tokens, removals, query.for_responses)).await?;
     }
     Ok(window)
 }

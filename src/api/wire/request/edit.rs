@@ -10,7 +10,7 @@ use super::{
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::conversation::{Idempotency, IfReplying};
-use crate::formats::Format;
+use crate::formats::{Format, timed};
 use crate::tokens::Estimator;
 
 pub(crate) struct Edit<'a> {
@@ -41,6 +41,7 @@ impl<'a> Edit<'a> {
         let required = || ApiError::InvalidRequest(format!("{} is required", dialect.event()));
         let message = dialect.pick(fields.event, fields.message).ok_or_else(required)?.get();
         let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
+            let message = timed::without_date(message);
             let request = format!("edit {name:?} {:x}", xxhash_rust::xxh3::xxh3_128(message.as_bytes()));
             Idempotency { key, body: digest(request.as_bytes()) }
         });

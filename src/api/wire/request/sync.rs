@@ -19,6 +19,7 @@ use crate::formats::files::slots;
 use crate::formats::intake::Rejected;
 use crate::formats::json::string;
 use crate::formats::sync::{History, NewEvent};
+use crate::formats::timed;
 use crate::shards::{COMPARED_MAX, ComparedQuery};
 use crate::tokens::Estimator;
 
@@ -94,7 +95,7 @@ impl SyncRequest {
         // A retry may change its conditions, as that of an append may.
         let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
             let mut hash = xxhash_rust::xxh3::Xxh3::new();
-            messages.iter().for_each(|message| hash.update(message.as_bytes()));
+            messages.iter().for_each(|message| hash.update(timed::without_date(message).as_bytes()));
             let request = format!("sync {:x} {may_rewind} {is_partial} {metadata:?}", hash.digest128());
             Idempotency { key, body: digest(request.as_bytes()) }
         });

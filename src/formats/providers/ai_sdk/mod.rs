@@ -1,5 +1,6 @@
 //! Vercel's AI SDK.
 
+pub(crate) mod async_tools;
 mod read;
 pub(super) mod rebuild;
 #[cfg(any(test, feature = "rules"))]

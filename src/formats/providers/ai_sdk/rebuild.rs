@@ -1,6 +1,7 @@
 //! Turns a stored `UIMessage` back into chunks, for a reply that continues it. A client that resumes the
 //! reply starts with an empty message.
 
+use super::async_tools::{LATE, RUNNING};
 use super::stream::{APPROVAL_REQUEST, APPROVAL_RESPONSE, TOOL_FIELDS, WHOLE_PARTS};
 use crate::Format;
 use crate::fields::{inner, literal};
@@ -37,13 +38,13 @@ pub(super) fn chunks_of(message: &str) -> Option<Vec<String>> {
         start.remove("messageMetadata");
     }
     let mut chunks = vec![start];
-    let mut is_in_step = false;
+    let finish = |step| chunk("finish-step", step, &[(RUNNING, RUNNING), (LATE, LATE)]);
+    let mut step = None;
     for (part, position) in items(field(message, &["parts"])?).zip(0..) {
         match &*kind(part) {
             "step-start" => {
-                chunks.extend(is_in_step.then(|| chunk("finish-step", part, &[])));
+                chunks.extend(step.replace(part).map(finish));
                 chunks.push(chunk("start-step", part, &[]));
-                is_in_step = true;
             }
             words @ ("text" | "reasoning") => {
                 let id = field(part, &["id"])
@@ -63,7 +64,7 @@ pub(super) fn chunks_of(message: &str) -> Option<Vec<String>> {
             _ => return None,
         }
     }
-    chunks.push(chunk("finish-step", "", &[]));
+    chunks.push(finish(step.unwrap_or_default()));
     Some(chunks.iter().map(PartialJson::to_string).collect())
 }
 

@@ -15,6 +15,8 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
     );
     faults.check(messages.last().is_some_and(|last| last["role"] != "assistant"), "nothing to reply to");
     let mut before: Vec<&str> = Vec::new();
+    // Claude's asynchronous tools get a second result in a later round.
+    let mut running: Vec<&str> = Vec::new();
     // If the newest message permits calls, the SDK runs them before it asks the model. So they need no result
     // yet.
     let allowed = messages.last().map_or(&[] as &[_], |last| list(last, "content"));
@@ -44,6 +46,9 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
         let reasons = parts.last().is_some_and(|part| part["type"] == "reasoning");
         faults.check(!reasons, "an assistant message cannot end with reasoning");
         let mut results = ids(parts, "tool-result");
+        before.extend(running.extract_if(.., |id| results.contains(id)));
+        let is_running = |part: &&Value| part["providerOptions"]["anthropic"]["status"] == "running";
+        running.extend(parts.iter().filter(is_running).map(|part| text(part, "toolCallId")));
         if at + 1 == messages.len() {
             let missing = before.iter().filter(|id| !results.contains(id) && runs(id)).copied();
             results.extend(missing.collect::<Vec<_>>());

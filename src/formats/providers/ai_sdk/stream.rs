@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use super::async_tools::{LATE, RUNNING};
 use super::rebuild::chunks_of;
 use crate::fields::{Object, content, inner};
 use crate::json::{fields_of, get_field, items};
@@ -90,6 +91,8 @@ struct Reply<'c> {
     positions: BTreeMap<(Cow<'c, str>, &'c str), usize>,
     /// The inputs of tools as the text that has come so far, by the position of their part.
     inputs: BTreeMap<usize, PartialJson>,
+    /// The positions of the `step-start` parts, in order.
+    step_starts: Vec<usize>,
     /// The position at which the current step begins.
     step: usize,
     /// The parts before this position are from calls of the model that have ended well.
@@ -133,10 +136,11 @@ impl<'c> Reply<'c> {
             }
             "start-step" => {
                 self.reason = None;
-                self.push(PartialJson::of(r#"{"type":"step-start"}"#));
+                let at = self.push(PartialJson::of(r#"{"type":"step-start"}"#));
+                self.step_starts.extend(at);
                 self.step = self.parts.len();
             }
-            "finish-step" if !self.has_failed => self.settled = self.parts.len(),
+            "finish-step" => self.finish_step(chunk),
             "reset-step" => {
                 self.parts[self.step.max(self.stored)..].fill(PartialJson::Absent);
                 self.step = self.parts.len();
@@ -158,13 +162,38 @@ impl<'c> Reply<'c> {
                 }
             }
             whole if WHOLE_PARTS.contains(&whole) => _ = self.push(PartialJson::of(chunk)),
-            "" | "abort" | "finish-step" => {}
+            "" | "abort" => {}
             // A chunk of a newer SDK is kept as a data part, which every page accepts and no model reads.
             _ => {
                 let part = PartialJson::of(r#"{"type":"data-unknown-chunk"}"#);
                 self.push(part.with("data", PartialJson::of(chunk)));
             }
         }
+    }
+
+    /// Ends a step, and records its [asynchronous tools](super::async_tools) as the SDK does.
+    fn finish_step(&mut self, chunk: &'c str) {
+        if !self.has_failed {
+            self.settled = self.parts.len();
+        }
+        // A merged stream may have begun another step, so each acknowledgement goes to the step of its call.
+        for acknowledgement in items(field(chunk, &[RUNNING]).unwrap_or_default()) {
+            let call = field(acknowledgement, &["toolCallId"]).and_then(|id| self.position("tool", id));
+            if let Some(step) = call.and_then(|call| self.step_before(call)) {
+                step.at(RUNNING).push(acknowledgement);
+            }
+        }
+        if let Some(ids) = field(chunk, &[LATE])
+            && let Some(step) = self.step_before(self.parts.len())
+        {
+            step.at(LATE).append(ids);
+        }
+    }
+
+    /// The last `step-start` part before this position.
+    fn step_before(&mut self, position: usize) -> Option<&mut PartialJson> {
+        let earlier = self.step_starts.partition_point(|at| *at < position);
+        self.parts.get_mut(*self.step_starts[..earlier].last()?)
     }
 
     fn position(&self, kind: impl Into<Cow<'c, str>>, id: &'c str) -> Option<usize> {

@@ -14,7 +14,7 @@ use crate::fields::{content, inner, is_empty, literal};
 use crate::json::{Field, fields_of, get_field};
 use crate::providers::ai_sdk::v4::WITHHELD;
 use crate::shape::{self, Purpose};
-use crate::stored::SentAs;
+use crate::stored::{SentAs, kind};
 
 impl<'a> Reader<'a> {
     pub(super) fn extra_fields(&mut self, message: &mut Message<'a>, own_content: &mut Content<'a>) {
@@ -39,6 +39,10 @@ impl<'a> Reader<'a> {
             }
         }
         message.fields = Cow::Owned(kept);
+        // A timed message has metadata, so it is never read as a single text.
+        if let (Some(line), Content::Pieces(pieces)) = (self.time_line.take(), own_content) {
+            put_time_first(&line, pieces);
+        }
     }
 
     /// Whether a field goes into the request. Adds a note if leaving it out loses information.
@@ -115,25 +119,38 @@ impl<'a> Reader<'a> {
 
 /// Puts `NAME: ` before the first text, or before the media of a message that has none.
 fn put_name_first(name: &str, own_content: &mut Content<'_>) {
-    let named = |text: &str| format!("\"{name}: {}\"", inner(text));
-    let made = |text: &str| MessagePart::made(Block::Text(Cow::Owned(named(text))));
-    let pieces = match own_content {
-        Content::Text(text) => {
-            *own_content = Content::Pieces(vec![made(&String::from_utf8_lossy(text))]);
-            return;
-        }
-        Content::Pieces(pieces) => pieces,
-    };
-    let Some(first) = pieces.iter().position(|piece| matches!(piece.block, Block::Text(_) | Block::Media(_)))
-    else {
-        return;
-    };
-    let piece = &mut pieces[first];
+    if let Content::Text(text) = *own_content {
+        *own_content = Content::Pieces(vec![MessagePart::made(Block::Text(String::from_utf8_lossy(text)))]);
+    }
+    if let Content::Pieces(pieces) = own_content
+        && let Some(first) = pieces.iter().position(is_text_or_media)
+    {
+        put_before(&format!("{name}: "), "", pieces, first);
+    }
+}
+
+/// Puts the line of a [timed](crate::timed) message before its first text or file.
+fn put_time_first(line: &str, pieces: &mut Vec<MessagePart<'_>>) {
+    // With a guardrail on Bedrock, the user's text is inside a part that is copied whole.
+    let is_content = |piece: &MessagePart<'_>| is_text_or_media(piece) || kind(&piece.raw) == "guardContent";
+    if let Some(first) = pieces.iter().position(is_content) {
+        put_before(line, "\\n", pieces, first);
+    }
+}
+
+fn is_text_or_media(piece: &MessagePart<'_>) -> bool {
+    matches!(piece.block, Block::Text(_) | Block::Media(_))
+}
+
+/// Joins a label to the text at position `at`, or inserts it as a text before any other part. The label and
+/// the separator must be escaped for JSON.
+fn put_before(label: &str, separator: &str, pieces: &mut Vec<MessagePart<'_>>, at: usize) {
+    let piece = &mut pieces[at];
     if let Block::Text(text) = &piece.block {
-        let text = named(text);
+        let text = format!("\"{label}{separator}{}\"", inner(text));
         piece.set(&["text"], Some(&text));
         piece.block = Block::Text(Cow::Owned(text));
     } else {
-        pieces.insert(first, made("\"\""));
+        pieces.insert(at, MessagePart::made(Block::Text(Cow::Owned(format!("\"{label}\"")))));
     }
 }

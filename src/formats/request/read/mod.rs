@@ -19,12 +19,13 @@ use self::prose::{Prose, append_text, last_text};
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
 use super::{Section, Shown, Target, Unready};
-use crate::Format;
 use crate::fields::{Object, is_blank, scalar};
 use crate::json::{Walk, fields_of, get_field, string_len};
+use crate::providers::ai_sdk::async_tools;
 use crate::providers::ai_sdk::v4::{self, Outside};
 use crate::shape::Shape;
 use crate::stored::{SentAs, Stored};
+use crate::{Format, timed};
 pub(crate) use fastpaca_conversation::Speaker;
 
 /// What a request needs to know about a message besides its content.
@@ -77,6 +78,8 @@ pub(crate) struct Source<'a> {
     shape: Option<Shape>,
     is_directive: bool,
     loads_tools: bool,
+    /// Whether it is a `UIMessage` with [asynchronous tools](async_tools).
+    has_async_tools: bool,
 }
 
 /// Reads the messages of a window, one after the other.
@@ -88,6 +91,10 @@ pub(crate) struct Reader<'a> {
     pub(crate) target: Target,
     /// See [`RequestInput`](super::RequestInput).
     rebound: u64,
+    /// Whether [timed] messages get their line.
+    shows_times: bool,
+    /// The line of the current message, until it is added to the content.
+    time_line: Option<String>,
     /// The seq of the previous message. 0 after a summary, which no message follows directly.
     last_seq: u64,
     pub(crate) source: Source<'a>,
@@ -100,7 +107,23 @@ pub(crate) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(crate) fn new(target: Target, rebound: u64) -> Reader<'a> {
         let (notes, source, served, part) = Default::default();
-        Reader { notes, has_signed_reasoning: false, target, rebound, last_seq: 0, source, served, part }
+        Reader {
+            notes,
+            has_signed_reasoning: false,
+            target,
+            rebound,
+            shows_times: false,
+            time_line: None,
+            last_seq: 0,
+            source,
+            served,
+            part,
+        }
+    }
+
+    /// Sets whether [timed] messages get their line. It is off by default, since only a model reads the line.
+    pub(crate) fn with_times(self, shows_times: bool) -> Reader<'a> {
+        Reader { shows_times, ..self }
     }
 
     /// Skips the messages of a reused section. Returns whether it directly follows the previous message.
@@ -193,6 +216,12 @@ impl<'a> Reader<'a> {
             walk.rest().get(..walk.rest().len().saturating_sub(own_bytes)).unwrap_or_default();
         let had_whitespace = self.drop_whitespace(&mut pieces);
         let extra = self.source.extra;
+        if self.shows_times {
+            self.time_line = timed::line(&role, metadata, || get_field(extra, "created_at"));
+        }
+        if self.source.has_async_tools && message.speaker == Speaker::Assistant {
+            pieces = async_tools::replay(pieces);
+        }
         let names_call =
             || [extra, metadata].iter().any(|fields| get_field(fields, "tool_call_id").is_some());
         if pieces.is_empty() && get_field(extra, "erased") == Some("true") {

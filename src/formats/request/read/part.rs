@@ -11,6 +11,7 @@ use super::reasoning::is_reasoning;
 use crate::bare::{self, SENT_TYPE};
 use crate::fields::{Object, is_blank, is_spelling, json_as_text};
 use crate::json::{fields_of, get_field, items};
+use crate::providers::ai_sdk::async_tools::RUNNING;
 use crate::stored::{self, SentAs};
 use crate::{Format, shape};
 use fastpaca_conversation::REDACTED_PART;
@@ -36,7 +37,7 @@ impl<'a> Reader<'a> {
         let kind = part.text(&["type"]).unwrap_or_default();
         let is_item = self.source.sent_as == Some(SentAs::Item) && kind != "text"
             || self.source.sent_as.is_none() && shape::is_item(&kind);
-        if !is_item && self.interface_part(kind.clone(), part, out) {
+        if !is_item && self.interface_part(raw, kind.clone(), part, out) {
             return;
         }
         let is_native = self.is_native(&kind, part);
@@ -91,12 +92,16 @@ impl<'a> Reader<'a> {
     /// Reads the parts that only a `UIMessage` has. Returns whether this is one.
     fn interface_part(
         &mut self,
+        raw: &'a str,
         kind: Cow<'a, str>,
         part: &mut Object<'a>,
         out: &mut Vec<MessagePart<'a>>,
     ) -> bool {
         match &*kind {
-            "step-start" => out.push(MessagePart::made(Block::Step)),
+            "step-start" => {
+                self.source.has_async_tools |= self.target.replays_async_tools() && part.has(RUNNING);
+                out.push(MessagePart { raw: Cow::Borrowed(raw), ..MessagePart::made(Block::Step) });
+            }
             "steering-message" => {
                 out.push(MessagePart::made(Block::Steering));
                 for raw in items(part.any(&["parts"]).unwrap_or_default()) {

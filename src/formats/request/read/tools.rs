@@ -9,6 +9,7 @@ use crate::Format;
 use crate::family::Tools;
 use crate::fields::{Object, is_blank, json_as_text};
 use crate::json::{fields_of, get_field, items};
+use crate::reply::draft::field;
 use crate::stored::SentAs;
 
 /// Fields that hold the id of a call, most specific first.
@@ -186,6 +187,10 @@ impl<'a> Reader<'a> {
         let mut result = ToolResult::new(id, output, failed);
         result.name = part.text(NAMES);
         result.is_running = part.is("status", r#""running""#);
+        if is_native && self.target.replays_async_tools() {
+            let options = part.any(&["providerOptions"]).unwrap_or_default();
+            result.is_running = field(options, &["anthropic", "status"]) == Some(r#""running""#);
+        }
         // Only in these kinds is a list certain to hold parts. In others, it may be data that a tool has
         // returned.
         let is_certain =

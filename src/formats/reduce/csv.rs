@@ -1,0 +1,41 @@
+//! Finds the CSV files of which a request has more than their token count covers.
+//!
+//! - An `input_file` is counted by its first rows, since OpenAI Responses reads no more. A request in another
+//!   format has the whole text.
+//! - Releases up to 0.6.0 counted a CSV that Windows had typed as Excel like a workbook.
+
+use memchr::memmem;
+
+use crate::files::files;
+use crate::request::media::{CSV, EXCEL};
+use crate::stored::Stored;
+
+const INPUT_FILE: &str = r#""input_file""#;
+/// The JSON around the content of a message takes about this much, and has no tokens.
+const ENVELOPE_BYTES: usize = 512;
+
+/// A quick check that rules out nearly all messages, most of them by their size alone.
+pub(super) fn may_be_undercounted(body: &[u8], planned_tokens: u32) -> bool {
+    text_tokens(body.len().saturating_sub(ENVELOPE_BYTES)) > planned_tokens
+        && [INPUT_FILE, "ms-excel"].iter().any(|word| memmem::find(body, word.as_bytes()).is_some())
+}
+
+/// Returns the parts with such files, each with the tokens of their whole text.
+pub(super) fn sent_whole<'a>(stored: &Stored<'a>, for_responses: bool) -> Vec<(&'a str, u32)> {
+    let with_tokens = |part: &'a str| {
+        let types: &[&str] = match part.contains(INPUT_FILE) {
+            true if for_responses => return None,
+            true => &[CSV, EXCEL],
+            false => &[EXCEL],
+        };
+        let csvs = files(part).filter(|file| file.is_text() && types.contains(&file.declared_type()));
+        let tokens = text_tokens(csvs.map(|file| file.json.len()).sum());
+        (tokens > 0).then_some((part, tokens))
+    };
+    stored.parts.iter().copied().filter_map(with_tokens).collect()
+}
+
+/// The tokens of a text file with this much base64, at four bytes for each token.
+fn text_tokens(base64_len: usize) -> u32 {
+    u32::try_from(base64_len / 16 * 3).unwrap_or(u32::MAX)
+}

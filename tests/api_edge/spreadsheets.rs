@@ -1,0 +1,56 @@
+//! Large CSV files, of which OpenAI Responses reads only the first rows, and other providers the whole text.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use support::client::Response;
+use support::messages::{said, user};
+
+use crate::harness::{CONVERSATIONS, Client, fresh};
+
+const EXCEL: &str = "application/vnd.ms-excel";
+
+/// 10,000 rows of four tokens each.
+fn csv(media_type: &str) -> String {
+    format!("data:{media_type};base64,{}", STANDARD.encode("17,\"Widget\nA\",5\n".repeat(10_000)))
+}
+
+fn input_file(media_type: &str) -> Value {
+    json!({"role": "user", "content": [{"type": "input_file", "filename": "a.csv", "file_data": csv(media_type)}]})
+}
+
+async fn window(events: &[Value], query: &str) -> Response {
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("csv"));
+    let create = json!({"policy": "auto", "token_budget": 20_000});
+    client.post(&id, json!({"create": create, "events": events})).await.expect(201);
+    client.get(&format!("{id}/window?explain=true&{query}")).await
+}
+
+#[tokio::test]
+async fn only_the_rows_that_the_provider_reads_must_fit() {
+    for media_type in ["text/csv", EXCEL] {
+        let events = [input_file(media_type)];
+        let sent = window(&events, "format=openai-responses&model=gpt-5.5").await.expect(200).json;
+        assert_eq!(sent["request"]["input"], json!(events));
+        assert_eq!(sent["used_tokens"], 4 + 4 * 1_001);
+        for query in ["format=openai-chat", "format=anthropic&model=claude-sonnet-5-5"] {
+            window(&events, query).await.fails(409, "over_budget");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_older_file_that_was_counted_in_part_obeys_the_budget() {
+    let file = json!({"type": "file", "mediaType": EXCEL, "filename": "a.csv", "data": csv(EXCEL)});
+    let counted_as_workbook = json!({"role": "user", "content": [file], "token_count": 3_204});
+    for message in [counted_as_workbook, input_file("text/csv")] {
+        let events = [message, said("assistant", "Read."), user("Draft a letter.")];
+        for (budget, fits) in [(20_000, false), (50_000, true)] {
+            let query = format!("format=openai-chat&budget_tokens={budget}");
+            let sent = window(&events, &query).await.expect(200).json;
+            let request = sent["request"].to_string();
+            assert!(request.contains("a.csv") && request.contains("Widget") == fits, "{request:.300}");
+            assert_eq!(sent["notes"].to_string().contains("a CSV file is replaced"), !fits);
+        }
+    }
+}
