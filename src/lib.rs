@@ -24,7 +24,7 @@
 //! config, metrics, trace
 //! formats, tokens
 //! conversation
-//! files, guarded_bytes, testing, tls, workers
+//! files, guarded_bytes, listener, testing, tls, workers
 //! clock, platform, text, version
 //! ```
 
@@ -41,6 +41,7 @@ pub mod config;
 pub mod files;
 mod guarded_bytes;
 pub mod journal;
+mod listener;
 mod logging;
 pub mod metrics;
 pub mod peer;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
-use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -25,6 +24,7 @@ use crate::cluster::{self, Cluster, ClusterSettings, DurableFile};
 use crate::config::Config;
 use crate::files;
 use crate::journal::{self, OnBatch, OpenError, Options, RealDisk};
+use crate::listener;
 use crate::metrics::Metrics;
 use crate::peer::{self, PeerSettings, Peers};
 use crate::platform;
@@ -34,6 +34,7 @@ use crate::raft::{
 use crate::shards::placement::{GROUPS, META_GROUP, group_of};
 use crate::shards::{Placement, Shards};
 use crate::store::{CacheSizes, Failure, ListSettings};
+use crate::tls;
 use crate::tokens::Estimator;
 use crate::version::{COMMIT, VERSION};
 use crate::workers;
@@ -84,7 +85,7 @@ pub enum StartError {
     #[error(transparent)]
     Keys(#[from] crate::config::ConfigError),
     #[error("TLS: {0}")]
-    Tls(#[from] crate::tls::TlsError),
+    Tls(#[from] tls::TlsError),
     #[error("starting the threads of links to other nodes: {0}")]
     Threads(io::Error),
     #[error("{0}")]
@@ -237,7 +238,7 @@ impl Server {
         shards.bound_forks(config.batch_body_max_bytes);
         shards.bound_commands(config.segment_bytes as usize);
         let stop = CancellationToken::new();
-        let listener = TcpListener::bind(config.listen)
+        let listener = listener::bind(config.listen)
             .await
             .map_err(|source| StartError::Listen { address: config.listen, source })?;
         let address =
@@ -246,6 +247,9 @@ impl Server {
         let app = App::new(shards.clone(), estimator, config.clone(), metrics.clone());
         if let Some(acceptor) = config.tls_acceptor()? {
             app.set_tls(acceptor);
+        }
+        if let Some(expiry) = config.tls_cert.as_deref().and_then(tls::expiry) {
+            metrics.certificate_expiry.set(expiry.as_secs() as f64);
         }
         app.watch_keys(&stop)?;
         let edge = tokio::spawn(api::serve(listener, app.clone(), stop.clone()));

@@ -24,7 +24,7 @@ const LAYERS: &[&[&str]] = &[
     &["formats", "tokens"],
     &["conversation"],
     // `testing` is for unit tests.
-    &["files", "guarded_bytes", "testing", "tls", "workers"],
+    &["files", "guarded_bytes", "listener", "testing", "tls", "workers"],
     &["clock", "platform", "text", "version"],
 ];
 

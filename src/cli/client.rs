@@ -26,6 +26,7 @@ use super::node_url::{NodeUrl, authority, without_password};
 use super::responses::{is_confirmation, parse};
 use super::{EXIT_USAGE, Failed, quorum, remark, show};
 use crate::config::Config;
+use crate::listener;
 use crate::tls::{self, Dialler};
 
 /// Longest wait for a response. The server's own timeouts for these requests are shorter.
@@ -153,7 +154,14 @@ impl Client {
             (true, None) => return Err(ClientError::NoAuthority),
             (true, Some(ca)) if url.is_some() => Some(Dialler::new(ca, std::slice::from_ref(&node.host))?),
             // Nodes are dialled by address, but their certificates carry the names from the settings.
-            (true, Some(ca)) => Some(Dialler::new(ca, &config.tls_names())?),
+            (true, Some(ca)) => {
+                let mut names = config.tls_names();
+                // A certificate for 127.0.0.1 also suits a node that listens on `[::]`.
+                if config.listen.ip().is_unspecified() {
+                    names.push("127.0.0.1".to_owned());
+                }
+                Some(Dialler::new(ca, &names)?)
+            }
         };
         let key = config.api_keys.first().map(|key| key.expose().to_owned());
         let response_max = RESPONSE_MAX;
@@ -518,11 +526,7 @@ pub(super) fn encoded(text: &str) -> impl std::fmt::Display {
 /// The URL at which a node with these settings is reached from its own machine.
 pub(super) fn url_of(config: &Config) -> String {
     let listen = config.listen;
-    let host = match listen.ip() {
-        ip if !ip.is_unspecified() => ip.to_string(),
-        ip if ip.is_ipv6() => "::1".to_owned(),
-        _ => "127.0.0.1".to_owned(),
-    };
+    let host = listener::local_address(listen.ip()).to_string();
     let scheme = if config.tls_cert.is_some() { "https" } else { "http" };
     format!("{scheme}://{}", authority(&host, listen.port()))
 }
@@ -593,9 +597,10 @@ mod tests {
     #[test]
     fn the_default_is_the_node_of_the_settings() {
         let mut config = Config::for_test(std::path::Path::new("unused"));
+        let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
         for (listen, url) in [
             ("0.0.0.0:4000", "http://127.0.0.1:4000"),
-            ("[::]:4000", "http://[::1]:4000"),
+            ("[::]:4000", if has_ipv6 { "http://[::1]:4000" } else { "http://127.0.0.1:4000" }),
             ("10.0.0.1:80", "http://10.0.0.1:80"),
         ] {
             config.listen = listen.parse().expect("an address");

@@ -153,6 +153,7 @@ pub fn reference() -> String {
 
 /// Runs the command.
 pub fn run(cli: Cli) -> ExitCode {
+    let _log = logging::FlushOnExit;
     let settings = || LoadedConfig::load(cli.config.as_deref(), &ProcessEnvironment);
     match cli.command.unwrap_or(Command::Serve { port: None, stop_on_stdin_close: false }) {
         Command::Serve { port, stop_on_stdin_close } => match settings() {

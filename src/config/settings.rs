@@ -100,7 +100,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "listen",
         default: Some("0.0.0.0:4000"),
         example: "",
-        doc: "Address and port for clients, other nodes, health checks and metrics.",
+        doc: "Address and port for clients, other nodes, health checks and metrics. `[::]:4000` accepts \
+              both IPv6 and IPv4, and also works on a host without IPv6.",
         field: |c| Field::Address(&mut c.listen),
     },
     Setting {

@@ -22,6 +22,7 @@ use prometheus::{
 
 pub(crate) use self::backups::BackupMetrics;
 pub(crate) use self::counted::Counted;
+pub(crate) use self::process::DROPPED_LOG_LINES;
 use crate::version::{COMMIT, VERSION};
 
 /// 0.1 ms to 10 s.
@@ -212,6 +213,8 @@ metrics! {
     connections: Gauge() = "fastpaca_connections",
     /// Connections rejected at a limit.
     connections_refused_total: Counter() = "fastpaca_connections_refused_total",
+    /// When the TLS certificate that this node has loaded expires, as a Unix time; 0 without TLS.
+    certificate_expiry: Float() = "fastpaca_certificate_expiry_timestamp_seconds",
     /// Limit of open streams, exports and long polls.
     stream_limit: Gauge() = "fastpaca_stream_limit",
     /// Open streams (WebSocket and SSE), exports and long polls.

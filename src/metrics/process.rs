@@ -1,11 +1,21 @@
 //! Metrics of the process, read with each collection. What the system does not report stays 0.
 
+use std::sync::LazyLock;
+
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, Gauge, Registry};
 
 use super::{advance, counter, gauge};
 use crate::platform;
+
+/// Counts the log lines that were lost. It is global, because a process has only one log.
+pub(crate) static DROPPED_LOG_LINES: LazyLock<Counter> = LazyLock::new(|| {
+    counter(
+        "fastpaca_log_lines_dropped_total",
+        "Log lines that were dropped, because the reader of standard error had stalled or a write failed.",
+    )
+});
 
 struct Process {
     cpu_seconds: Counter,
@@ -25,6 +35,7 @@ pub(super) fn register(registry: &Registry) {
     };
     process.start_time.set(platform::start_time().unwrap_or(0.0));
     super::register(registry, process);
+    super::register(registry, DROPPED_LOG_LINES.clone());
 }
 
 impl Process {

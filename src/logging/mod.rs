@@ -4,9 +4,11 @@
 //! `conversation_id` and `seq`. There are no log files and no rotation: whatever runs the process keeps its
 //! output.
 
+mod output;
+
 use std::backtrace::Backtrace;
-use std::io;
 use std::panic;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -15,7 +17,13 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
+use self::output::Output;
 use crate::config::{Config, LogFormat};
+
+/// How long an exit waits for the last lines. With the wait after a panic, it stays below two seconds.
+const EXIT_WAIT_MAX: Duration = Duration::from_millis(1_800);
+
+static OUTPUT: LazyLock<Output> = LazyLock::new(Output::start);
 
 /// How often a failure is logged that goes on.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(600);
@@ -45,14 +53,23 @@ impl Retried {
 /// Starts logging for the process. A second call changes nothing.
 pub(crate) fn init(config: &Config) {
     let filter: Targets = config.log.parse().expect("the configuration accepted the filter");
+    let output = *OUTPUT;
+    let layer = fmt::layer().with_writer(move || output);
     let lines = match config.log_format {
-        LogFormat::Json => {
-            fmt::layer().with_writer(io::stderr).json().flatten_event(true).with_current_span(false).boxed()
-        }
-        LogFormat::Text => fmt::layer().with_writer(io::stderr).with_ansi(false).boxed(),
+        LogFormat::Json => layer.json().flatten_event(true).with_current_span(false).boxed(),
+        LogFormat::Text => layer.with_ansi(false).boxed(),
     };
     if registry().with(lines.with_filter(filter)).try_init().is_ok() {
         log_panics();
+    }
+}
+
+/// Waits for the queued log lines when it is dropped. The main thread holds it until the process exits.
+pub(crate) struct FlushOnExit;
+
+impl Drop for FlushOnExit {
+    fn drop(&mut self) {
+        output::flush(EXIT_WAIT_MAX);
     }
 }
 
@@ -63,6 +80,8 @@ fn log_panics() {
         let backtrace = Backtrace::capture().to_string();
         let message = panic.payload_as_str().unwrap_or("a value that is no text");
         tracing::error!(event = "panic", location, backtrace, "{message}");
+        // A panic may abort the process. The wait is short, because after most panics the node serves on.
+        output::flush(output::STALLED_AFTER);
     }));
 }
 
