@@ -68,6 +68,13 @@ spec:
               labelSelector:
                 matchLabels:
                   app: fastpaca
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app: fastpaca
       securityContext:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
@@ -99,6 +106,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Listens on IPv4 and, where the pod has it, IPv6.
+            - name: FASTPACA_LISTEN
+              value: "[::]:4000"
             - name: FASTPACA_DATA_DIR
               value: "/data"
             - name: FASTPACA_CLUSTER_SEED

@@ -1,6 +1,7 @@
 # Made by `fastpaca advise alerts`; what each threshold means and where it comes from is in docs/advise-reference.md,
 # what to do in docs/operations.md.
 # Scrape every node's /metrics as job "fastpaca". severity: warning = act soon, critical = act now.
+# Scrape the backup runner as job "fastpaca-backups".
 # Several clusters in one job need a label `cluster`, or a `namespace` each.
 groups:
   - name: fastpaca
@@ -382,6 +383,73 @@ groups:
           summary: "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}: leaders on the node with most of them, of an even share above 1.5 ×"
           description: "Is {{ $value | humanize }}. the cluster evens leaders out by itself over the nodes that are up and active: look for one that is draining, undrain or remove it."
           runbook_url: "docs/operations.md#leader_balance"
+      - alert: FastpacaZoneRisk
+        expr: "(max by (job, cluster, namespace) (fastpaca_groups_at_zone_risk > 0)) > 0"
+        for: 60m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}: Raft groups that would lose their majority with one zone above 0"
+          description: "Is {{ $value | humanize }}. `fastpaca cluster status` says why: every node needs a zone, and there must be at least three zones."
+          runbook_url: "docs/operations.md#zone_risk"
+      - alert: FastpacaCertificateExpiry
+        expr: "(clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400) < 14"
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: time until the TLS certificate expires below 14 days"
+          description: "Is {{ $value | humanize }} days. renew the certificate, and restart the nodes one at a time: a node reads it only when it starts."
+          runbook_url: "docs/operations.md#certificate_expiry"
+      - alert: FastpacaCertificateExpiryCritical
+        expr: "(clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400) < 2"
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: time until the TLS certificate expires below 2 days"
+          description: "Is {{ $value | humanize }} days. renew the certificate, and restart the nodes one at a time: a node reads it only when it starts."
+          runbook_url: "docs/operations.md#certificate_expiry"
+      - alert: FastpacaLogLinesDropped
+        expr: "(increase(fastpaca_log_lines_dropped_total[1h])) > 0"
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: log lines that were dropped recently above 0"
+          description: "Is {{ $value | humanize }}. check what reads the node's standard error: the container runtime, journald or the log collector."
+          runbook_url: "docs/operations.md#log_lines_dropped"
+      - alert: FastpacaBackupLate
+        expr: "(clamp_min(time() - max by (job, cluster, namespace) (max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) + last_over_time(fastpaca_backup_interval_seconds[2d])), 0) / 3600) > 0.5"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}: time by which the next backup is overdue above 0.5 h"
+          description: "Is {{ $value | printf `%.1f` }} hours. check that `fastpaca backups run` is running; `backup_failed` in its log names the cause."
+          runbook_url: "docs/operations.md#backup_late"
+      - alert: FastpacaBackupLateCritical
+        expr: "(clamp_min(time() - max by (job, cluster, namespace) (max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) + last_over_time(fastpaca_backup_interval_seconds[2d])), 0) / 3600) > 6"
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}: time by which the next backup is overdue above 6 h"
+          description: "Is {{ $value | printf `%.1f` }} hours. check that `fastpaca backups run` is running; `backup_failed` in its log names the cause."
+          runbook_url: "docs/operations.md#backup_late"
+      - alert: FastpacaFullBackupLate
+        expr: "(clamp_min(time() - (fastpaca_backup_newest_full_timestamp_seconds != 0) - fastpaca_backup_interval_seconds - 86400, 0) / 3600) > 6"
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: time by which the daily full backup is overdue above 6 h"
+          description: "Is {{ $value | printf `%.1f` }} hours. `backup_failed` in the runner's log names the cause, such as a lost message or too little scratch space."
+          runbook_url: "docs/operations.md#full_backup_late"
+      - alert: FastpacaErasuresLostCritical
+        expr: "(fastpaca_backup_lost_erasures) > 0"
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: erasures that the backups record, but the cluster has lost above 0"
+          description: "Is {{ $value | humanize }}. run `fastpaca backups reapply-erasures DESTINATION`."
+          runbook_url: "docs/operations.md#erasures_lost"
       - alert: FastpacaNodeDown
         expr: "up{job=\"fastpaca\"} == 0"
         for: 1m
@@ -391,6 +459,15 @@ groups:
           summary: "{{ $labels.instance }}: not scraped"
           description: "Start it again; a cluster of three goes on with two."
           runbook_url: "docs/operations.md#node_down"
+      - alert: FastpacaBackupsDown
+        expr: "up{job=\"fastpaca-backups\"} == 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the backup runner is not scraped"
+          description: "Read its log, and start it again."
+          runbook_url: "docs/operations.md#backups_down"
       - alert: FastpacaClustersMixed
         expr: "sum by (job, cluster, namespace) (fastpaca_group_leaders) > 300"
         for: 5m

@@ -7,7 +7,8 @@ pub(super) const BACKUP: Rule = Rule {
     id: "backup",
     title: "what to keep in case all nodes are lost",
     words: Some(
-        "without an archive, `fastpaca backup` on a schedule, kept elsewhere, and one of them restored for a try; with one, the backups of its database",
+        "continuous backups to a bucket with `fastpaca backups run`, and a restore drill. `fastpaca advise plan --write DIR --backups DESTINATION` adds them to the files. \
+         With an archive, also back up its database",
     ),
     inputs: "--postgres",
     source: "three nodes survive the loss of one, not a mistake or a fire that takes all of them (docs/backup.md, docs/archive.md). How long a backup takes: disk.backup",
@@ -45,6 +46,11 @@ pub(super) fn checklist(plan: &Plan) -> Vec<String> {
         add(
             "Each node on hardware of its own, in one region, less than 5 ms apart; port 4000 open between them",
         );
+        add(if plan.workload.zones {
+            "The same number of nodes in each of three zones; `fastpaca cluster status` shows their zones"
+        } else {
+            "To survive the loss of a zone, plan with --zones (advise explain scaling.zones)"
+        });
     }
     add("Settings and kernel limits: what `fastpaca advise plan --write DIR` writes");
     add("FASTPACA_API_KEY from a secret store; TLS at the load balancer or by FASTPACA_TLS_CERT");
@@ -52,11 +58,12 @@ pub(super) fn checklist(plan: &Plan) -> Vec<String> {
         add("`fastpaca cluster status` shows all nodes, 0 groups without leader");
         add("Load balancer: asks /health/ready, lets streams pass, reads for longer than 90 s");
     }
-    add(if plan.postgres.is_some() {
-        "Postgres: max_connections and shared_buffers as above, its own backups"
-    } else {
-        "Backups, not snapshots of volumes (advise explain backup): `fastpaca backup` on a schedule, one restored for a try"
-    });
+    if plan.postgres.is_some() {
+        add("Postgres: max_connections and shared_buffers as above, its own backups");
+    }
+    add(
+        "Backups, not snapshots of volumes (advise explain backup): `fastpaca backups run`, and a restore drill",
+    );
     add(
         "Compliance: `fastpaca export` on a schedule where records must be kept apart (advise explain compliance)",
     );

@@ -44,7 +44,7 @@ pub const WINDOWS: Rule = Rule {
     words: None,
     inputs: "load.windows, --window-messages, --message-bytes, figures",
     source: "the first read of a version builds the response, later ones find it: `cargo bench --bench advise -- points`. \
-              In a cluster a majority confirms each read: docs/benchmarks.md, brought to the reference machine",
+              In a cluster a majority confirms each read: `make bench-cluster`, measured for release 0.2.0 and scaled to the reference machine",
     departs: "",
 };
 
@@ -63,7 +63,7 @@ pub const IDLE: Rule = Rule {
     title: "CPU of a node with nothing to do",
     words: None,
     inputs: "nodes, figures",
-    source: "docs/benchmarks.md: `make bench` for one node, `make bench-cluster` for three",
+    source: "`make bench` for one node, measured for release 0.3.0, and `make bench-cluster` for three, measured for release 0.2.0",
     departs: "",
 };
 
@@ -72,7 +72,7 @@ pub const IDLE: Rule = Rule {
 pub enum At {
     Mean,
     Peak,
-    /// The peak while one node of several is lost.
+    /// The peak while one node of several is lost, or one zone.
     PeakOneLost,
 }
 
@@ -97,7 +97,7 @@ impl Cpu {
         let stream_frames_per_second_peak =
             load.stream_frames_per_second_peak * appends_per_second_peak / load.appends_per_second_peak;
         let nodes = nodes as f64;
-        let lost = if at == At::PeakOneLost { 1.0 } else { 0.0 };
+        let lost = if at == At::PeakOneLost { workload.nodes_lost(nodes) } else { 0.0 };
         formula! { IDLE:
             "cpu_peak_one_lost." idle_cores =
                 if nodes > 1.0 { factors.cluster_idle_cores } else { factors.idle_cores };

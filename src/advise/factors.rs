@@ -101,7 +101,7 @@ pub const FACTORS: Rule = Rule {
     ),
     inputs: "--calibration",
     source: "`cargo bench --bench advise -- points`, held to the server by `make advise-proof` (docs/advise-reference.md), on two cores of an AMD EPYC or an Intel Xeon. \
-              Of a cluster: docs/benchmarks.md, on two cores of an Intel Xeon; its reads: docs/benchmarks.md, brought to that machine by what an append took on either. \
+              A cluster's costs are from `make bench-cluster` on two cores of an Intel Xeon, measured for release 0.2.0. Its reads were measured on another machine, and scaled by the cost of an append on each. \
               Estimates, not measured: unsealed_days, stream_bytes, connection_bytes, work_bytes, checkpoint_bytes_per_append_second, and fsync_p50_ms and fsync_p99_ms until a calibration",
     departs: "an append at 20 a second costs ten times what it costs at 20,000: measurements of a server under full load, which is what benchmarks usually give, \
               are too small for a calm one. How a cluster's costs fall with its rate has not been measured; they are taken to fall as one node's do.",

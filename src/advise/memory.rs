@@ -87,6 +87,7 @@ impl Memory {
     pub fn of(workload: &Workload, load: &Load, factors: &Factors, nodes: u64, disk: &Disk) -> Memory {
         let limits = NodeLimits::of(workload, load, nodes);
         let nodes = nodes as f64;
+        let lost = workload.nodes_lost(nodes);
         formula! { BASE:
             "memory." process_and_its_groups = factors.base_bytes;
             "memory." tokenizers_vocabulary =
@@ -107,21 +108,21 @@ impl Memory {
                 limits.message_cache_bytes as f64);
         }
         let window = window_bytes(&CACHES, workload);
-        formula! { CACHES:
+        formula! { CACHES, lost:
             read = if workload.windows_per_message > 0.0 {
-                load.conversations_active / f64::max(nodes - 1.0, 1.0) * window
+                load.conversations_active / f64::max(nodes - lost, 1.0) * window
             } else { 0.0 };
             "memory." windows = factors.heap_factor * f64::min(read, limits.window_cache_bytes as f64);
             "memory." pages_of_the_index =
                 factors.heap_factor * f64::min(disk.index_bytes, limits.index_cache_bytes as f64);
         }
-        formula! { STREAMS:
-            left = f64::max(nodes - 1.0, 1.0);
+        formula! { STREAMS, lost:
+            left = f64::max(nodes - lost, 1.0);
             "memory." streams = load.open_streams / left * factors.stream_bytes;
             "memory." connections = load.active_users / left * factors.connection_bytes;
         }
-        formula! { WORK:
-            "memory." work_under_way = load.appends_per_second_peak / f64::max(nodes - 1.0, 1.0)
+        formula! { WORK, lost:
+            "memory." work_under_way = load.appends_per_second_peak / f64::max(nodes - lost, 1.0)
                 * factors.checkpoint_bytes_per_append_second + factors.work_bytes;
         }
         formula! { SYSTEM:

@@ -158,6 +158,7 @@ pub const RULES: &[&Rule] = &[
     &scaling::DISK,
     &scaling::MACHINE,
     &scaling::THREE_NODES,
+    &scaling::ZONES,
     &scaling::MORE_NODES,
     &scaling::FEWER_NODES,
     &checklist::BACKUP,

@@ -32,9 +32,10 @@ impl Network {
     pub fn of(workload: &Workload, load: &Load, factors: &Factors, nodes: u64) -> Network {
         let mut network = Network::default();
         let nodes = nodes as f64;
+        let lost = workload.nodes_lost(nodes);
         let message_bytes = workload.message_bytes as f64;
-        formula! { NETWORK:
-            serving = f64::max(nodes - 1.0, 1.0);
+        formula! { NETWORK, lost:
+            serving = f64::max(nodes - lost, 1.0);
             appends = load.appends_per_second_peak / serving;
             windows = load.windows_per_second_peak / serving;
         }

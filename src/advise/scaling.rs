@@ -1,6 +1,9 @@
-//! Ways to scale. Each has a rule that says when, and commands for Compose, systemd and Kubernetes.
+//! Ways to scale. Each has a rule that says when, and commands for Compose, systemd, Kubernetes and Helm.
 //!
 //! The commands refer to the files of `fastpaca advise plan --write`. Words in capitals are placeholders.
+//!
+//! Every step edits the file or the values, and then applies them. A command such as `kubectl scale` changes
+//! only the running system, so the next upgrade would undo it.
 
 use super::document::Section;
 use super::rule::Rule;
@@ -12,6 +15,7 @@ pub struct Steps {
     pub compose: &'static [&'static str],
     pub systemd: &'static [&'static str],
     pub kubernetes: &'static [&'static str],
+    pub helm: &'static [&'static str],
 }
 
 pub const SETTING: Rule = Rule {
@@ -52,13 +56,23 @@ pub const THREE_NODES: Rule = Rule {
     departs: "",
 };
 
+pub const ZONES: Rule = Rule {
+    id: "scaling.zones",
+    title: "replicas in three zones",
+    words: Some("before a cluster that must survive the loss of a zone grows beyond three nodes"),
+    inputs: "--zones, the threshold zone_risk",
+    source: "three nodes in three zones each store everything. More nodes must know their zones, or some groups have two of their three replicas in one zone",
+    departs: "each zone stores everything, so give the three zones the same number of nodes. A volume stays in its zone: to move a node to another zone, replace it (docs/cluster.md).",
+};
+
 pub const MORE_NODES: Rule = Rule {
     id: "scaling.more_nodes",
     title: "more than three nodes",
     words: Some("when a node would need more than 16 vCPU or 2,000 GB"),
     inputs: "topology.nodes",
     source: "new nodes join and take over their share of groups and leaders by themselves, at most 8 groups at a time",
-    departs: "each message stays on three nodes: from three to five the load and the disk of each fall to three fifths.",
+    departs: "each message stays on three nodes: from three to five the load and the disk of each fall to three fifths. \
+              With zones, add three nodes at a time, one in each zone (scaling.zones). Keep FASTPACA_CLUSTER_SIZE above half of the nodes, as the chart does by itself.",
 };
 
 pub const FEWER_NODES: Rule = Rule {
@@ -67,7 +81,7 @@ pub const FEWER_NODES: Rule = Rule {
     words: Some("when the nodes that are left carry the load: `fastpaca advise plan` says how many that are"),
     inputs: "topology.capacity",
     source: "a node that is drained hands its replicas over before it goes, so that no message is on fewer than three",
-    departs: "never go below three: two nodes survive less than one.",
+    departs: "never go below three: two nodes survive less than one. With zones, remove one node from each zone.",
 };
 
 const STATUS_COMPOSE: &str = "On the old machine, wait until every node has its groups and none is without a leader: `docker compose exec fastpaca-1 fastpaca cluster status`";
@@ -78,39 +92,55 @@ const STATUS_KUBERNETES: &str = "Wait until every node has its groups and none i
 const SEEDS_COMPOSE: &str = "So that any node can be replaced later, put FASTPACA_CLUSTER_SEED=ALL_MACHINES, comma-separated with ports, into every `.env`, and restart one node at a time: `docker compose up -d`";
 const SEEDS_SYSTEMD: &str = "So that any node can be replaced later, set FASTPACA_CLUSTER_SEED=ALL_MACHINES, comma-separated with ports, on every machine, and restart one node at a time: `systemctl restart fastpaca`";
 
+const RESTART_COMPOSE: &str = "For one node after the other: `docker compose up -d --no-deps fastpaca-1`";
+const READY_COMPOSE: &str =
+    "Before the next, wait for exit code 0 of `docker compose exec fastpaca-1 fastpaca health`";
+const RESTART_SYSTEMD: &str = "On one after the other: `systemctl restart fastpaca`";
+const READY_SYSTEMD: &str = "Before the next, wait for exit code 0 of `fastpaca health`";
+
+/// The comparison reveals a file that is behind the cluster. Applying such a file could delete pods.
+const APPLY: &str = "Check that `kubectl diff -f kubernetes.yaml` shows only your change, then run `kubectl apply -f kubernetes.yaml`";
+const UPGRADE: &str = "Apply the values, with the chart that is installed: `helm upgrade fastpaca CHART --reset-then-reuse-values --values values.yaml`";
+const ROLLOUT: &str = "Wait: `kubectl rollout status statefulset/fastpaca`";
+
+const GROW_VOLUMES: &str = "Each volume, of a StorageClass with allowVolumeExpansion, with a NEW_SIZE such as 160G: \
+     `kubectl patch pvc data-fastpaca-0 -p '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"NEW_SIZE\"}}}}'`";
+const ORPHAN_PODS: &str = "A StatefulSet cannot change that size, so delete it and keep its pods: `kubectl delete statefulset fastpaca --cascade=orphan`";
+const CHECK_POD_ZONES: &str = "This needs Kubernetes 1.35. Check that the pods' machines are evenly in three zones: `kubectl get pods -o wide` and `kubectl get nodes -L topology.kubernetes.io/zone`";
+const AWAIT_POD_ZONES: &str = "Wait until every node has a zone and no group is at risk: `kubectl exec fastpaca-0 -- fastpaca cluster status`";
+const DRAIN_POD: &str = "Have the replicas of the last pod move, whose N is the number of pods less one: `kubectl exec fastpaca-0 -- fastpaca cluster drain fastpaca-N`";
+const AWAIT_DRAINED_POD: &str =
+    "Wait until it has 0 groups: `kubectl exec fastpaca-0 -- fastpaca cluster status`";
+const REMOVE_POD: &str = "Take it out: `kubectl exec fastpaca-0 -- fastpaca cluster remove fastpaca-N`";
+const DELETE_VOLUME: &str = "Delete its volume: `kubectl delete pvc data-fastpaca-N`";
+
 const NEW_MACHINE_COMPOSE: [&str; 5] = [
-    "Copy `.env` and `compose.yaml` to the new machine, and rename the service, host and node in the latter (fastpaca-2 for fastpaca-1)",
-    "Add to its `.env`, and leave out other seeds: FASTPACA_CLUSTER_SEED=OLD_MACHINE:4000",
+    "Copy `.env` and `compose.yaml` to the new machine. Keep only the service fastpaca-1 there, and give its service, host and node a new name",
+    "Delete any FASTPACA_CLUSTER_SEED from that `compose.yaml`. In its `.env`, set FASTPACA_CLUSTER_SEED=OLD_MACHINE:4000, and FASTPACA_ZONE if you use zones",
     "Start it: `docker compose up -d`",
     STATUS_COMPOSE,
     SEEDS_COMPOSE,
 ];
 const NEW_MACHINE_SYSTEMD: [&str; 5] = [
-    "Copy the binary, `fastpaca.service` and `/etc/fastpaca/fastpaca.env` to the new machine",
-    "Change two lines of that file: FASTPACA_NODE_NAME=NEW_NAME and FASTPACA_CLUSTER_SEED=OLD_MACHINE:4000",
+    "Copy the binary, `fastpaca.service` with its drop-ins, and `/etc/fastpaca/fastpaca.env` to the new machine",
+    "In that file, set FASTPACA_NODE_NAME=NEW_NAME, FASTPACA_CLUSTER_SEED=OLD_MACHINE:4000, and FASTPACA_ZONE if you use zones",
     "Start it: `systemctl enable --now fastpaca`",
     STATUS_SYSTEMD,
     SEEDS_SYSTEMD,
 ];
 
 /// Every way to scale, the least disruptive first.
-pub const ALL: [Steps; 6] = [
+pub const ALL: [Steps; 7] = [
     Steps {
         rule: &SETTING,
-        compose: &[
-            "Write it to `.env`",
-            "For one node after the other: `docker compose up -d --no-deps fastpaca-1`",
-            "Before the next, wait for exit code 0 of `docker compose exec fastpaca-1 fastpaca health`",
-        ],
+        compose: &["Write it to `.env`", RESTART_COMPOSE, READY_COMPOSE],
         systemd: &[
             "Write it to `/etc/fastpaca/fastpaca.env` on every machine",
-            "On one after the other: `systemctl restart fastpaca`",
-            "Before the next, wait for exit code 0 of `fastpaca health`",
+            RESTART_SYSTEMD,
+            READY_SYSTEMD,
         ],
-        kubernetes: &[
-            "All pods, one after the other: `kubectl set env statefulset/fastpaca SETTING=VALUE`",
-            "Wait: `kubectl rollout status statefulset/fastpaca`",
-        ],
+        kubernetes: &["Write it to the container's `env` in `kubernetes.yaml`", APPLY, ROLLOUT],
+        helm: &["Write it to `settings` in your `values.yaml`", UPGRADE, ROLLOUT],
     },
     Steps {
         rule: &DISK,
@@ -125,9 +155,16 @@ pub const ALL: [Steps; 6] = [
             "The node sees it immediately: `fastpaca advise check`",
         ],
         kubernetes: &[
-            "Each volume, of a StorageClass with allowVolumeExpansion, with a NEW_SIZE such as 160G: \
-             `kubectl patch pvc data-fastpaca-0 -p '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"NEW_SIZE\"}}}}'`",
-            "For pods to come, put the same size into `kubernetes.yaml`, then `kubectl delete statefulset fastpaca --cascade=orphan` and `kubectl apply -f kubernetes.yaml`",
+            GROW_VOLUMES,
+            "Check that `kubectl diff -f kubernetes.yaml` shows nothing. Then set `storage` in that file to the same size, for pods to come",
+            ORPHAN_PODS,
+            "Create it again: `kubectl apply -f kubernetes.yaml`",
+        ],
+        helm: &[
+            GROW_VOLUMES,
+            "Set `storage.size` in your `values.yaml` to the same size, for pods to come",
+            ORPHAN_PODS,
+            UPGRADE,
         ],
     },
     Steps {
@@ -140,33 +177,60 @@ pub const ALL: [Steps; 6] = [
         systemd: &[
             "On one machine after the other: `systemctl stop fastpaca`",
             "Give the machine more at the provider, and start it",
-            "Put MemoryMax of the new plan into `fastpaca.service`, then `systemctl daemon-reload` and `systemctl restart fastpaca`",
-            "Before the next, wait for exit code 0 of `fastpaca health`",
+            "Set MemoryMax of the new plan under [Service] in a drop-in, which outlasts a new unit file: `systemctl edit fastpaca`, then `systemctl restart fastpaca`",
+            READY_SYSTEMD,
         ],
-        kubernetes: &[
-            "With the sizes of the new plan: `kubectl set resources statefulset/fastpaca --requests=cpu=CORES,memory=SIZE --limits=cpu=CORES,memory=SIZE`",
-            "Wait: `kubectl rollout status statefulset/fastpaca`",
-        ],
+        kubernetes: &["Put the `resources` of the new plan into `kubernetes.yaml`", APPLY, ROLLOUT],
+        helm: &["Put the `resources` of the new plan into your `values.yaml`", UPGRADE, ROLLOUT],
     },
     Steps {
         rule: &THREE_NODES,
         compose: &NEW_MACHINE_COMPOSE,
         systemd: &NEW_MACHINE_SYSTEMD,
         kubernetes: &[
-            "Tell the nodes where to find each other: `kubectl set env statefulset/fastpaca FASTPACA_CLUSTER_SEED=fastpaca-nodes:4000`",
-            "Wait: `kubectl rollout status statefulset/fastpaca`",
-            "Start two more: `kubectl scale statefulset/fastpaca --replicas=3`",
+            "In `kubernetes.yaml`, add FASTPACA_CLUSTER_SEED with the value fastpaca-nodes:4000 to the container's `env`. Leave the Secret as it is",
+            "If the file lacks the PodDisruptionBudget, `affinity` or `topologySpreadConstraints`, copy them from a new plan: `fastpaca advise plan --write NEW_DIR`",
+            APPLY,
+            ROLLOUT,
+            "Set `replicas: 3` in `kubernetes.yaml`",
+            APPLY,
             STATUS_KUBERNETES,
+        ],
+        helm: &["Set `replicas: 3` in your `values.yaml`", UPGRADE, STATUS_KUBERNETES],
+    },
+    Steps {
+        rule: &ZONES,
+        compose: &[
+            "On every machine, add FASTPACA_ZONE=ITS_ZONE to `.env`",
+            RESTART_COMPOSE,
+            READY_COMPOSE,
+            "Wait until no group is at risk: `docker compose exec fastpaca-1 fastpaca cluster status`",
+        ],
+        systemd: &[
+            "On every machine, add FASTPACA_ZONE=ITS_ZONE to `/etc/fastpaca/fastpaca.env`",
+            RESTART_SYSTEMD,
+            READY_SYSTEMD,
+            "Wait until no group is at risk: `fastpaca cluster status`",
+        ],
+        kubernetes: &[
+            CHECK_POD_ZONES,
+            "Copy FASTPACA_ZONE and `topologySpreadConstraints` into `kubernetes.yaml` from a new plan: `fastpaca advise plan --zones --write NEW_DIR`",
+            APPLY,
+            AWAIT_POD_ZONES,
+        ],
+        helm: &[
+            CHECK_POD_ZONES,
+            "Set `zoneLabel: topology.kubernetes.io/zone` and `zoneSpread: required` in your `values.yaml`",
+            UPGRADE,
+            AWAIT_POD_ZONES,
         ],
     },
     Steps {
         rule: &MORE_NODES,
         compose: &NEW_MACHINE_COMPOSE,
         systemd: &NEW_MACHINE_SYSTEMD,
-        kubernetes: &[
-            "Start them, with ALL_NODES for the old and the new ones: `kubectl scale statefulset/fastpaca --replicas=ALL_NODES`",
-            STATUS_KUBERNETES,
-        ],
+        kubernetes: &["Raise `replicas` in `kubernetes.yaml`", APPLY, STATUS_KUBERNETES],
+        helm: &["Raise `replicas` in your `values.yaml`", UPGRADE, STATUS_KUBERNETES],
     },
     Steps {
         rule: &FEWER_NODES,
@@ -174,19 +238,31 @@ pub const ALL: [Steps; 6] = [
             "Have its replicas move: `docker compose exec fastpaca-1 fastpaca cluster drain fastpaca-N`",
             "Wait until it has 0 groups: `docker compose exec fastpaca-1 fastpaca cluster status`",
             "Take it out: `docker compose exec fastpaca-1 fastpaca cluster remove fastpaca-N`",
-            "On its machine, with its data: `docker compose down -v`",
+            "On its machine, delete it with its data: `docker compose rm --stop fastpaca-N` and `docker volume rm ITS_VOLUME`",
+            "Delete its service from `compose.yaml`, and its address from every FASTPACA_CLUSTER_SEED",
         ],
         systemd: &[
             "Have its replicas move: `fastpaca cluster drain fastpaca-N`",
             "Wait until it has 0 groups: `fastpaca cluster status`",
             "Take it out: `fastpaca cluster remove fastpaca-N`",
             "On its machine: `systemctl disable --now fastpaca`",
+            "Delete its address from FASTPACA_CLUSTER_SEED in `/etc/fastpaca/fastpaca.env` on the other machines",
         ],
         kubernetes: &[
-            "Have the replicas of the last pod move, whose N is the number of pods less one: `kubectl exec fastpaca-0 -- fastpaca cluster drain fastpaca-N`",
-            "Wait until it has 0 groups: `kubectl exec fastpaca-0 -- fastpaca cluster status`",
-            "Take it out: `kubectl exec fastpaca-0 -- fastpaca cluster remove fastpaca-N`",
-            "Then its pod and its volume: `kubectl scale statefulset/fastpaca --replicas=N` and `kubectl delete pvc data-fastpaca-N`",
+            DRAIN_POD,
+            AWAIT_DRAINED_POD,
+            REMOVE_POD,
+            "Set `replicas: N` in `kubernetes.yaml`",
+            APPLY,
+            DELETE_VOLUME,
+        ],
+        helm: &[
+            DRAIN_POD,
+            AWAIT_DRAINED_POD,
+            REMOVE_POD,
+            "Set `replicas: N` in your `values.yaml`",
+            UPGRADE,
+            DELETE_VOLUME,
         ],
     },
 ];
@@ -198,8 +274,13 @@ pub fn steps(rule: &str) -> Option<&'static Steps> {
 
 impl Steps {
     /// The commands for each supervisor.
-    pub fn ways(&self) -> [(&'static str, &'static [&'static str]); 3] {
-        [("Compose", self.compose), ("systemd", self.systemd), ("Kubernetes", self.kubernetes)]
+    pub fn ways(&self) -> [(&'static str, &'static [&'static str]); 4] {
+        [
+            ("Compose", self.compose),
+            ("systemd", self.systemd),
+            ("Kubernetes", self.kubernetes),
+            ("Helm", self.helm),
+        ]
     }
 
     pub fn add_to(&self, section: Section) -> Section {

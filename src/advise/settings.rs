@@ -113,13 +113,14 @@ impl NodeLimits {
     pub fn of(workload: &Workload, load: &Load, nodes: u64) -> NodeLimits {
         let mut limits = NodeLimits { index_cache_bytes: 32 * MIB, ..NodeLimits::default() };
         let nodes = nodes as f64;
-        formula! { STREAM_LIMIT:
+        let lost = workload.nodes_lost(nodes);
+        formula! { STREAM_LIMIT, lost:
             limits.streams =
-                f64::min(doubling(load.open_streams / f64::max(nodes - 1.0, 1.0) / 0.8, 512.0), 1e6);
+                f64::min(doubling(load.open_streams / f64::max(nodes - lost, 1.0) / 0.8, 512.0), 1e6);
         }
-        formula! { CONNECTION_LIMIT:
+        formula! { CONNECTION_LIMIT, lost:
             limits.max_connections = f64::min(doubling(
-                (load.open_streams + load.active_users) / f64::max(nodes - 1.0, 1.0) / 0.8, 4096.0), 1e6);
+                (load.open_streams + load.active_users) / f64::max(nodes - lost, 1.0) / 0.8, 4096.0), 1e6);
         }
         formula! { RECORD_CACHE, CACHE_MAX, CACHE_DEFAULT:
             limits.record_cache_bytes = f64::min(
@@ -183,6 +184,9 @@ pub fn settings(
     if nodes > 1 {
         all.own("FASTPACA_CLUSTER_SEED", "where the nodes find each other: the same list on all of them");
         all.own("FASTPACA_CLUSTER_SECRET", "otherwise it is derived from the API key, and changes with it");
+    }
+    if workload.zones {
+        all.own("FASTPACA_ZONE", "the zone of this node, so that each group has its replicas in three zones");
     }
     if nodes > 3 {
         let size = (nodes / 2 + 1).max(3);

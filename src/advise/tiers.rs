@@ -45,7 +45,7 @@ pub struct Demand {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Needs {
     pub cores_peak: f64,
-    /// The peak while one node of several is lost.
+    /// The peak while one node of several is lost, or one zone.
     pub cores_one_lost: f64,
     pub resident_bytes: f64,
     /// Includes the rest of the machine.
@@ -60,7 +60,7 @@ pub const NEEDS: Rule = Rule {
     title: "what sizes are chosen by",
     words: None,
     inputs: "cpu.*, memory.*, network.node",
-    source: "the sums of what the rules say of each part. A cluster must carry its peak with one node lost",
+    source: "the sums of what the rules say of each part. A cluster must carry its peak with one node lost, or with --zones, one zone",
     departs: "",
 };
 

@@ -64,7 +64,9 @@ pub fn timeline(
                 let are_enough = |nodes: &u64| {
                     crossed(month + RESPITE_MONTHS, *nodes).iter().all(|(other, _)| *other != limit)
                 };
-                let (steps, action) = action(limit, workload, tier, || more_nodes(nodes, are_enough));
+                let (steps, action) = action(limit, workload, tier, || {
+                    more_nodes(nodes, workload.nodes_per_step(), are_enough)
+                });
                 let users = after(workload, month).users;
                 crossings.push(Crossing { month, users, limit, value, action, steps });
             }
@@ -117,7 +119,7 @@ fn crossed(
     let demand = Demand::of(workload, factors, nodes);
     let load = Load::of(workload);
     let memory = Memory::of(workload, &load, factors, nodes, &disk);
-    let left = nodes.saturating_sub(1).max(1) as f64;
+    let left = f64::max(nodes as f64 - workload.nodes_lost(nodes as f64), 1.0);
     let shares = [
         (CPU, demand.needs.cores_one_lost / tier.vcpu as f64, CPU_SHARE_MAX),
         (MEMORY, memory.total_bytes() / tier.memory_bytes(), MEMORY_SHARE_MAX),
@@ -144,9 +146,9 @@ fn crossed(
 }
 
 /// Advises the fewest nodes beyond `nodes` that are enough for [`RESPITE_MONTHS`].
-fn more_nodes(nodes: u64, are_enough: impl Fn(&u64) -> bool) -> String {
+fn more_nodes(nodes: u64, step: u64, are_enough: impl Fn(&u64) -> bool) -> String {
     // Up to three nodes, each stores everything, so capacity grows only beyond that.
-    match (nodes.max(3) + 2..NODES_MAX).step_by(2).find(are_enough) {
+    match (nodes.max(3) + step..NODES_MAX).step_by(step as usize).find(are_enough) {
         Some(nodes) => format!("{nodes} nodes, enough for {RESPITE_MONTHS} more months"),
         None => format!("a second cluster, since one has at most {NODES_MAX} nodes"),
     }

@@ -37,9 +37,9 @@ pub const NODES: Rule = Rule {
     id: "topology.nodes",
     title: "how many nodes",
     words: Some(
-        "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users",
+        "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users. With --zones: at least three, and three more at a time",
     ),
-    inputs: "--nodes, --users, tier.recommended",
+    inputs: "--nodes, --zones, --users, tier.recommended",
     source: "one node stops for each of its restarts, and is lost with its disk; for some hundred people who work with it, two small machines more are cheap against that. \
              16 vCPU: a node that is lost takes its share along, so many middling ones lose less in one failure than a few large ones. \
              2,000 GB: a node whose disk is lost gets everything from the others again, as fast as the latency of their appends allows. That takes \
@@ -78,8 +78,10 @@ pub fn clusters_and_nodes(workload: &Workload, factors: &Factors) -> Result<(u64
         |clusters: u64, nodes: u64| tiers(&share_of_one(workload, clusters), factors, nodes).swap_remove(1);
     let fits = |clusters: u64, nodes: u64| !is_too_large(&node(clusters, nodes));
     if let Some(clusters) = (1..=CLUSTERS_MAX).find(|clusters| fits(*clusters, NODES_MAX - 1)) {
-        let single = (workload.users <= SINGLE_NODE_USERS_MAX && clusters == 1).then_some(1);
-        let nodes = single.into_iter().chain((3..NODES_MAX).step_by(2)).find(|nodes| fits(clusters, *nodes));
+        let single =
+            (workload.users <= SINGLE_NODE_USERS_MAX && clusters == 1 && !workload.zones).then_some(1);
+        let several = (3..NODES_MAX).step_by(workload.nodes_per_step() as usize);
+        let nodes = single.into_iter().chain(several).find(|nodes| fits(clusters, *nodes));
         return Ok((clusters, nodes.unwrap_or(NODES_MAX - 1)));
     }
     Err(if node(CLUSTERS_MAX, NODES_MAX - 1).vcpu > NODE_VCPU_MAX {
@@ -127,7 +129,7 @@ pub fn options(
     bought: &Tier,
 ) -> Vec<Topology> {
     let node = tiers(workload, factors, chosen).swap_remove(1);
-    let more = if chosen > 3 { chosen } else { 5 };
+    let more = if chosen > 3 { chosen } else { 3 + workload.nodes_per_step() };
     let mut wanted = vec![(1, false), (3, false), (3, true), (more, workload.postgres)];
     if !wanted.contains(&(chosen, workload.postgres)) {
         wanted.insert(1, (chosen, workload.postgres));
@@ -150,7 +152,7 @@ pub fn options(
             capacity_users: users,
             limited_by,
             requests_at_once: requests_at_once(nodes),
-            survives: survives(nodes, archive),
+            survives: survives(nodes, archive, workload.zones),
             costs: costs(workload, catalogue, &node, (nodes, archive)),
             chosen: (nodes, archive) == (chosen, workload.postgres),
         }
@@ -164,10 +166,12 @@ pub(super) fn requests_at_once(nodes: u64) -> u64 {
     requests_at_once as u64
 }
 
-fn survives(nodes: u64, archive: bool) -> &'static str {
+fn survives(nodes: u64, archive: bool, zones: bool) -> &'static str {
     match (nodes, archive) {
         (1, false) => "a crash or power cut; not the loss of its disk",
         (1, true) => "a crash; the loss of its disk, but for what the archive lacked",
+        (_, false) if zones => "the loss of any one zone, with its disks",
+        (_, true) if zones => "the loss of any one zone; of all, but for what the archive lacked",
         (2..=3, false) => "the loss of any one node, with its disk",
         (2..=3, true) => "the loss of any one node; of all, but for what the archive lacked",
         (_, false) => "the loss of any one node, and of a second one for most groups",

@@ -32,6 +32,8 @@ pub struct Workload {
     /// `None` keeps all messages on the nodes.
     pub tail_keep: Option<u64>,
     pub nodes: Nodes,
+    /// Whether the nodes are spread over three zones, and must survive the loss of one.
+    pub zones: bool,
     pub postgres: bool,
     /// A provider of the catalogue; all of them when none is named.
     pub provider: Option<String>,
@@ -103,7 +105,7 @@ const PER_DAY: &str = "messages-per-day";
 const DAYS_MAX: u64 = 36_500;
 
 /// The workload's options, with their help texts.
-pub const OPTIONS: [(&str, &str); 20] = [
+pub const OPTIONS: [(&str, &str); 21] = [
     ("users", "Users in all"),
     (
         PER_DAY,
@@ -136,6 +138,10 @@ pub const OPTIONS: [(&str, &str); 20] = [
         "Newest messages of a conversation that stay on the nodes' disks (FASTPACA_TAIL_KEEP); needs --postgres true",
     ),
     ("nodes", "1, 3 or auto"),
+    (
+        "zones",
+        "Whether the nodes run in three zones, and must survive the loss of one: true or false (the default)",
+    ),
     ("postgres", "Whether there is an archive in Postgres: true or false"),
     ("provider", "Cost of this provider of the catalogue only"),
     ("growth-per-month", "Growth of the number of users in a month: 0.05 is 5 %"),
@@ -162,6 +168,7 @@ impl Workload {
             expires_in_days: None,
             tail_keep: None,
             nodes: Nodes::Auto,
+            zones: false,
             postgres: false,
             provider: None,
             growth_per_month: 0.05,
@@ -211,6 +218,7 @@ impl Workload {
             "expires-in" => self.expires_in_days = parse_expiry(value)?,
             "tail-keep" => self.tail_keep = Some(count("tail-keep", 0, 1_000_000_000)?),
             "nodes" => self.nodes = parse_nodes(value)?,
+            "zones" => self.zones = parse_flag("zones", value)?,
             "postgres" => self.postgres = parse_flag("postgres", value)?,
             "provider" => self.provider = Some(value.trim().to_owned()),
             "growth-per-month" => self.growth_per_month = parse_from("growth-per-month", value, (0.0, 10.0))?,
@@ -259,7 +267,24 @@ impl Workload {
             let expected = "--postgres true as well: what is trimmed must be archived";
             return Err(BadInput::value("tail-keep", &keep.to_string(), expected));
         }
+        if self.zones && self.nodes == Nodes::One {
+            return Err(BadInput::value(
+                "nodes",
+                "1",
+                "3 or auto, because --zones needs a node in each of three zones",
+            ));
+        }
         Ok(())
+    }
+
+    /// How many of `nodes` can fail together: one, or all nodes of a zone. The others must carry the peak.
+    pub(super) fn nodes_lost(&self, nodes: f64) -> f64 {
+        if self.zones { (nodes / 3.0).ceil() } else { 1.0 }
+    }
+
+    /// How many nodes a cluster adds at a time. Zones must be of equal size, since each stores everything.
+    pub(super) fn nodes_per_step(&self) -> u64 {
+        if self.zones { 3 } else { 2 }
     }
 }
 

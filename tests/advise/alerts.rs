@@ -55,9 +55,23 @@ const FINE: &[(&str, &str)] = &[
     ("fastpaca_groups_halted", "0x60"),
     ("fastpaca_clock_wrong", "0x60"),
     ("fastpaca_peer_links_up", "2x60"),
+    ("fastpaca_groups_at_zone_risk", "0x60"),
+    ("fastpaca_certificate_expiry_timestamp_seconds", "0x60"),
+    ("fastpaca_log_lines_dropped_total", "5x60"),
 ];
 
-/// What is different on the first node, and the alerts that must fire: one for each level that is crossed.
+/// Series of a backup runner that is fine. The tests begin at Unix time 0, so earlier times are negative.
+const RUNNER: &[(&str, &str)] = &[
+    // The braces distinguish it from the nodes' `up` in the cases.
+    ("up{}", "1x60"),
+    ("fastpaca_backup_interval_seconds", "300x60"),
+    ("fastpaca_backup_newest_timestamp_seconds", "-300+60x60"),
+    ("fastpaca_backup_newest_full_timestamp_seconds", "-86400x60"),
+    ("fastpaca_backup_lost_erasures", "0x60"),
+];
+
+/// What is different on the first node or the runner, and the alerts that must fire: one for each level that
+/// is crossed.
 const CASES: &[(&str, &str, &[&str])] = &[
     ("up", "0x60", &["NodeDown"]),
     ("process_resident_memory_bytes", "3300000000x60", &["Memory"]),
@@ -104,45 +118,51 @@ const CASES: &[(&str, &str, &[&str])] = &[
     ("fastpaca_clock_wrong", "0x30 1x30", &["ClockWrong"]),
     ("fastpaca_group_leaders", "60x60", &["GroupsWithoutLeaderCritical"]),
     ("fastpaca_peer_links_up", "1x60", &["Links"]),
+    ("fastpaca_groups_at_zone_risk", "64x60", &[]),
+    ("fastpaca_certificate_expiry_timestamp_seconds", "2000000x60", &[]),
+    ("fastpaca_certificate_expiry_timestamp_seconds", "1000000x60", &["CertificateExpiry"]),
+    (
+        "fastpaca_certificate_expiry_timestamp_seconds",
+        "1x60",
+        &["CertificateExpiry", "CertificateExpiryCritical"],
+    ),
+    ("fastpaca_log_lines_dropped_total", "5x30 6x30", &["LogLinesDropped"]),
+    ("up{}", "0x60", &["BackupsDown"]),
+    // The runner disappears before its backup is overdue.
+    ("fastpaca_backup_newest_timestamp_seconds", "-1000x2 stale", &["BackupLate"]),
+    ("fastpaca_backup_newest_timestamp_seconds", "-30000x60", &["BackupLate", "BackupLateCritical"]),
+    ("fastpaca_backup_newest_full_timestamp_seconds", "-120000x60", &["FullBackupLate"]),
+    ("fastpaca_backup_lost_erasures", "0x30 1x30", &["ErasuresLostCritical"]),
 ];
 
 /// The number of groups that each of the three nodes leads.
 const LEADERS: [&str; 3] = ["86x60", "86x60", "85x60"];
 
-/// One test of the file: the series of a system, and which alerts of all fire at minute 40.
-fn unit(changed: Option<(&str, &str)>, leaders: [&str; 3], fire: &[&str], all: &BTreeSet<String>) -> String {
-    unit_of(&[""], changed, leaders, fire, all)
+/// One test of the file: the series of a system, and exactly which alerts fire at minute 40.
+fn unit(changed: Option<(&str, &str)>, leaders: [&str; 3], fire: &[&str]) -> String {
+    unit_of(&[""], changed, leaders, fire)
 }
 
 /// The same with several clusters in one job, which these labels tell apart. Only the first one is changed.
-fn unit_of(
-    clusters: &[&str],
-    changed: Option<(&str, &str)>,
-    leaders: [&str; 3],
-    fire: &[&str],
-    all: &BTreeSet<String>,
-) -> String {
+fn unit_of(clusters: &[&str], changed: Option<(&str, &str)>, leaders: [&str; 3], fire: &[&str]) -> String {
     let mut text = String::from("  - interval: 1m\n    input_series:\n");
     for (number, labels) in clusters.iter().enumerate() {
         let (changed, leaders) = if number == 0 { (changed, leaders) } else { (None, LEADERS) };
         text.push_str(&series_of(number, labels, changed, leaders));
     }
     text.push_str("    promql_expr_test:\n");
-    for alert in all {
-        let firing =
-            format!("count(ALERTS{{alertname=\"{alert}\",alertstate=\"firing\"}}) > bool 0 or vector(0)");
-        let value = u8::from(fire.iter().any(|name| format!("Fastpaca{name}") == *alert));
-        text.push_str(&format!(
-            "      - expr: '{firing}'\n        eval_time: 40m\n        exp_samples:\n          - value: {value}\n            labels: '{{}}'\n"
-        ));
+    text.push_str("      - expr: 'group by (alertname) (ALERTS{alertstate=\"firing\"})'\n");
+    text.push_str("        eval_time: 40m\n        exp_samples:\n");
+    for name in fire {
+        text.push_str(&format!("          - {{value: 1, labels: '{{alertname=\"Fastpaca{name}\"}}'}}\n"));
     }
     text
 }
 
 fn series_of(cluster: usize, more: &str, changed: Option<(&str, &str)>, leaders: [&str; 3]) -> String {
     let mut text = String::new();
-    let mut add = |series: &str, node: usize, values: &str| {
-        let labels = format!("job=\"fastpaca\",instance=\"node-{cluster}-{node}\"{more}");
+    let mut add = |job: &str, series: &str, node: usize, values: &str| {
+        let labels = format!("job=\"{job}\",instance=\"node-{cluster}-{node}\"{more}");
         let series = match series.split_once('{') {
             Some((name, rest)) => format!("{name}{{{labels},{rest}"),
             None => format!("{series}{{{labels}}}"),
@@ -153,10 +173,14 @@ fn series_of(cluster: usize, more: &str, changed: Option<(&str, &str)>, leaders:
         for (series, values) in FINE {
             let values =
                 changed.filter(|(name, _)| node == 0 && name == series).map_or(*values, |(_, values)| values);
-            add(series, node, values);
+            add("fastpaca", series, node, values);
         }
         let own = changed.filter(|(name, _)| node == 0 && *name == "fastpaca_group_leaders");
-        add("fastpaca_group_leaders", node, own.map_or(*leaders, |(_, values)| values));
+        add("fastpaca", "fastpaca_group_leaders", node, own.map_or(*leaders, |(_, values)| values));
+    }
+    for (series, values) in RUNNER {
+        let values = changed.filter(|(name, _)| name == series).map_or(*values, |(_, values)| values);
+        add("fastpaca-backups", series, 0, values);
     }
     text
 }
@@ -177,11 +201,13 @@ fn prometheus_takes_the_rules_and_every_alert_fires_when_it_should() {
     assert!(checked.contains(&format!("{} rules found", all.len())), "{checked}");
 
     let mut units = String::from("rule_files:\n  - rules.yml\nevaluation_interval: 1m\ntests:\n");
-    units.push_str(&unit(None, LEADERS, &[], &all));
+    units.push_str(&unit(None, LEADERS, &[]));
     for (series, values, fire) in CASES {
-        units.push_str(&unit(Some((series, values)), LEADERS, fire, &all));
+        units.push_str(&unit(Some((series, values)), LEADERS, fire));
     }
-    units.push_str(&unit(None, ["200x60", "40x60", "17x60"], &["LeaderBalance"], &all));
+    units.push_str(&unit(None, ["200x60", "40x60", "17x60"], &["LeaderBalance"]));
+    let at_risk = unit(Some(("fastpaca_groups_at_zone_risk", "64x60")), LEADERS, &["ZoneRisk"]);
+    units.push_str(&at_risk.replace("eval_time: 40m", "eval_time: 60m"));
     // Two clusters in one job hide none of each other's faults, and are a fault only if labels do not tell
     // them apart.
     for labels in [
@@ -189,21 +215,16 @@ fn prometheus_takes_the_rules_and_every_alert_fires_when_it_should() {
         [",namespace=\"a\"", ",namespace=\"b\""],
         [",cluster=\"eu\"", ""],
     ] {
-        units.push_str(&unit_of(&labels, None, LEADERS, &[], &all));
+        units.push_str(&unit_of(&labels, None, LEADERS, &[]));
         let leaderless = Some(("fastpaca_group_leaders", "60x60"));
-        units.push_str(&unit_of(&labels, leaderless, LEADERS, &["GroupsWithoutLeaderCritical"], &all));
-        units.push_str(&unit_of(
-            &labels,
-            Some(("fastpaca_peer_links_up", "1x60")),
-            LEADERS,
-            &["Links"],
-            &all,
-        ));
+        units.push_str(&unit_of(&labels, leaderless, LEADERS, &["GroupsWithoutLeaderCritical"]));
+        units.push_str(&unit_of(&labels, Some(("fastpaca_peer_links_up", "1x60")), LEADERS, &["Links"]));
     }
-    units.push_str(&unit_of(&["", ""], None, LEADERS, &["ClustersMixed", "Links"], &all));
+    units.push_str(&unit_of(&["", ""], None, LEADERS, &["ClustersMixed", "Links"]));
     let covered = CASES.iter().flat_map(|(_, _, fire)| *fire).map(|name| format!("Fastpaca{name}"));
-    let covered: BTreeSet<String> =
-        covered.chain(["FastpacaLeaderBalance", "FastpacaClustersMixed"].map(str::to_owned)).collect();
+    let covered: BTreeSet<String> = covered
+        .chain(["FastpacaLeaderBalance", "FastpacaZoneRisk", "FastpacaClustersMixed"].map(str::to_owned))
+        .collect();
     assert_eq!(covered, all, "every alert has a case");
     fs::write(&tests, units).unwrap();
     passes(Command::new("promtool").args(["test", "rules"]).arg(&tests));

@@ -79,7 +79,8 @@ fn a_healthy_server_needs_no_scaling() {
     let findings = seen["findings"].as_array().unwrap();
     assert!(findings.iter().all(of_the_machine), "{seen}");
     let dimensions = seen["headroom"].as_array().unwrap();
-    let all = fastpaca::advise::thresholds::THRESHOLDS.len();
+    // Without TLS, zones and backups, the check mentions none of them.
+    let all = fastpaca::advise::thresholds::THRESHOLDS.iter().filter(|row| !row.optional).count();
     assert_eq!(dimensions.len() + findings.len() + unknown.len(), all, "{seen}");
     assert_eq!(output.status.code(), Some(i32::from(!findings.is_empty())));
     assert_eq!(seen["level"], if findings.is_empty() { "fine" } else { "soon" });
@@ -337,4 +338,54 @@ fn prometheus_knows_what_lasts() {
     finds_only(&cpu("calm", 0.2, 20).1, &but_cpu);
     // Two minutes of history are too few, so the values of the node itself count.
     finds_only(&cpu("short", 1.9, 2).1, &MACHINE);
+}
+
+#[test]
+fn a_certificate_is_judged_by_its_expiry() {
+    let key = rcgen::KeyPair::generate().unwrap();
+    // From 2050 on, certificates encode their dates differently.
+    for (days, list) in [(1, "findings"), (20_000, "headroom")] {
+        let dir = test_dir();
+        let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.not_after = (SystemTime::now() + Duration::from_secs(days * 86_400)).into();
+        let cert_file = dir.path().join("cert.pem").display().to_string();
+        let key_file = dir.path().join("key.pem").display().to_string();
+        fs::write(&cert_file, params.self_signed(&key).unwrap().pem()).unwrap();
+        fs::write(&key_file, key.serialize_pem()).unwrap();
+        let node =
+            small_node(&dir).with_env("FASTPACA_LISTEN", "[::]:0").with_env("FASTPACA_API_KEY", "sesame");
+        let node = node.with_env("FASTPACA_TLS_CERT", &cert_file).with_env("FASTPACA_TLS_KEY", &key_file);
+        let mut server = node.spawn().unwrap();
+        let listen = format!("[::]:{}", server.wait_listening(START_MAX).unwrap().port());
+
+        // As in a pod, the command finds the node by its settings.
+        let settings = [
+            ("FASTPACA_LISTEN", listen.as_str()),
+            ("FASTPACA_TLS_CERT", &cert_file),
+            ("FASTPACA_TLS_KEY", &key_file),
+        ];
+        let output = advise_with(&["check", "--interval", "1", "--format", "json"], &settings);
+        let seen = serde_json::from_slice::<Value>(&output.stdout).unwrap()["verdict"].clone();
+        let row = seen[list].as_array().unwrap().iter().find(|row| row["threshold"] == "certificate_expiry");
+        let days_left = row.unwrap_or_else(|| panic!("{seen}"))["value"].as_f64().unwrap();
+        assert!((days_left - days as f64).abs() < 0.01, "{days_left}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn groups_at_risk_are_reported_with_the_remedy() {
+    let Some(mut cluster) = Cluster::prepare(Shape::of(3), 0) else { return };
+    for (node, zone) in ["a", "a", "b"].into_iter().enumerate() {
+        cluster.set(node, "FASTPACA_ZONE", zone);
+    }
+    cluster.start_all();
+    cluster.wait_ready();
+    let zones = async || cluster.client(0).get("/v1/cluster").await.json["zones"].clone();
+    support::until("all zones are known", async || zones().await["cause"] == "too_few_zones").await;
+    let url = format!("http://{}", cluster.addresses().all()[0]);
+    let output = advise_with(&["check", "--interval", "1", "--format", "json", "--url", &url], &[]);
+    let seen = serde_json::from_slice::<Value>(&output.stdout).unwrap()["verdict"].clone();
+    let risk = finding(&seen, "zone_risk");
+    assert_eq!((&risk["value"], &risk["level"]), (&json!(257.0), &json!("soon")));
+    assert_eq!(risk["action"], zones().await["advice"].as_str().unwrap().trim_end_matches('.'));
 }

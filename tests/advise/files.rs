@@ -8,7 +8,7 @@ use std::process::Command;
 
 use super::{advise, has, nginx, passes, printed};
 
-/// Files for one node and for three, the latter with an archive.
+/// Files for one node and for three, the latter with an archive, zones and backups.
 pub(super) fn written(nodes: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let hosts = match nodes {
@@ -19,10 +19,14 @@ pub(super) fn written(nodes: &str) -> tempfile::TempDir {
     let arguments =
         ["--nodes", nodes, "--hosts", hosts, "--binary", binary, "--image", "registry.example/fastpaca:1"];
     let path = dir.path().to_str().unwrap();
-    let archive: &[&str] = if nodes == "3" { &["--postgres", "true", "--tail-keep", "200"] } else { &[] };
+    let options: &[&str] = if nodes == "3" {
+        &["--postgres", "true", "--tail-keep", "200", "--zones", "--backups", "s3://chats/main"]
+    } else {
+        &[]
+    };
     let listed =
-        printed(&[&["plan", "--preset", "1k-users", "--write", path], &arguments[..], archive].concat());
-    assert_eq!(listed.lines().count(), 6, "{listed}");
+        printed(&[&["plan", "--preset", "1k-users", "--write", path], &arguments[..], options].concat());
+    assert_eq!(listed.lines().count(), if nodes == "3" { 9 } else { 6 }, "{listed}");
     dir
 }
 
@@ -49,7 +53,7 @@ fn nothing_is_overwritten_and_secrets_are_kept() {
         }
     }
     with_secrets.sort();
-    assert_eq!(with_secrets, [".env", "kubernetes.yaml"]);
+    assert_eq!(with_secrets, [".env", "backups.env", "kubernetes.yaml"]);
     let again = advise(&["plan", "--preset", "1k-users", "--write", dir.path().to_str().unwrap()]);
     assert_eq!(again.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&again.stderr).contains("nothing is overwritten"));
@@ -108,6 +112,7 @@ fn compose_takes_the_file() {
             "{shown}"
         );
         assert_eq!(shown.contains("fastpaca-3"), nodes == "3", "{shown}");
+        assert_eq!(shown.contains("- s3://chats/main"), nodes == "3", "{shown}");
     });
 }
 
@@ -116,10 +121,13 @@ fn systemd_takes_the_unit() {
     if !has("systemd-analyze") {
         return;
     }
-    each(|dir, _| {
-        let printed = passes(
-            Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(dir.join("fastpaca.service")),
-        );
+    each(|dir, nodes| {
+        let mut command = Command::new("systemd-analyze");
+        command.args(["verify", "--man=no"]).arg(dir.join("fastpaca.service"));
+        if nodes == "3" {
+            command.arg(dir.join("fastpaca-backups.service"));
+        }
+        let printed = passes(&mut command);
         let about_it: Vec<&str> = printed.lines().filter(|line| line.contains("fastpaca")).collect();
         assert!(about_it.is_empty(), "{about_it:?}");
     });
@@ -177,6 +185,21 @@ fn kubectl_reads_the_objects() {
             kinds.contains(&"StatefulSet") && kinds.contains(&"Secret") && kinds.contains(&"Service"),
             "{read}"
         );
-        assert_eq!(kinds.contains(&"PodDisruptionBudget"), nodes == "3");
+        // A single node has these too, so that growing it cannot leave them out.
+        assert!(kinds.contains(&"PodDisruptionBudget") && read.contains("podAntiAffinity"), "{read}");
+        for of_zones in ["FASTPACA_ZONE", "DoNotSchedule"] {
+            assert_eq!(read.contains(of_zones), nodes == "3", "{read}");
+        }
     });
+}
+
+#[test]
+fn only_a_bucket_is_accepted_for_backups() {
+    let dir = tempfile::tempdir().unwrap();
+    for destination in ["/var/backups", "s3://", "s3:///main", "https://chats", "s3://chats/\"main\""] {
+        let output = advise(&["plan", "--write", dir.path().to_str().unwrap(), "--backups", destination]);
+        assert_eq!(output.status.code(), Some(2), "{destination}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("s3://BUCKET/PREFIX"), "{destination}");
+    }
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }

@@ -15,7 +15,9 @@ const PLACEHOLDER: &str = "replace-by-the-output-of-openssl-rand-hex-32";
 fn written(name: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
-    printed(&["plan", "--preset", "small-team", "--nodes", "3", "--image", "fastpaca", "--write", path]);
+    let plan = ["plan", "--preset", "small-team", "--nodes", "3", "--image", "fastpaca", "--write", path];
+    let backups: &[&str] = if name.contains("backups") { &["--backups", "s3://BUCKET/PREFIX"] } else { &[] };
+    printed(&[&plan[..], backups].concat());
     let text = fs::read_to_string(dir.path().join(name)).unwrap();
     text.lines().map(without_secret).collect::<Vec<_>>().join("\n") + "\n"
 }
@@ -32,11 +34,13 @@ fn without_secret(line: &str) -> String {
 #[test]
 fn the_manifests_are_those_of_a_plan() {
     check("docker/kubernetes/fastpaca.yaml", |_| written("kubernetes.yaml"));
+    check("docker/kubernetes/backups.yaml", |_| written("kubernetes-backups.yaml"));
 }
 
 #[test]
-fn the_unit_is_that_of_a_plan() {
+fn the_units_are_those_of_a_plan() {
     check("docker/systemd/fastpaca.service", |_| written("fastpaca.service"));
+    check("docker/systemd/fastpaca-backups.service", |_| written("fastpaca-backups.service"));
 }
 
 #[test]
@@ -59,6 +63,8 @@ fn compose_takes_the_files() {
             "postgres",
             "--profile",
             "monitoring",
+            "--profile",
+            "backups",
             "config",
         ]);
         let shown = passes(command.env("FASTPACA_CLUSTER_SECRET", "secret"));
@@ -71,10 +77,13 @@ fn compose_takes_the_files() {
         {
             // Compose prints other quotes.
             let count = |text: &str| text.replace('"', "").matches(&line.replace('"', "")).count();
-            assert_eq!(count(&services), nodes, "{line} in {file}: {shown}");
+            // The backup runner is as restricted as a node, but stops immediately.
+            let runner = usize::from(!line.starts_with("stop_grace_period"));
+            assert_eq!(count(&services), nodes + runner, "{line} in {file}: {shown}");
             let planned = planned.replace("[\"no", "- no");
             assert_eq!(count(&planned), 3, "{line} in a plan's: {planned}");
         }
+        assert_eq!(services.matches("    build:").count(), 1, "Docker cannot build a tag twice: {shown}");
         assert_eq!(shown.contains("fastpaca.internal:4000"), nodes == 3, "{shown}");
         assert_eq!(shown.contains("/etc/grafana/dashboards"), nodes == 3, "{shown}");
     }
@@ -105,7 +114,9 @@ fn systemd_finds_the_unit_well_protected() {
     if !has("systemd-analyze") {
         return;
     }
-    let mut command = Command::new("systemd-analyze");
-    command.args(["security", "--offline=true", "--no-pager", "--threshold=20"]);
-    passes(command.arg(root("docker/systemd/fastpaca.service")));
+    for unit in ["docker/systemd/fastpaca.service", "docker/systemd/fastpaca-backups.service"] {
+        let mut command = Command::new("systemd-analyze");
+        command.args(["security", "--offline=true", "--no-pager", "--threshold=20"]);
+        passes(command.arg(root(unit)));
+    }
 }

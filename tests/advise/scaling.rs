@@ -1,17 +1,18 @@
-//! Checks that every command and every option in the steps of scaling exists.
+//! Checks the advice on scaling: its commands exist, its steps outlast an upgrade, and it allows for zones.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::Value;
 
-use super::{has, passes, printed};
+use super::{advise, has, passes, printed};
 
 /// The commands in backquotes in the steps.
-fn commands() -> Vec<String> {
+fn commands() -> BTreeSet<String> {
     let rules: Value = serde_json::from_str(&printed(&["explain", "scaling", "--format", "json"])).unwrap();
-    let mut commands = Vec::new();
+    let mut commands = BTreeSet::new();
     for rule in rules.as_array().unwrap() {
-        for way in ["compose", "systemd", "kubernetes"] {
+        for way in ["compose", "systemd", "kubernetes", "helm"] {
             let steps = rule["steps"][way].as_array().unwrap();
             assert!(!steps.is_empty(), "{}: {way}", rule["id"]);
             for step in steps {
@@ -49,7 +50,7 @@ fn the_commands_of_the_steps_exist() {
                     seen += 1;
                 }
                 ["fastpaca", words @ ..] => exists(env!("CARGO_BIN_EXE_fastpaca"), words),
-                ["kubectl", verb @ ("set" | "rollout"), what, rest @ ..] if kubectl => {
+                ["kubectl", verb @ "rollout", what, rest @ ..] if kubectl => {
                     exists("kubectl", &[&[*verb, *what], &rest[1..]].concat());
                 }
                 ["kubectl", verb, rest @ ..] if kubectl => {
@@ -75,4 +76,33 @@ fn the_commands_of_the_steps_exist() {
         }
     }
     assert!(seen >= 5, "{:?}", commands());
+}
+
+/// An upgrade applies the file or the values, and so undoes whatever was changed only in the cluster.
+#[test]
+fn every_way_to_scale_applies_the_file_or_the_values() {
+    for command in commands() {
+        for change in ["kubectl scale", "kubectl set", "kubectl edit", "patch statefulset", "--set"] {
+            assert!(!command.contains(change), "{command}");
+        }
+    }
+    for steps in fastpaca::advise::scaling::ALL {
+        assert!(steps.kubernetes.concat().contains("`kubectl apply -f kubernetes.yaml`"), "{steps:?}");
+        assert!(steps.helm.concat().contains("--values values.yaml`"), "{steps:?}");
+    }
+}
+
+#[test]
+fn a_plan_with_zones_has_equal_zones_and_carries_its_peak_without_one() {
+    let plan = |options: &[&str]| -> Value {
+        serde_json::from_str(&printed(&[&["plan", "--format", "json"], options].concat())).unwrap()
+    };
+    assert_eq!(plan(&["--users", "10", "--zones"])["nodes"], 3);
+    assert_eq!(advise(&["plan", "--zones", "--nodes", "1"]).status.code(), Some(2));
+
+    assert_eq!(plan(&["--preset", "large", "--users", "400000"])["nodes"], 5);
+    let zoned = plan(&["--preset", "large", "--users", "400000", "--zones"]);
+    assert_eq!(zoned["nodes"], 6);
+    let cores = |case: &str| zoned["node"][case]["token_cores"].as_f64().unwrap();
+    assert!((cores("cpu_peak_one_lost") / cores("cpu_peak") - 6.0 / 4.0).abs() < 1e-6, "{zoned}");
 }

@@ -32,6 +32,7 @@ pub(super) fn action(signal: Signal, node: &str, observed: &Observed) -> String 
         Signal::HostMemory => machine.and_then(memory),
         Signal::DiskUsed | Signal::DiskDays => machine.and_then(reclaiming),
         Signal::FsyncP99 => machine.and_then(disk).or_else(|| starved(node, observed)),
+        Signal::ZoneRisk => observed.zone_advice.clone(),
         _ => None,
     };
     known.unwrap_or_else(|| of(signal).action.to_owned())

@@ -48,6 +48,12 @@ pub fn cluster_values(asked: &[Asked]) -> Observed {
     if somebody_responds {
         observed.values = of_views(&views, &members, asked, observed.down.len());
     }
+    // The status omits `zones` unless a node has one.
+    if let Some(zones) = views.iter().find_map(|view| view.get("zones")) {
+        let at_risk = zones["groups_at_risk"].as_f64();
+        observed.values.extend(at_risk.map(|groups| Seen::new(Signal::ZoneRisk, "cluster", Ok(groups))));
+        observed.zone_advice = zones["advice"].as_str().map(|advice| advice.trim_end_matches('.').to_owned());
+    }
     observed
 }
 

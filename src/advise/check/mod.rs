@@ -30,6 +30,8 @@ pub struct Observed {
     pub down: Vec<Down>,
     /// Nodes that did not respond to this check, but that no other node reports as down.
     pub silent: Vec<Down>,
+    /// The cluster's own remedy for groups that would not survive the loss of a zone.
+    pub zone_advice: Option<String>,
 }
 
 /// One observed value.

@@ -20,7 +20,7 @@ pub fn node_values(node: &NodeSamples) -> Vec<Seen> {
     THRESHOLDS.iter().filter_map(|threshold| seen(threshold.signal)).collect()
 }
 
-/// `None` if the signal describes the cluster.
+/// `None` if the signal describes the cluster or its backups, or a feature that the node does not use.
 fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
     let after = &node.after;
     Some(match signal {
@@ -56,7 +56,16 @@ fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
         Signal::ClockWrong => after.get("fastpaca_clock_wrong"),
         Signal::Errors => errors(node),
         Signal::Overload => overload(node),
+        Signal::LogLinesDropped => node.grown("fastpaca_log_lines_dropped_total"),
+        Signal::CertificateDays => {
+            let expiry = after.known("fastpaca_certificate_expiry_timestamp_seconds").ok()?;
+            Ok((expiry - node.at).max(0.0) / 86_400.0)
+        }
         Signal::DiskDays
+        | Signal::ZoneRisk
+        | Signal::BackupLate
+        | Signal::FullBackupLate
+        | Signal::ErasuresLost
         | Signal::NodeDown
         | Signal::GroupsWithoutLeader
         | Signal::LinksMissing

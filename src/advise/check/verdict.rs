@@ -79,6 +79,9 @@ pub fn judge(observed: &Observed) -> Verdict {
 
 fn judge_one(threshold: &Threshold, observed: &Observed, verdict: &mut Verdict) {
     let values: Vec<&Seen> = observed.values.iter().filter(|seen| seen.signal == threshold.signal).collect();
+    if values.is_empty() && threshold.optional {
+        return;
+    }
     let mut fine: Option<(&Seen, f64)> = None;
     for seen in &values {
         match &seen.value {

@@ -1,8 +1,11 @@
 //! The compose file: every node as a service on one Docker engine.
 
-use super::{PORT, Site, made_for, seeds};
+use super::{PORT, Site, backups, made_for, seeds};
 use crate::advise::Plan;
 use crate::advise::units::MIB;
+
+/// A name that resolves to all nodes, so that the backup runner does not depend on one of them.
+pub(super) const ALL_NODES: &str = "fastpaca-nodes";
 
 pub(super) fn compose(plan: &Plan, site: &Site) -> String {
     let mut text = made_for(plan);
@@ -17,7 +20,13 @@ pub(super) fn compose(plan: &Plan, site: &Site) -> String {
     for number in 1..=plan.nodes {
         text.push_str(&service(plan, site, number));
     }
+    if let Some(destination) = &site.backups {
+        text.push_str(&backups::compose_service(site, destination));
+    }
     text.push_str("\nvolumes:\n");
+    if site.backups.is_some() {
+        text.push_str("  backups-scratch: {}\n");
+    }
     for number in 1..=plan.nodes {
         text.push_str(&format!("  data-{number}: {{}}\n"));
     }
@@ -42,6 +51,7 @@ fn service(plan: &Plan, site: &Site, number: u64) -> String {
          user: \"10001:10001\"\n    read_only: true\n    cap_drop: [ALL]\n    \
          security_opt: [\"no-new-privileges:true\"]\n    env_file: .env\n    \
          environment:\n{environment}    ports:\n      - \"{published}:{PORT}\"\n    volumes:\n      - data-{number}:/data\n    \
+         networks:\n      default:\n        aliases: [{ALL_NODES}]\n    \
          # Longer than FASTPACA_SHUTDOWN_TIMEOUT_MS (25 s).\n    stop_grace_period: 30s\n    \
          # No nofile here: the server takes the hard limit, and a daemon cannot give more than its own.\n    \
          sysctls:\n      net.core.somaxconn: {somaxconn}\n    \

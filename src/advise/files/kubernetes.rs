@@ -1,9 +1,10 @@
 //! Kubernetes: the nodes as a StatefulSet, with a headless service for each other and one for clients.
 //!
 //! The headless service resolves to all pods, since nodes must find each other before any of them is ready.
-//! The pods of a cluster are spread, because two nodes on one machine would fail together.
+//! The pods are spread over machines and zones, so that they do not fail together. A single node has the same
+//! rules, which take effect when it grows into a cluster.
 //!
-//! In the template, a line that ends with `#cluster` or `#archive` is only for such a plan.
+//! In the template, a line that ends with `#cluster`, `#zones` or `#archive` is only for such a plan.
 
 use super::{PORT, POSTGRES_URL, Site, common_settings, made_for};
 use crate::advise::Plan;
@@ -18,6 +19,7 @@ pub(super) fn manifests(plan: &Plan, site: &Site) -> String {
         postgres_url = POSTGRES_URL,
         port = PORT,
         nodes = plan.nodes,
+        without_spread = if plan.workload.zones { "DoNotSchedule" } else { "ScheduleAnyway" },
         image = site.image,
         settings = settings(plan),
         cpus = container.cpu_limit,
@@ -30,6 +32,7 @@ pub(super) fn manifests(plan: &Plan, site: &Site) -> String {
     for line in filled.lines() {
         let (line, applies) = match line.rsplit_once(" #") {
             Some((line, "cluster")) => (line, plan.nodes > 1),
+            Some((line, "zones")) => (line, plan.workload.zones),
             Some((line, "archive")) => (line, plan.postgres.is_some()),
             _ => (line, true),
         };

@@ -30,16 +30,16 @@ spec:
     app: fastpaca
   ports:
     - port: {port}
---- #cluster
-apiVersion: policy/v1 #cluster
-kind: PodDisruptionBudget #cluster
-metadata: #cluster
-  name: fastpaca #cluster
-spec: #cluster
-  maxUnavailable: 1 #cluster
-  selector: #cluster
-    matchLabels: #cluster
-      app: fastpaca #cluster
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: fastpaca
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app: fastpaca
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -62,13 +62,21 @@ spec:
       automountServiceAccountToken: false
       # Kubernetes' variables for services begin like settings.
       enableServiceLinks: false
-      affinity: #cluster
-        podAntiAffinity: #cluster
-          requiredDuringSchedulingIgnoredDuringExecution: #cluster
-            - topologyKey: kubernetes.io/hostname #cluster
-              labelSelector: #cluster
-                matchLabels: #cluster
-                  app: fastpaca #cluster
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app: fastpaca
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          minDomains: 3 #zones
+          whenUnsatisfiable: {without_spread}
+          labelSelector:
+            matchLabels:
+              app: fastpaca
       securityContext:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
@@ -100,6 +108,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Kubernetes sets this label from version 1.35 on. #zones
+            - name: FASTPACA_ZONE #zones
+              valueFrom: #zones
+                fieldRef: #zones
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone'] #zones
+            # Listens on IPv4 and, where the pod has it, IPv6.
+            - name: FASTPACA_LISTEN
+              value: "[::]:{port}"
             - name: FASTPACA_DATA_DIR
               value: "/data"
             - name: FASTPACA_CLUSTER_SEED #cluster

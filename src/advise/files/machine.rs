@@ -20,6 +20,9 @@ pub(super) fn dotenv(plan: &Plan, site: &Site) -> String {
         text.push_str(&format!("FASTPACA_CLUSTER_SECRET={}\n", site.cluster_secret));
         text.push_str(&format!("FASTPACA_CLUSTER_SEED={}\n", seeds(site.hosts.iter().map(String::as_str))));
     }
+    if plan.workload.zones {
+        text.push_str("# Set this on each machine, to the zone that it is in.\n#FASTPACA_ZONE=\n");
+    }
     if plan.postgres.is_some() {
         text.push_str(&format!("# Your own.\nFASTPACA_POSTGRES_URL={POSTGRES_URL}\n"));
     }
@@ -29,8 +32,8 @@ pub(super) fn dotenv(plan: &Plan, site: &Site) -> String {
     text
 }
 
-/// The server needs only its data directory and TCP.
-const HARDENING: &str = "NoNewPrivileges=yes
+/// The server and the backup runner need only their own directory and TCP.
+pub(super) const HARDENING: &str = "NoNewPrivileges=yes
 CapabilityBoundingSet=
 UMask=0077
 ProtectSystem=strict

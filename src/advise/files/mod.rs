@@ -8,7 +8,9 @@
 //! | `90-fastpaca.conf` | kernel limits of a node's machine |
 //! | `nginx.conf` | the load balancer in front |
 //! | `kubernetes.yaml` | the nodes as a StatefulSet |
+//! | `backups.env`, `fastpaca-backups.service`, `kubernetes-backups.yaml` | the backup runner, if asked for |
 
+mod backups;
 mod balancer;
 mod compose;
 mod kubernetes;
@@ -27,6 +29,8 @@ pub struct Site {
     pub hosts: Vec<String>,
     pub api_key: String,
     pub cluster_secret: String,
+    /// The bucket for continuous backups. Without one, the files contain no backup runner.
+    pub backups: Option<String>,
 }
 
 /// A file to be written.
@@ -48,14 +52,22 @@ const POSTGRES_URL: &str = "postgres://USER:PASSWORD@HOST:5432/DATABASE";
 pub fn files(plan: &Plan, site: &Site) -> Vec<File> {
     let public = |name, text| File { name, text, is_secret: false };
     let secret = |name, text| File { name, text, is_secret: true };
-    vec![
+    let mut files = vec![
         secret(".env", machine::dotenv(plan, site)),
         public("compose.yaml", compose::compose(plan, site)),
         public("fastpaca.service", machine::unit(plan, site)),
         public("90-fastpaca.conf", machine::sysctl(plan)),
         public("nginx.conf", balancer::nginx(plan, site)),
         secret("kubernetes.yaml", kubernetes::manifests(plan, site)),
-    ]
+    ];
+    if let Some(destination) = &site.backups {
+        files.extend([
+            secret("backups.env", backups::environment(plan, site, destination)),
+            public("fastpaca-backups.service", backups::unit(plan, site)),
+            public("kubernetes-backups.yaml", backups::manifest(plan, site, destination)),
+        ]);
+    }
+    files
 }
 
 /// The first line of each file.

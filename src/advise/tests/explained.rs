@@ -24,6 +24,7 @@ fn plans() -> Vec<Plan> {
     workloads.push(Workload { expires_in_days: Some(30), retention_days: 31, ..preset("large") });
     let huge = Workload { users: 400_000, retention_days: 120, postgres: true, ..preset("large") };
     assert!(plan(huge.clone()).unwrap().nodes >= 9);
+    workloads.push(Workload { zones: true, ..huge.clone() });
     workloads.push(huge);
     workloads.into_iter().map(|workload| plan(workload).unwrap()).collect()
 }

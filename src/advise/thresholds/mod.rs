@@ -44,6 +44,12 @@ pub enum Signal {
     RoundTrip,
     Errors,
     Overload,
+    LogLinesDropped,
+    CertificateDays,
+    ZoneRisk,
+    BackupLate,
+    FullBackupLate,
+    ErasuresLost,
 }
 
 /// What a value describes.
@@ -61,6 +67,7 @@ pub enum Unit {
     Ratio,
     Count,
     PerSecond,
+    Hours,
     Days,
 }
 
@@ -103,6 +110,8 @@ pub struct Threshold {
     pub minutes: u64,
     /// A check that cannot see this value cannot say that all is well.
     pub essential: bool,
+    /// Only some systems have this value, such as those with TLS. A check does not mention its absence.
+    pub optional: bool,
     /// The advice. It suggests a larger machine before more machines.
     pub action: &'static str,
     pub source: &'static str,
@@ -159,6 +168,7 @@ impl Threshold {
             Unit::Messages | Unit::Count => units::number(value),
             Unit::Ratio => format!("{} ×", units::number(value)),
             Unit::PerSecond => units::rate(value),
+            Unit::Hours => format!("{} h", units::number(value)),
             Unit::Days if value >= super::check::DAYS_MAX => "more than 10 years".to_owned(),
             Unit::Days => format!("{} days", units::number(value)),
         }

@@ -9,6 +9,7 @@ const DEFAULTS: Threshold = Threshold {
     soon: None,
     now: None,
     essential: false,
+    optional: false,
     signal: Signal::NodeDown,
     id: "",
     title: "",
@@ -431,6 +432,95 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 15,
         action: "the cluster evens leaders out by itself over the nodes that are up and active: look for one that is draining, undrain or remove it",
         source: "leaders move a few at a time; with one of three nodes drained, it stays at 1.5 or more",
+        ..DEFAULTS
+    },
+    Threshold {
+        signal: Signal::ZoneRisk,
+        id: "zone_risk",
+        title: "Raft groups that would lose their majority with one zone",
+        scope: Scope::Cluster,
+        unit: Unit::Count,
+        expr: Some("max by (job, cluster, namespace) (fastpaca_groups_at_zone_risk > 0)"),
+        soon: Some(0.0),
+        minutes: 60,
+        optional: true,
+        action: "`fastpaca cluster status` says why: every node needs a zone, and there must be at least three zones",
+        source: "the loss of a zone would stop their conversations and all listings; replicas take a while to move",
+        ..DEFAULTS
+    },
+    Threshold {
+        signal: Signal::CertificateDays,
+        id: "certificate_expiry",
+        title: "time until the TLS certificate expires",
+        worse: Worse::Lower,
+        unit: Unit::Days,
+        expr: Some("clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400"),
+        soon: Some(14.0),
+        now: Some(2.0),
+        minutes: 0,
+        optional: true,
+        action: "renew the certificate, and restart the nodes one at a time: a node reads it only when it starts",
+        source: "clients and other nodes reject an expired certificate",
+        ..DEFAULTS
+    },
+    Threshold {
+        signal: Signal::LogLinesDropped,
+        id: "log_lines_dropped",
+        title: "log lines that were dropped recently",
+        unit: Unit::Count,
+        expr: Some("increase(fastpaca_log_lines_dropped_total[1h])"),
+        soon: Some(0.0),
+        minutes: 0,
+        action: "check what reads the node's standard error: the container runtime, journald or the log collector",
+        source: "the log has a gap, which matters where it is an audit trail",
+        ..DEFAULTS
+    },
+    Threshold {
+        signal: Signal::BackupLate,
+        id: "backup_late",
+        title: "time by which the next backup is overdue",
+        scope: Scope::Cluster,
+        unit: Unit::Hours,
+        // Looking back keeps the value when the runner has restarted, or is no longer scraped.
+        expr: Some(
+            "clamp_min(time() - max by (job, cluster, namespace) (max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) \
+             + last_over_time(fastpaca_backup_interval_seconds[2d])), 0) / 3600",
+        ),
+        soon: Some(0.5),
+        now: Some(6.0),
+        minutes: 15,
+        optional: true,
+        action: "check that `fastpaca backups run` is running; `backup_failed` in its log names the cause",
+        source: "a disaster would lose the writes and erasures since the last complete backup",
+        ..DEFAULTS
+    },
+    Threshold {
+        signal: Signal::FullBackupLate,
+        id: "full_backup_late",
+        title: "time by which the daily full backup is overdue",
+        unit: Unit::Hours,
+        // Before the first full backup, `backup_late` applies.
+        expr: Some(
+            "clamp_min(time() - (fastpaca_backup_newest_full_timestamp_seconds != 0) - fastpaca_backup_interval_seconds - 86400, 0) / 3600",
+        ),
+        soon: Some(6.0),
+        minutes: 0,
+        optional: true,
+        action: "`backup_failed` in the runner's log names the cause, such as a lost message or too little scratch space",
+        source: "only a complete full backup prunes old ones, so erased data stays for longer than `--keep`",
+        ..DEFAULTS
+    },
+    Threshold {
+        signal: Signal::ErasuresLost,
+        id: "erasures_lost",
+        title: "erasures that the backups record, but the cluster has lost",
+        unit: Unit::Count,
+        expr: Some("fastpaca_backup_lost_erasures"),
+        now: Some(0.0),
+        minutes: 0,
+        optional: true,
+        action: "run `fastpaca backups reapply-erasures DESTINATION`",
+        source: "erased data is readable again, usually after a rollback of volumes",
         ..DEFAULTS
     },
 ];

@@ -60,6 +60,10 @@ pub(super) struct PlanArgs {
     /// Host names of the nodes in the files, comma-separated [default: fastpaca-1,fastpaca-2,...].
     #[arg(long, value_delimiter = ',', value_name = "HOST")]
     hosts: Vec<String>,
+    /// Add continuous backups to the files, with this destination: s3://BUCKET/PREFIX or gs://BUCKET/PREFIX
+    /// [default: no backups].
+    #[arg(long, value_name = "DESTINATION", requires = "write")]
+    backups: Option<String>,
     #[command(flatten)]
     today: TodayArgs,
 }
@@ -89,7 +93,9 @@ impl Args for WorkloadOptions {
                 _ => "N",
             };
             command.arg(match *name {
-                "postgres" => option.value_name("BOOL").num_args(0..=1).default_missing_value("true"),
+                "postgres" | "zones" => {
+                    option.value_name("BOOL").num_args(0..=1).default_missing_value("true")
+                }
                 _ => option.value_name(value).allow_hyphen_values(true),
             })
         })
@@ -221,9 +227,16 @@ fn site(args: &PlanArgs, nodes: u64) -> Result<Site, Failed> {
     if !args.binary.starts_with('/') {
         return Err(BadInput::value("binary", &args.binary, "an absolute path").into());
     }
+    let is_bucket = |url: &str| matches!(url.split_once("://"), Some(("s3" | "gs", path)) if plain(path) && !path.starts_with('/'));
+    if let Some(destination) = args.backups.as_deref().filter(|url| !is_bucket(url)) {
+        let expected = "s3://BUCKET/PREFIX or gs://BUCKET/PREFIX, without spaces or quotes; for a directory, see \
+                        docs/deployment.md";
+        return Err(BadInput::value("backups", destination, expected).into());
+    }
+    let backups = args.backups.clone();
     let image = args.image.clone();
     let binary = args.binary.clone();
-    Ok(Site { image, binary, hosts, api_key: secret()?, cluster_secret: secret()? })
+    Ok(Site { image, binary, hosts, backups, api_key: secret()?, cluster_secret: secret()? })
 }
 
 /// The host without a port, since the files add it. Hosts are often given with the port, or as a URL.
