@@ -3,6 +3,7 @@
     python3 tests/chaos BINARY 17              runs seed 17, and prints its timeline
     python3 tests/chaos BINARY 1-20 25         runs these seeds
     python3 tests/chaos BINARY --search 600    runs new seeds for ten minutes
+    python3 tests/chaos BINARY --planted       checks that the tests catch the faults of `planted.py`
 
 A seed chooses the settings, the features, and the order of faults and commands. It does not fix their timing, so a
 failure may take several runs to repeat. A run that fails keeps its logs, disks and backups.
@@ -10,7 +11,7 @@ failure may take several runs to repeat. A run that fails keeps its logs, disks 
 It needs Linux, libfaketime and libzstd, but not root. Read it in this order:
 
     driver.py                  the course of one seed, and `plan.py` what the seed chooses first
-    clients.py, operators.py   the workload
+    clients.py, operators.py   the workload, and `reads.py` its reads
     faults.py                  what goes wrong, by way of `clock.py`, `network.py` and `disk.py`
     model.py, oracle.py        what must hold
     cluster.py, timeline.py    nodes, requests and commands, and the record of them
@@ -20,6 +21,7 @@ It needs Linux, libfaketime and libzstd, but not root. Read it in this order:
 
 import argparse
 import random
+import re
 import shutil
 import signal
 import sys
@@ -31,6 +33,7 @@ from contextlib import chdir
 from pathlib import Path
 
 import driver
+from planted import EXPECTED, FaultyProxy
 from timeline import Timeline, now
 
 # With --coverage, the seeds together must have each of these.
@@ -44,6 +47,10 @@ REQUIRED_OVERLAPS = [
     "a crash during a wipe",
     "a transfer during a wipe",
 ]
+# With --basics, the seeds together must have each of these.
+BASICS = ["a crash", "a partition", "a pause", "damage", "an expiry"]
+# Faults are planted in this seed, which is cheap: it has one node.
+PLANTED_SEED = 21
 
 
 def main() -> int:
@@ -53,14 +60,17 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     is_one_seed = len(options.seeds) == 1 and options.seeds[0].isdigit()
     overlaps = Counter[str]()
-    passed = []
+    actions = Counter[str]()
+    passed = [catches(binary, fault) for fault in EXPECTED] if options.planted else []
     for seed in seeds_of(options):
         timeline = Timeline()
         passed.append(run(binary, seed, timeline, is_verbose=is_one_seed))
         overlaps += timeline.overlaps
-    print(f"{sum(passed)} of {len(passed)} seeds passed.")
-    is_covered = not options.coverage or report_coverage(overlaps)
-    return 0 if is_covered and all(passed) else 1
+        actions += timeline.actions
+    print(f"{sum(passed)} of {len(passed)} runs passed.")
+    is_covered = not options.coverage or report_coverage(overlaps, REQUIRED_OVERLAPS)
+    has_basics = not options.basics or report_coverage(actions, BASICS)
+    return 0 if is_covered and has_basics and all(passed) else 1
 
 
 def parse_options() -> argparse.Namespace:
@@ -69,8 +79,10 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("seeds", nargs="*", help="numbers, or ranges such as 1-20")
     parser.add_argument("--search", type=float, default=0, metavar="SECONDS", help="run new seeds for this long")
     parser.add_argument("--coverage", action="store_true", help="count overlaps, and fail if a required one is missing")
+    parser.add_argument("--basics", action="store_true", help="fail unless the seeds had: " + ", ".join(BASICS))
+    parser.add_argument("--planted", action="store_true", help="plant faults, and fail if one is not caught")
     options = parser.parse_intermixed_args()
-    if not options.seeds and not options.search:
+    if not options.seeds and not options.search and not options.planted:
         parser.error("name a seed, or use --search")
     return options
 
@@ -88,7 +100,7 @@ def run(binary: Path, seed: int, timeline: Timeline, is_verbose: bool) -> bool:
     """Runs a seed in a directory of its own, and prints the result. Returns whether it has passed."""
     directory = Path(tempfile.mkdtemp(prefix=f"chaos-{seed}-"))
     with chdir(directory):
-        violation = driver.run(binary, seed, timeline)
+        violation = driver.run(binary, seed, timeline, proxy=None)
     if violation:
         (directory / "timeline.txt").write_text(timeline.whole())
         print(timeline.about(violation.chat))
@@ -102,12 +114,21 @@ def run(binary: Path, seed: int, timeline: Timeline, is_verbose: bool) -> bool:
     return True
 
 
-def report_coverage(overlaps: Counter[str]) -> bool:
-    for overlap, times in sorted(overlaps.items()):
-        print(f"{times:7} {overlap}")
-    missing = [overlap for overlap in REQUIRED_OVERLAPS if not overlaps[overlap]]
-    for overlap in missing:
-        print(f"FAILED coverage: no seed had {overlap}")
+def catches(binary: Path, fault: str) -> bool:
+    """Runs a seed with a planted fault. Returns whether it has failed for that reason."""
+    with tempfile.TemporaryDirectory(prefix=f"chaos-{fault}-") as directory, chdir(directory):
+        violation = driver.run(binary, PLANTED_SEED, Timeline(), FaultyProxy(fault))
+    is_caught = bool(re.search(EXPECTED[fault], str(violation)))
+    print(f"{'caught' if is_caught else 'FAILED to catch'} {fault}: {violation}", flush=True)
+    return is_caught
+
+
+def report_coverage(counts: Counter[str], required: list[str]) -> bool:
+    for name, times in sorted(counts.items()):
+        print(f"{times:7} {name}")
+    missing = [name for name in required if not counts[name]]
+    for name in missing:
+        print(f"FAILED coverage: no seed had {name}")
     return not missing
 
 

@@ -6,9 +6,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 from typing import Any, NamedTuple
 
-from cluster import Cluster, Node, Response
-from model import NEVER, Chat, Erasure, Message, Model
+from cluster import Cluster, Response
+from model import NEVER, SHORT_EXPIRY, TOKEN_BUDGET, Chat, Erasure, Message, Model
 from plan import some_of
+from reads import LISTINGS, USER, path_of, read_listing, read_log, read_window
 from timeline import now
 
 CLIENTS = 5
@@ -17,8 +18,6 @@ CHATS = 8
 EVENTS_MAX = 700
 # The store keeps the locations of messages in runs of 256.
 LONG_CHAT = 300
-# `versions` adds `copy_of` to copies.
-WHOLE_LOG = "/events?limit=1000&versions=true"
 NOT_APPLIED = ("unavailable", "draining", "rate_limited")
 UNKNOWN = ("unknown_outcome", "internal")
 
@@ -37,25 +36,6 @@ def event_of(message: Message) -> dict[str, Any]:
     return {"role": message.role, "content": message.text}
 
 
-def path_of(chat_id: str, rest: str = "") -> str:
-    return f"/v1/conversations/{chat_id}{rest}"
-
-
-async def read_log(cluster: Cluster, node: Node, chat: Chat) -> bool:
-    """Reads a chat's whole log, and has the model check it. Returns whether the node had a definite response."""
-    began = now()
-    response = await node.request("GET", path_of(chat.id, WHOLE_LOG))
-    shown = f"{len(response.body['events'])} events" if response.is_ok else response.error
-    cluster.timeline.note_request(chat.id, f"read at {node.name} since {began:.3f}: {shown}")
-    if response.is_ok:
-        # An ETag begins with the version.
-        etag = response.headers.get("etag")
-        chat.saw_log(began, response.body["events"], int(etag[3:].split("-")[0], 16) if etag else None)
-    elif response.status == 404:
-        chat.saw_missing()
-    return response.is_ok or response.status == 404
-
-
 class Clients:
     def __init__(self, cluster: Cluster, model: Model) -> None:
         self._cluster = cluster
@@ -65,12 +45,15 @@ class Clients:
         self._chats: list[Chat] = []
         self._replies: list[asyncio.Task[None]] = []
         self._numbers = count(1)
+        self.acknowledged_writes = 0
         self._last_seq_chosen: dict[Chat, int] = {}
         optional: list[Action] = [self._call_tool, self._reply, self._edit, self._rewind, self._fork, self._delete]
         self.features = [*some_of(random, optional, 0.6), *some_of(random, [self._redact, self._erase], 0.8)]
-        self._actions = [self._append, self._append, self._read, self._read, self._read_window, *self.features]
-        # A single node has no other clock to correct its own.
-        self._expiries = [NEVER] if cluster.plan.nodes == 1 else random.choice([[NEVER], [NEVER, NEVER, 15, 3600]])
+        self._actions = [self._append, self._append, self._read, self._read_window, self._list, *self.features]
+        self._expiries = random.choice([[NEVER], [NEVER, NEVER, SHORT_EXPIRY, 3600]])
+        if cluster.plan.nodes == 1:
+            # A single node has no other clock to correct its own.
+            self._expiries = [NEVER]
         self._has_long_chat = random.random() < 0.5
 
     async def prepare(self) -> None:
@@ -82,13 +65,14 @@ class Clients:
         while self._has_long_chat and oldest.erased == NEVER and oldest.length_at(now()) < LONG_CHAT:
             await self._append_all(oldest, [self._new_message(oldest) for _ in range(50)])
 
-    async def run(self, end: float) -> None:
-        await self._cluster.concurrently(*(self._work(end) for _ in range(CLIENTS)))
+    async def run(self) -> None:
+        self.acknowledged_writes = 0
+        await self._cluster.concurrently(*(self._work() for _ in range(CLIENTS)))
         await asyncio.gather(*self._replies)
 
-    async def _work(self, end: float) -> None:
+    async def _work(self) -> None:
         random, pause = self._random, self._cluster.plan.client_pause
-        while now() < end:
+        while not self._cluster.workload_ended.is_set():
             await asyncio.sleep(random.uniform(0, pause / 2))
             is_burst = await self._timeline.await_target(random.uniform(0, pause * 1.5))
             self._chats = [chat for chat in self._chats if chat.erased == NEVER and len(chat.log) < EVENTS_MAX]
@@ -116,11 +100,12 @@ class Clients:
             request = " ".join([method, rest or "/", *(message.word for message in messages[:3])])
             result = f"{response.status} {response.error or json.dumps(response.body)[:100]}"
             self._timeline.note_request(chat.id, f"{request} at {node.name} since {sent:.3f}: {result}")
-            chat.require(response.status != 500 or self._cluster.fragile.is_damaged, f"{request}: {response}")
+            chat.require(response.status != 500 or self._cluster.excuses(response), f"{request}: {response}")
             has_unknown_attempt |= response.error in UNKNOWN
             if response.error not in NOT_APPLIED + UNKNOWN:
                 break
             await asyncio.sleep(self._random.uniform(0, 0.5))
+        self.acknowledged_writes += response.is_ok
         # An attempt with an unknown outcome may still arrive at any time.
         chat.open_requests += has_unknown_attempt
         for message in messages:
@@ -177,7 +162,8 @@ class Clients:
         chat_id = self._random.choice(free) if is_reused else f"chat-{number}"
         chat = Chat(chat_id, number, now(), self._random.choice(self._expiries))
         expiry = {} if chat.expires_in == NEVER else {"expires_in_seconds": chat.expires_in}
-        if await self._put(chat, {"metadata": {"generation": number}, **expiry}) and is_reused:
+        settings = {"token_budget": TOKEN_BUDGET, "metadata": {"generation": number, "user": USER}}
+        if await self._put(chat, {**settings, **expiry}) and is_reused:
             self._timeline.count("a reused ID")
 
     async def _fork(self, source: Chat) -> None:
@@ -327,8 +313,7 @@ class Clients:
         await read_log(self._cluster, self._cluster.any_node(), chat)
 
     async def _read_window(self, chat: Chat) -> None:
-        began = now()
-        response = await self._cluster.any_node().request("GET", path_of(chat.id, "/window"))
-        if response.is_ok:
-            chat.saw_success(began, None)
-            chat.check_window(began, json.dumps(response.body).encode())
+        await read_window(self._cluster, self._cluster.any_node(), chat)
+
+    async def _list(self, _: Chat) -> None:
+        await read_listing(self._cluster, self._cluster.any_node(), self._model, self._random.choice(LISTINGS))

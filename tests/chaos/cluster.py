@@ -5,8 +5,9 @@ import json
 import os
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, closing, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
@@ -24,6 +25,7 @@ LOG_LINE_BYTES_MAX = 1 << 20
 
 SETTINGS = {
     "cluster_secret": "shared-by-the-nodes-of-a-test",
+    "indexed_metadata": "user",
     "pin_workers": "false",
     "token_estimator": "chars:4",
     "batch_body_max_bytes": "256KiB",
@@ -55,6 +57,11 @@ class Response:
     @property
     def is_ok(self) -> bool:
         return 200 <= self.status < 300
+
+
+Forward = Callable[[], Awaitable[Response]]
+# Receives the method and the path of each request to a node, and a function that forwards the request.
+Proxy = Callable[[str, str, Forward], Awaitable[Response]]
 
 
 class Node:
@@ -159,6 +166,11 @@ class Node:
             self._cluster.transfer_begins(self)
 
     async def request(self, method: str, path: str, body: object = None, timeout: float = 40) -> Response:
+        forward = partial(self._exchange, method, path, body, timeout)
+        proxy = self._cluster.proxy
+        return await (proxy(method, path, forward) if proxy else forward())
+
+    async def _exchange(self, method: str, path: str, body: object, timeout: float) -> Response:
         content = b"" if body is None else json.dumps(body).encode()
         # HTTP/1.0 has no chunks, and the response ends with the connection.
         head = f"{method} {path} HTTP/1.0\r\nhost: {self.address}\r\ncontent-type: application/json\r\n"
@@ -194,6 +206,11 @@ class Cluster:
             relays = {node: f"{HOST}:{self.network.relay_port_of(node.number)}" for node in self.nodes}
             for node, relay in relays.items():
                 node.settings |= {"advertise_addr": relay, "cluster_seed": ",".join(relays.values())}
+                if zone := plan.zone_of(node.number):
+                    node.settings["zone"] = zone
+        self.proxy: Proxy | None = None
+        # Tells clients, operators and faults to begin nothing new.
+        self.workload_ended = asyncio.Event()
         self.fragile = self.nodes[plan.fragile_disk - 1]
         # The nodes that have received a snapshot since the replicas were last compared.
         self.filled: list[Node] = []
@@ -215,6 +232,16 @@ class Cluster:
 
     async def concurrently(self, *work: Coroutine[None, None, None]) -> None:
         await asyncio.gather(*map(self.tasks.create_task, work))
+
+    def excuses(self, response: Response) -> bool:
+        """Whether a response is an internal error that a damaged disk may have caused."""
+        return response.status == 500 and self.fragile.is_damaged
+
+    async def goes_on_after(self, seconds: float) -> bool:
+        """Waits this long, or until the workload ends. Returns whether the workload still runs."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.workload_ended.wait(), seconds)
+        return not self.workload_ended.is_set()
 
     def any_node(self) -> Node:
         return self._random.choice(self.nodes)

@@ -6,23 +6,25 @@ from contextlib import closing
 from pathlib import Path
 
 from clients import Clients
-from cluster import Cluster, until
+from cluster import Cluster, Proxy, until
 from faults import Faults
 from model import Model
 from operators import Operators
 from oracle import Oracle
 from plan import draw_plan
-from timeline import Timeline, Violation, now, reset_time
+from timeline import Timeline, Violation, reset_time
 
 # A seed that takes this many seconds is stuck, probably in a command.
 SEED_MAX = 900
+# The writes that must be acknowledged while the faults go on, so that a busy machine tests no less than an idle one.
+WRITES_MIN = 200
 
 
-def run(binary: Path, seed: int, timeline: Timeline) -> Violation | None:
+def run(binary: Path, seed: int, timeline: Timeline, proxy: Proxy | None) -> Violation | None:
     """Runs a seed in the current directory, up to its first violation."""
     reset_time()
     try:
-        asyncio.run(_run(binary, seed, timeline))
+        asyncio.run(_run(binary, seed, timeline, proxy))
     except TimeoutError:
         return Violation(f"the run has not ended after {SEED_MAX} s")
     except ExceptionGroup as errors:
@@ -32,9 +34,10 @@ def run(binary: Path, seed: int, timeline: Timeline) -> Violation | None:
     return None
 
 
-async def _run(binary: Path, seed: int, timeline: Timeline) -> None:
+async def _run(binary: Path, seed: int, timeline: Timeline, proxy: Proxy | None) -> None:
     async with asyncio.timeout(SEED_MAX), asyncio.TaskGroup() as tasks:
         with closing(Cluster(binary, draw_plan(seed), timeline, tasks)) as cluster:
+            cluster.proxy = proxy
             await _exercise(cluster)
 
 
@@ -56,9 +59,14 @@ async def _exercise(cluster: Cluster) -> None:
     await clients.prepare()
     await until("a backup succeeds", operators.back_up)
 
-    end = now() + plan.seconds
-    await cluster.concurrently(clients.run(end), operators.run(end), faults.run(end), oracle.watch(end))
-    timeline.note("oracle", "all faults have ended")
+    async def end_workload() -> None:
+        await asyncio.sleep(plan.seconds)
+        while clients.acknowledged_writes < WRITES_MIN or faults.untried:
+            await asyncio.sleep(1)
+        cluster.workload_ended.set()
+
+    await cluster.concurrently(clients.run(), operators.run(), faults.run(), oracle.watch(), end_workload())
+    timeline.note("oracle", f"all faults have ended, after {clients.acknowledged_writes} acknowledged writes")
     await oracle.check_recovery()
 
     await until("the erasures are listed", operators.list_erasures)

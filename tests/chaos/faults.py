@@ -7,7 +7,6 @@ from random import Random
 
 from cluster import Cluster, Node
 from plan import some_of
-from timeline import now
 
 # A fault makes all its random choices before it first waits, so that they do not depend on timing.
 Fault = Callable[[], Coroutine[None, None, None]]
@@ -22,17 +21,21 @@ class Faults:
         if cluster.plan.nodes > 1:
             faults += [self._partition, self._delay, self._reset, self._damage]
         self.features = some_of(self._random, faults, 0.5) or [self._crash]
+        if cluster.plan.zone_of(1):
+            self.features.append(self._lose_zone)
+        # Each of the seed's faults occurs once before any is repeated.
+        self.untried = self._random.sample(self.features, len(self.features))
 
-    async def run(self, end: float) -> None:
+    async def run(self) -> None:
         """Returns when the last fault has ended."""
         plan, tasks = self._cluster.plan, self._cluster.tasks
         random = plan.random_for("the order of faults")
         begun = [tasks.create_task(self._shift_clock())] if plan.clock_error else []
-        while now() < end:
-            await asyncio.sleep(random.uniform(0, plan.fault_pause))
+        while await self._cluster.goes_on_after(random.uniform(0, plan.fault_pause)):
             await self._timeline.await_target(random.uniform(0, plan.fault_pause))
             await asyncio.sleep(random.uniform(0, random.choice([0.01, 0.1, 1])))
-            begun.append(tasks.create_task(random.choice(self.features)()))
+            fault = self.untried.pop() if self.untried else random.choice(self.features)
+            begun.append(tasks.create_task(fault()))
         await asyncio.gather(*begun)
 
     def _duration(self) -> float:
@@ -53,14 +56,27 @@ class Faults:
         durations = {node: self._duration() for node in nodes}
         await self._cluster.concurrently(*(fault(node, durations[node]) for node in nodes if node.is_up))
 
-    async def _crash(self) -> None:
-        async def crash(node: Node, seconds: float) -> None:
-            self._timeline.count("a crash")
-            async with node.down():
-                self._timeline.note(node.name, f"is killed for {seconds:.1f} s")
-                await asyncio.sleep(seconds)
+    async def _kill(self, node: Node, seconds: float) -> None:
+        self._timeline.count("a crash")
+        async with node.down():
+            self._timeline.note(node.name, f"is killed for {seconds:.1f} s")
+            await asyncio.sleep(seconds)
 
-        await self._on_one_or_all(crash)
+    async def _crash(self) -> None:
+        await self._on_one_or_all(self._kill)
+
+    async def _lose_zone(self) -> None:
+        """Kills the nodes of one zone, or cuts them off from all others."""
+        zone = self._any_node().settings["zone"]
+        inside = [node for node in self._cluster.nodes if node.settings["zone"] == zone]
+        self._timeline.count("a lost zone")
+        if self._random.random() < 0.5:
+            seconds = self._duration()
+            await self._cluster.concurrently(*(self._kill(node, seconds) for node in inside))
+        else:
+            numbers = {node.number for node in inside}
+            links = self._cluster.network.links
+            await self._cut([(one, other) for one, other in links if (one in numbers) != (other in numbers)])
 
     async def _restart(self) -> None:
         async def restart(node: Node, seconds: float) -> None:
@@ -91,6 +107,9 @@ class Faults:
         others = [node.number for node in self._cluster.nodes if node.number != one]
         sent, received = [(one, peer) for peer in others], [(peer, one) for peer in others]
         pairs = self._random.choice([sent + received, sent, received, [(one, other), (other, one)], [(one, other)]])
+        await self._cut(pairs)
+
+    async def _cut(self, pairs: list[tuple[int, int]]) -> None:
         with ExitStack() as cuts:
             for pair in pairs:
                 cuts.enter_context(self._cluster.network.links[pair].cut())

@@ -7,10 +7,12 @@ possible, and does so for ever. Times are the driver's, and `NEVER` means that s
 This follows the manual, and shares no code with the product.
 """
 
+import json
 import math
 import re
 from bisect import bisect_right
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any, NamedTuple
 
 from timeline import Violation, now
@@ -19,6 +21,11 @@ NEVER = math.inf
 WORD = re.compile(rb"word\d{5}")
 # Nodes take clocks that differ by less than this many seconds to agree.
 EXPIRY_TOLERANCE = 5
+# The `expires_in_seconds` of the chats that must expire before a seed ends.
+SHORT_EXPIRY = 15
+# No window reaches this budget. The default policy keeps 400 messages, of which at least `WINDOW_MIN` are plain ones.
+TOKEN_BUDGET = 1_000_000
+WINDOW_MIN = 100
 
 Event = dict[str, Any]
 
@@ -88,6 +95,11 @@ class Chat:
         if not condition:
             raise Violation(otherwise, self.id)
 
+    def is_described_by(self, conversation: dict[str, Any]) -> bool:
+        """Whether a conversation with this chat's ID is this generation."""
+        # A fork has the metadata of its source, and an ID that is never reused.
+        return self.source is not None or conversation["metadata"]["generation"] == self.generation
+
     def version_at(self, time: float) -> int:
         known = bisect_right(self.versions, (time, NEVER))
         return self.versions[known - 1][1] if known else 0
@@ -147,9 +159,7 @@ class Chat:
     def saw_log(self, began: float, events: list[Event], version: int | None) -> None:
         """Checks a linearizable read of the whole log, and learns from it."""
         self.check_log(events, written_by=began, redacted_by=began)
-        known = self.version_at(began)
-        self.require(version is None or version >= known, f"a read has version {version}, after {known} was seen")
-        self.saw_success(began, version)
+        self.saw_version(began, version, "its log")
         for event in events:
             seq = event["seq"]
             self.saw_stored(seq, self.message_of(event))
@@ -208,10 +218,42 @@ class Chat:
         is_excused = self.created > backup_began or self.erasure_began < list_ended or may_have_expired
         self.require(is_excused, "the restore lacks it")
 
-    def check_window(self, began: float, window: bytes) -> None:
-        for word in map(bytes.decode, WORD.findall(window)):
-            self.require(word in self.sent, f"its window has {word}, which was never sent to it")
-            self.require(self.redacted.get(word, NEVER) > began, f"its window shows redacted {word}")
+    def saw_version(self, began: float, version: int | None, read: str) -> None:
+        known = self.version_at(began)
+        self.require(version is None or version >= known, f"{read} has version {version}, after {known} was seen")
+        self.saw_success(began, version)
+
+    def saw_window(self, began: float, window: dict[str, Any]) -> None:
+        """Checks that a window is current, and that all its messages belong there."""
+        self.saw_version(began, window["version"], "its window")
+        seqs = [message["seq"] for message in window["messages"]]
+        self.require(len(seqs) == len(set(seqs)), "its window has an event twice")
+        for message in window["messages"]:
+            seq = message["seq"]
+            self.require(self.rewound.get(seq, NEVER) > began, f"its window shows rewound event {seq}")
+            for word in map(bytes.decode, WORD.findall(json.dumps(message).encode())):
+                self.require(word in self.sent, f"its window has {word}, which was never sent to it")
+                self.require(self.redacted.get(word, NEVER) > began, f"its window shows redacted {word}")
+                self.saw_stored(seq, self.sent[word])
+
+    def compare_window(self, began: float, window: dict[str, Any], later_log: list[Event]) -> None:
+        """Checks that a window contains the end of the transcript, in order and without a gap.
+
+        Nothing undoes a rewind or a redaction. So an event that a later log still shows has been in the transcript
+        since it was stored. Tool rounds are not compared, since a window may omit or reorder them.
+        """
+        last_seq = max([self.length_at(began), *(message["seq"] for message in window["messages"])])
+        expected = {}
+        for event in later_log:
+            message = self.message_of(event)
+            is_plain = message and message.role != "tool" and not message.result
+            if is_plain and not event.get("taken_back") and event["seq"] <= last_seq:
+                expected[event["seq"]] = event["parts"]
+        shown = {message["seq"]: message["parts"] for message in window["messages"] if message["seq"] in expected}
+        newest = list(expected)[-max(len(shown), WINDOW_MIN) :]
+        self.require(list(shown) == newest, f"its window omits or reorders events: {list(shown)} instead of {newest}")
+        for seq, parts in shown.items():
+            self.require(parts == expected[seq], f"its window has another text for event {seq}")
 
     def unkept_promises(self, queue: list[Event]) -> list[str]:
         kept = [stored.message for stored in self.log.values()] + [self.message_of(event) for event in queue]
@@ -246,3 +288,17 @@ class Model:
         text = f"{word} {rest}."
         chat.sent[word] = Message(word, role, text, acknowledged_text=text)
         return chat.sent[word]
+
+    def saw_listing(self, began: float, rows: list[dict[str, Any]]) -> None:
+        """Checks a linearizable listing of all chats."""
+        listed: set[Chat] = set()
+        for row in rows:
+            chat = next((chat for chat in self.chats.get(row["id"], []) if chat.is_described_by(row)), None)
+            if chat is None:
+                raise Violation("it is listed, but nobody has created it", row["id"])
+            chat.require(chat not in listed, "it is listed twice")
+            chat.saw_version(began, row["version"], "its row in a listing")
+            listed.add(chat)
+        for chat in chain.from_iterable(self.chats.values()):
+            must_exist = chat.created <= began and chat.erasure_began == NEVER and now() < chat.earliest_expiry()
+            chat.require(chat in listed or not must_exist, f"a listing omits it, which began at {began:.3f}")

@@ -40,22 +40,21 @@ class Operators:
         self._random = cluster.plan.random_for("operators")
         self._timeline = cluster.timeline
         self._files = 0
-        tasks: list[Task] = [self._scrub, self._rebuild_index]
+        tasks: list[Task] = [self._scrub, self._rebuild_index, self._declare_archive_absent]
         if cluster.plan.nodes > 1:
             tasks += [self._replace, self._drain]
         self.features = some_of(self._random, tasks, 0.3)
 
-    async def run(self, end: float) -> None:
+    async def run(self) -> None:
         """One operator saves the data, while another maintains the nodes."""
         plan = self._cluster.plan
         await self._cluster.concurrently(
-            self._work([self.back_up, self.list_erasures], plan.random_for("backups"), end),
-            self._work(self.features, plan.random_for("maintenance"), end),
+            self._work([self.back_up, self.list_erasures], plan.random_for("backups")),
+            self._work(self.features, plan.random_for("maintenance")),
         )
 
-    async def _work(self, tasks: list[Task], random: Random, end: float) -> None:
-        while tasks and now() + (pause := random.uniform(0, 15)) < end:
-            await asyncio.sleep(pause)
+    async def _work(self, tasks: list[Task], random: Random) -> None:
+        while tasks and await self._cluster.goes_on_after(random.uniform(0, 15)):
             await random.choice(tasks)()
 
     async def back_up(self) -> bool:
@@ -83,6 +82,9 @@ class Operators:
     async def _scrub(self) -> None:
         with self._timeline.during("a scrub"):
             await self._cluster.command(self._cluster.any_node(), "scrub")
+
+    async def _declare_archive_absent(self) -> None:
+        await self._cluster.command(self._cluster.any_node(), "archive", "declare-absent")
 
     async def _rebuild_index(self) -> None:
         node = self._cluster.any_node()

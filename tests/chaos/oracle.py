@@ -2,12 +2,13 @@
 
 import asyncio
 from functools import partial
+from itertools import product
 
-from clients import WHOLE_LOG, path_of, read_log
 from cluster import Cluster, Node, Response, until
-from model import NEVER, WORD, Chat, Erasure, Model
+from model import NEVER, SHORT_EXPIRY, WORD, Chat, Erasure, Model
 from operators import ErasureList
-from timeline import Violation, now
+from reads import LISTINGS, WHOLE_LOG, path_of, read_listing, read_log, read_window
+from timeline import Violation
 
 # The seconds between two looks at replicas and erasures.
 WATCH_PAUSE = 3
@@ -21,8 +22,8 @@ class Oracle:
         self._digests: dict[tuple[str, int], tuple[str, str]] = {}
         self._finished: list[Erasure] = []
 
-    async def watch(self, end: float) -> None:
-        while now() < end:
+    async def watch(self) -> None:
+        while not self._cluster.workload_ended.is_set():
             await asyncio.sleep(WATCH_PAUSE)
             # The next snapshot would hide what this one has done wrong.
             if self._cluster.filled:
@@ -35,9 +36,14 @@ class Oracle:
         for node in self._cluster.nodes:
             await until(f"{node.name} is ready", node.is_ready)
         self._cluster.timeline.note("oracle", "all nodes are ready")
-        for generations in self._model.chats.values():
-            if generations and generations[-1].created != NEVER:
-                await self._check_chat(generations[-1])
+        newest = [generations[-1] for generations in self._model.chats.values() if generations]
+        created = [chat for chat in newest if chat.created != NEVER]
+        for chat in created:
+            await self._check_chat(chat)
+        for chat in created:
+            await self._check_expiry(chat)
+        for node, query in product(self._cluster.nodes, LISTINGS):
+            await until(f"{node.name} lists the chats", partial(read_listing, self._cluster, node, self._model, query))
         await until("all replicas have applied the same entries", self._compare_replicas, pause=2)
         await self._check_erasures(self._model.erasures)
         for erasure in self._model.erasures:
@@ -58,7 +64,17 @@ class Oracle:
         if chat.promised:
             await until("it has all queued messages and replies", has_kept_promises, chat=chat.id)
         for node in self._cluster.nodes:
-            await until(f"{node.name} serves it", partial(read_log, self._cluster, node, chat), chat=chat.id)
+            await until(f"{node.name} serves it", partial(read_window, self._cluster, node, chat), chat=chat.id)
+
+    async def _check_expiry(self, chat: Chat) -> None:
+        async def has_expired() -> bool:
+            await read_log(self._cluster, self._cluster.any_node(), chat)
+            return chat.erased != NEVER
+
+        # A node that cannot tell which clock is right counts an expiry from the later one.
+        if chat.expires_in == SHORT_EXPIRY and self._cluster.plan.clock_error <= 0:
+            await until("it has expired", has_expired, chat=chat.id)
+            self._cluster.timeline.count("an expiry")
 
     async def _compare_replicas(self) -> bool:
         """Replicas at the same index must have the same digest. Returns whether all were at the same index."""
@@ -121,8 +137,7 @@ class Oracle:
         shown = f"{len(log.body['events'])} events" if log.is_ok else log.error
         self._cluster.timeline.note_request(chat_id, f"read at the restored {node.name}: {shown}")
         for chat in generations:
-            # A fork has the metadata of its source, and an ID that is never reused.
-            if log.is_ok and (chat.source or described.body["metadata"]["generation"] == chat.generation):
+            if log.is_ok and chat.is_described_by(described.body):
                 chat.check_restored(log.body["events"], erasures.backup.began, erasures.began)
             else:
                 chat.check_missing_from_restore(erasures.backup.began, erasures.ended)

@@ -20,7 +20,7 @@ class Plan:
     seed: int
     nodes: int
     settings: dict[str, object]
-    # How long clients, operators and faults go on.
+    # Clients, operators and faults go on for at least this long.
     seconds: int
     # The mean pauses of a client and between two faults, in seconds.
     client_pause: float
@@ -31,6 +31,10 @@ class Plan:
     # Only this node's disk is damaged or replaced. So every acknowledged write keeps a good copy.
     fragile_disk: int
 
+    def zone_of(self, node: int) -> str | None:
+        """Six nodes are spread over three zones. Other layouts have no zones."""
+        return f"zone-{node % 3}" if self.nodes == 6 else None
+
     def random_for(self, purpose: str) -> Random:
         """Each purpose has its own generator, so that the timing of one does not change the choices of another."""
         return Random(f"{self.seed} {purpose}")
@@ -38,7 +42,7 @@ class Plan:
 
 def draw_plan(seed: int) -> Plan:
     random = Random(seed)
-    [nodes] = random.choices([1, 3, 4], weights=[5, 14, 1])
+    [nodes] = random.choices([1, 3, 4, 6], weights=[5, 12, 1, 2])
     return Plan(
         seed=seed,
         nodes=nodes,

@@ -44,6 +44,7 @@ class Entry(NamedTuple):
 
 class Timeline:
     def __init__(self) -> None:
+        self.actions: Counter[str] = Counter()
         self.overlaps: Counter[str] = Counter()
         self._entries: list[Entry] = []
         self._conditions: list[tuple[str, object]] = []
@@ -63,7 +64,8 @@ class Timeline:
         return "\n".join(str(entry) for entry in self._entries if not entry.is_of_chat or entry.subject == chat)
 
     def count(self, action: str) -> None:
-        """Counts an action once for each condition that holds, such as "a redaction during a wipe"."""
+        """Counts an action, and its overlap with each condition that holds, such as "a redaction during a wipe"."""
+        self.actions[action] += 1
         self.overlaps.update({f"{action} during {condition}" for condition, _ in self._conditions})
         if action in TARGETS:
             self._target_began.set()
