@@ -60,6 +60,7 @@ pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;
 pub use self::reads::compared::{COMPARED_MAX, ComparedLog, ComparedQuery};
 pub use self::reads::edits::{Edits, SummaryMessage};
+pub use self::reads::list_watcher::ListWatcher;
 pub use self::reads::search::{Hit, Resume, SearchPage, SearchQuery};
 pub use self::reads::sent::{SentPage, SentQuery, SentSummary};
 pub use self::reads::watcher::Watcher;

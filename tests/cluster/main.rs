@@ -33,6 +33,7 @@ mod routing;
 mod run;
 mod scenarios;
 mod settings;
+mod sidebars;
 mod single;
 mod threads;
 mod upgrade;

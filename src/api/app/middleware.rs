@@ -97,7 +97,7 @@ impl App {
                 Box::pin(reply_status::add(response.headers_mut(), &inner.state.shards, &id, &reply)).await;
             }
         }
-        if is_private {
+        if is_private && response.headers().get(header::CACHE_CONTROL).is_none_or(|it| it != "no-store") {
             // What a token sees depends on the token, so no shared cache may keep it.
             response
                 .headers_mut()

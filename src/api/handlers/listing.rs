@@ -1,16 +1,22 @@
-//! Lists and searches conversations. A caller with a prefix gets only its own.
+//! Lists and searches conversations, and waits for a list to change. A caller with a prefix sees only the
+//! conversations with that prefix.
+
+use std::time::Duration;
 
 use axum::extract::State;
-use axum::response::Response;
-use http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use tokio::time::{Instant, sleep_until};
 
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::AcceptsJson;
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
-use crate::api::scope::Scope;
+use crate::api::scope::{Scope, StreamPermit};
+use crate::api::transport::admission::hold_until_sent;
+use crate::api::wire::etag::ListingEtag;
 use crate::api::wire::json_writer::Json;
-use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::query::{FromQuery, Query, Wait};
 use crate::api::wire::{cursor, response};
 use crate::conversation::{QueueState, Status};
 use crate::shards::{ListOrder, ListPage, ListQuery, ReadOptions, Resume, SearchPage, SearchQuery};
@@ -19,7 +25,12 @@ use crate::shards::{ListOrder, ListPage, ListQuery, ReadOptions, Resume, SearchP
 const PAGE_DEFAULT: usize = 100;
 const PAGE_MAX: usize = 1_000;
 
-pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -> Result<Response, ApiError> {
+pub(crate) async fn list(
+    State(scope): State<Scope>,
+    _: AcceptsJson,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
     let params = Query::new(uri.query());
     let search = params.search(scope.principal.view())?;
     let selection = params.searched_versions()?;
@@ -29,15 +40,17 @@ pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -
     {
         return Err(ApiError::Forbidden("The token may filter only by the metadata keys that it sees"));
     }
-    if let Some(own) = scope.principal.prefix() {
-        let requested = query.prefix.get_or_insert_default();
-        if own.starts_with(requested.as_str()) {
-            own.clone_into(requested);
-        } else if !requested.starts_with(own) {
-            return respond(&scope, &ListPage::default());
+    if let Wait(Some(wait)) = Wait::from_query(&params)? {
+        if search.is_some() || query.cursor.is_some() {
+            return Err(ApiError::InvalidRequest("wait cannot be combined with q or cursor".into()));
         }
+        // Boxed, so that other listings take no memory for it.
+        return Box::pin(poll(&scope, query, wait, &headers)).await;
     }
-    let Some(mut search) = search else { return respond(&scope, &scope.app.shards.list(query).await?) };
+    let Some(mut search) = search else { return Page::read(&scope, query).await?.respond(&scope, &headers) };
+    if !confine(&scope, &mut query) {
+        return respond(&scope, &ListPage::default());
+    }
     search.searcher = scope.principal.searcher((&query.prefix, &query.metadata));
     let order = query.order;
     let metadata_keys = scope.principal.visible_metadata().map(<[String]>::to_vec);
@@ -49,12 +62,86 @@ pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -
     respond_with_hits(&scope, order, page)
 }
 
+/// Narrows a query to the caller's prefix. Returns false if the query asks for IDs outside that prefix.
+fn confine(scope: &Scope, query: &mut ListQuery) -> bool {
+    let Some(own) = scope.principal.prefix() else { return true };
+    let requested = query.prefix.get_or_insert_default();
+    if own.starts_with(requested.as_str()) {
+        own.clone_into(requested);
+    }
+    requested.starts_with(own)
+}
+
+/// Responds with the page once it differs from the client's, or with `304` when the wait or the node ends.
+async fn poll(
+    scope: &Scope,
+    query: ListQuery,
+    wait: Duration,
+    headers: &HeaderMap,
+) -> Result<Response, ApiError> {
+    let Some(mut watcher) = scope.app.shards.watch_list(&query)? else {
+        let message = "wait needs the filter queue, or metadata.KEY with a key in FASTPACA_INDEXED_METADATA";
+        return Err(ApiError::InvalidRequest(message.into()));
+    };
+    let permit = StreamPermit::take(scope)?;
+    let deadline = Instant::now() + wait;
+    let read = || async { Page::read(scope, query.clone()).await?.respond(scope, headers) };
+    let mut response = read().await?;
+    while response.status() == StatusCode::NOT_MODIFIED {
+        let read_again = async {
+            watcher.next_read().await;
+            read().await
+        };
+        tokio::select! {
+            newer = read_again => response = newer?,
+            () = sleep_until(deadline) => break,
+            () = scope.app.closing.cancelled() => break,
+        }
+    }
+    // A browser would add the ETag of a cached response to a page's first request, which would then wait.
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(hold_until_sent(response, permit))
+}
+
+/// A page of a listing, as the caller sees it.
+struct Page {
+    /// The response's body, up to the end of the rows.
+    rows: Json,
+    order: ListOrder,
+    next_cursor: Option<String>,
+}
+
+impl Page {
+    async fn read(scope: &Scope, mut query: ListQuery) -> Result<Page, ApiError> {
+        if !confine(scope, &mut query) {
+            return Ok(Page::of(scope, &ListPage::default()));
+        }
+        Ok(Page::of(scope, &scope.app.shards.list(query).await?))
+    }
+
+    fn of(scope: &Scope, page: &ListPage) -> Page {
+        let ListPage { order, conversations, next_cursor } = page;
+        let rows = conversations.iter().map(|(id, description)| (id, description, None));
+        let (rows, count) = response::listing(scope.dialect, &scope.principal, rows);
+        let cut_after = if count < conversations.len() { conversations[..count].last() } else { None };
+        let next = cut_after.map(|(id, last)| order.position_of(id, last)).or(next_cursor.clone());
+        Page { rows, order: *order, next_cursor: next.map(|position| cursor::after(*order, &position)) }
+    }
+
+    /// Responds with the page and its ETag, or with `304` if the request names that ETag.
+    fn respond(self, scope: &Scope, request: &HeaderMap) -> Result<Response, ApiError> {
+        let etag = ListingEtag::of(self.rows.as_bytes(), self.next_cursor.is_some());
+        if etag.is_known(request) {
+            return Ok(etag.add_to(StatusCode::NOT_MODIFIED.into_response()));
+        }
+        Ok(etag.add_to(finish(scope, self.rows, self.order, self.next_cursor)?))
+    }
+}
+
+/// Responds with a page that has no ETag.
 pub(super) fn respond(scope: &Scope, page: &ListPage) -> Result<Response, ApiError> {
-    let rows = page.conversations.iter().map(|(id, description)| (id, description, None));
-    let (json, count) = response::listing(scope.dialect, &scope.principal, rows);
-    let cut_after = if count < page.conversations.len() { page.conversations[..count].last() } else { None };
-    let next = cut_after.map(|(id, last)| page.order.position_of(id, last)).or(page.next_cursor.clone());
-    finish(scope, json, page.order, next.map(|position| cursor::after(page.order, &position)))
+    let Page { rows, order, next_cursor } = Page::of(scope, page);
+    finish(scope, rows, order, next_cursor)
 }
 
 fn respond_with_hits(scope: &Scope, order: ListOrder, page: SearchPage) -> Result<Response, ApiError> {
@@ -117,7 +204,14 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
         .search()
         .limit()
         .query("cursor", Kind::Text, "The `next_cursor` of the page before, in the same order.")
+        .query(
+            "wait",
+            Kind::Within(0, Wait::SECONDS_MAX),
+            "With `If-None-Match`: how many seconds to wait for the page to change. Requires `queue` or an \
+             indexed `metadata.KEY`, and excludes `q` and `cursor`. The default is 0.",
+        )
         .consistency()
+        .conditional()
         .responds(
             200,
             "A page. An empty page may have a `next_cursor`.",

@@ -1,8 +1,6 @@
 //! Reports on replies: the open ones of a conversation, and the status or the outcome of one.
 
-use std::time::Duration;
-
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -16,13 +14,11 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::{Scope, StreamPermit};
-use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::query::Wait;
 use crate::api::wire::response;
 use crate::conversation::{ConversationId, QueueState, ReplyInfo, ReplyStatus};
 use crate::formats::view::View;
 use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
-
-const WAIT_SECONDS_MAX: u32 = 60;
 
 /// The state of a reply. Once it has ended, this is its outcome, which also has the fields of the message's
 /// `metadata.reply`.
@@ -161,21 +157,6 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-/// `wait`, unless it is 0.
-pub(crate) struct Wait(Option<Duration>);
-
-impl FromQuery for Wait {
-    fn from_query(query: &Query<'_>) -> Result<Wait, ApiError> {
-        let seconds = query.number("wait", 0..=WAIT_SECONDS_MAX)?.filter(|seconds| *seconds > 0);
-        Ok(Wait(seconds.map(|seconds| Duration::from_secs(seconds.into()))))
-    }
-}
-
-/// Whether a request for a reply's status may wait for its end.
-pub(crate) fn waits(request: &Request) -> bool {
-    Wait::from_query(&Query::new(request.uri().query())).is_ok_and(|wait| wait.0.is_some())
-}
-
 pub(crate) async fn get(
     State(scope): State<Scope>,
     Id(id): Id,
@@ -199,7 +180,7 @@ pub(crate) fn get_doc(dialect: Dialect) -> Operation {
     describe(&format!("get_reply_of_{}", dialect.resource()), "Get the status of a reply, or its outcome")
         .id()
         .reply()
-        .query("wait", Kind::Within(0, WAIT_SECONDS_MAX), "Wait up to this many seconds for the end.")
+        .query("wait", Kind::Within(0, Wait::SECONDS_MAX), "Wait up to this many seconds for the end.")
         .responds(200, "Its status and `next`, or its outcome.", body::<ReplyState>())
         .fails(&[400, 404])
 }

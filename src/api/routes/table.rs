@@ -16,6 +16,7 @@ use crate::api::handlers::{
     recall, recovery, replace_message, rewind, root, sent, store_summary, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
+use crate::api::wire::query::Wait;
 use crate::api::{console, stream};
 
 const GET: Method = Method::GET;
@@ -41,7 +42,8 @@ pub(super) fn api() -> Vec<Route> {
 
         route(GET, "/v1/erasures/{erasure}", Read, Work, erasures::read).doc(erasures::read_doc),
 
-        route(GET, "/v1/conversations", List, Work, listing::list).doc(listing::list_doc),
+        route(GET, "/v1/conversations", List, LastingIf(Wait::is_requested), listing::list)
+            .doc(listing::list_doc),
         route(PUT, "/v1/conversations/{id}", Write, Work, conversations::put).doc(conversations::put_doc),
         route(GET, "/v1/conversations/{id}", View, Work, conversations::get).doc(conversations::get_doc),
         route(DELETE, "/v1/conversations/{id}", Write, Work, conversations::delete)
@@ -102,7 +104,7 @@ pub(super) fn api() -> Vec<Route> {
 
         route(GET, "/v1/conversations/{id}/replies", View, Work, read::list).doc(read::list_doc),
         route(PUT, "/v1/conversations/{id}/replies/{reply}", Write, Work, write::begin).doc(write::begin_doc),
-        route(GET, "/v1/conversations/{id}/replies/{reply}", View, LastingIf(read::waits), read::get)
+        route(GET, "/v1/conversations/{id}/replies/{reply}", View, LastingIf(Wait::is_requested), read::get)
             .doc(read::get_doc),
         route(POST, "/v1/conversations/{id}/replies/{reply}/chunks", Write, Lasting, write::chunks)
             .doc(write::chunks_doc),

@@ -1,8 +1,10 @@
-//! EETags: `W/"VERSION-GENERATION-REQUEST"`. They depend on the conversation and on the request.
+//! ETags: `W/"VERSION-GENERATION-REQUEST"`. They depend on the conversation and on the request.
 //!
 //! VERSION and GENERATION are those of a [`Revision`]. REQUEST is a hash of path and query as they were sent,
 //! which covers the dialect too, and of a token's view. ETags are weak because a compressed response has
 //! other bytes; RFC 9110 (13.1.2) compares `If-None-Match` weakly anyway.
+//!
+//! A listing has no revision, so its ETag is a digest of its content: see [`ListingEtag`].
 
 use std::fmt::Write as _;
 
@@ -32,6 +34,11 @@ fn etags<'a>(values: impl IntoIterator<Item = &'a HeaderValue>) -> impl Iterator
     values.flat_map(|value| value.split(',')).map(|etag| without_weakness(etag.trim()))
 }
 
+/// Whether the values of a header match an ETag.
+fn is_among<'a>(etag: &str, values: impl IntoIterator<Item = &'a HeaderValue>) -> bool {
+    etags(values).any(|given| given == "*" || given == without_weakness(etag))
+}
+
 fn without_weakness(etag: &str) -> &str {
     etag.trim_start_matches("W/")
 }
@@ -40,6 +47,28 @@ fn revision(etag: &str) -> Option<Revision> {
     let mut fields = etag.trim_matches('"').split('-');
     let version = u64::from_str_radix(fields.next()?, 16).ok()?;
     Some(Revision { version, generation: u32::from_str_radix(fields.next()?, 16).ok()? })
+}
+
+/// The ETag of a page of conversations. It is the same on every node, with or without `wait`.
+pub(crate) struct ListingEtag(String);
+
+impl ListingEtag {
+    /// Digests the rows as the caller sees them. The cursor is left out, since a token's differs each time.
+    pub(crate) fn of(rows: &[u8], has_more: bool) -> ListingEtag {
+        ListingEtag(format!("W/\"{:016x}\"", xxh3_64_with_seed(rows, has_more.into())))
+    }
+
+    /// Whether the request's `If-None-Match` names this ETag.
+    pub(crate) fn is_known(&self, request: &HeaderMap) -> bool {
+        is_among(&self.0, request.get_all(header::IF_NONE_MATCH))
+    }
+
+    pub(crate) fn add_to(self, mut response: Response) -> Response {
+        if let Ok(etag) = HeaderValue::try_from(self.0) {
+            response.headers_mut().insert(header::ETAG, etag);
+        }
+        response
+    }
 }
 
 /// What a read asks for, and the ETags of the responses that the client already has (`If-None-Match`).
@@ -89,11 +118,7 @@ impl ConditionalGet {
 
     /// Whether the client already has the response for `revision`.
     pub(crate) fn has(&self, revision: Revision) -> bool {
-        if !self.is_conditional() {
-            return false;
-        }
-        let known = self.etag(revision);
-        etags(&self.if_none_match).any(|etag| etag == "*" || etag == without_weakness(&known))
+        self.is_conditional() && is_among(&self.etag(revision), &self.if_none_match)
     }
 
     /// Adds the ETag for `revision` to a response.

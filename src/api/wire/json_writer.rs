@@ -91,6 +91,10 @@ impl Json {
         self.out
     }
 
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.out
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.out.len()
     }

@@ -6,7 +6,9 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
+use std::time::Duration;
 
+use axum::extract::Request;
 use percent_encoding::percent_decode_str;
 
 use super::names::{is_camel_case_of, note_read};
@@ -154,6 +156,25 @@ impl FromQuery for ReadOptions {
             consistency: query.choice("consistency", &choices)?.unwrap_or_default(),
             min_version: query.number("min_version", 0..=u64::MAX)?,
         })
+    }
+}
+
+/// How long a request may wait for a change: the parameter `wait`, unless it is 0.
+pub(crate) struct Wait(pub Option<Duration>);
+
+impl Wait {
+    pub(crate) const SECONDS_MAX: u32 = 60;
+
+    /// Whether a request may wait, and so counts as a long poll.
+    pub(crate) fn is_requested(request: &Request) -> bool {
+        Wait::from_query(&Query::new(request.uri().query())).is_ok_and(|wait| wait.0.is_some())
+    }
+}
+
+impl FromQuery for Wait {
+    fn from_query(query: &Query<'_>) -> Result<Wait, ApiError> {
+        let seconds = query.number("wait", 0..=Wait::SECONDS_MAX)?.filter(|seconds| *seconds > 0);
+        Ok(Wait(seconds.map(|seconds| Duration::from_secs(seconds.into()))))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Which replica leads a group, which others could lead it, and how the lead is handed over.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
@@ -11,7 +12,7 @@ use super::candidates::rank;
 use super::{Group, NotStarted};
 use crate::raft::replication::commits::Commit;
 use crate::raft::replication::rpc::Address;
-use crate::raft::types::{LeaderId, LogId, ReplicaId, TypeConfig, Vote};
+use crate::raft::types::{LeaderId, LogId, ReplicaId, StoredMembership, TypeConfig, Vote};
 
 /// How long the replica that was asked to take over may take. It has to sync the end of the log and two
 /// votes.
@@ -31,17 +32,7 @@ pub(super) struct LeaderView {
     pub(super) vote: Vote,
     /// The last index of the leader's log. The log contains at least the leader's own first entry.
     pub(super) last: u64,
-    /// One set of voters, or two while the members change.
-    pub(super) voters: Vec<BTreeSet<ReplicaId>>,
-    /// Voters and learners on other nodes.
-    pub(super) others: Vec<Member>,
-}
-
-pub(super) struct Member {
-    pub(super) replica: ReplicaId,
-    pub(super) node: u128,
-    /// The last entry that the replica is known to have.
-    matched: Option<LogId>,
+    pub(super) members: Arc<StoredMembership>,
 }
 
 impl Group {
@@ -210,9 +201,10 @@ impl Group {
         // Without an applied entry of this leadership there is no commit to tell. openraft sends the leader's
         // first entry to all replicas in any case.
         let Some(committed) = self.applied_in(&view) else { return };
-        for member in view.others.iter().filter(|member| member.node == node) {
-            if let Some(upto) = member.matched.min(Some(committed)) {
-                let to = Address { group: self.number(), replica: member.replica };
+        let others = view.members.membership().nodes().filter(|(replica, _)| **replica != self.replica);
+        for (&replica, _) in others.filter(|(_, host)| host.node_id == node) {
+            if let Some(upto) = self.matched_in(&view, replica).min(Some(committed)) {
+                let to = Address { group: self.number(), replica };
                 self.node.network.tell(node, to, Commit { vote: view.vote, upto });
             }
         }
@@ -237,21 +229,19 @@ impl Group {
         if !metrics.state.is_leader() {
             return None;
         }
-        let membership = metrics.membership_config.membership();
-        let matched = |replica| *metrics.replication.as_ref()?.get(&replica)?;
-        let others = membership.nodes().filter(|(replica, _)| **replica != self.replica);
-        let others = others.map(|(replica, host)| Member {
-            replica: *replica,
-            node: host.node_id,
-            matched: matched(*replica),
-        });
         let leader_id = LeaderId { term: metrics.current_term, node_id: self.replica };
         Some(LeaderView {
             vote: Vote { leader_id, committed: true },
             last: metrics.last_log_index?,
-            voters: membership.get_joint_config().clone(),
-            others: others.collect(),
+            members: metrics.membership_config.clone(),
         })
+    }
+
+    /// The last entry that a follower is known to have, unless this leadership has ended.
+    fn matched_in(&self, view: &LeaderView, replica: ReplicaId) -> Option<LogId> {
+        let metrics = self.metrics.borrow_watched();
+        let matched = *metrics.replication.as_ref()?.get(&replica)?;
+        matched.filter(|_| metrics.current_term == view.vote.leader_id.term)
     }
 
     /// The last entry applied here, if it was written in this leadership.

@@ -14,48 +14,65 @@
 //! A voter reports whether it has voted for a later leader. It writes its vote to disk before it grants it.
 //! So when a majority has reported that it has not, no other leader was elected before that.
 //!
-//! A listing reads all groups together. Then a node asks each other node once, for all groups that it leads,
-//! see [`read_indexes`].
+//! A listing reads all groups together. Then a node asks each other node at most once, for all groups that it
+//! leads, see [`read_indexes`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{Stream, StreamExt};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
 
-use super::leadership::{LeaderView, Member, is_quorum};
+use super::leadership::{LeaderView, is_quorum};
 use super::{Group, ReadFailure};
 use crate::raft::replication::network::Confirmation;
 use crate::raft::replication::rpc::Address;
-use crate::raft::types::ReplicaId;
+use crate::raft::types::{ReplicaId, Vote};
 
 /// How long a quorum may take to renew the lease.
 const LEASE_ROUND_MAX: Duration = Duration::from_secs(2);
 /// How long many groups wait for the voters together. Those that lack a response then ask separately.
 const TOGETHER_MAX: Duration = Duration::from_millis(250);
+/// How long those groups wait before the last node is asked too, which a majority usually does not need.
+const SPARE_NODE_DELAY: Duration = Duration::from_millis(25);
 
 /// A read index that voters are asked to confirm.
 struct Round {
     index: u64,
     view: LeaderView,
-    confirmed: BTreeSet<ReplicaId>,
+    /// The voters that have confirmed, including the leader.
+    confirmed_by: Vec<ReplicaId>,
+    /// Whether they are a majority.
+    is_confirmed: bool,
 }
 
 impl Round {
-    /// The voters on other nodes.
-    fn others(&self) -> impl Iterator<Item = &Member> {
-        let has_vote =
-            move |member: &&Member| self.view.voters.iter().any(|set| set.contains(&member.replica));
-        self.view.others.iter().filter(has_vote)
+    fn new(index: u64, view: LeaderView) -> Self {
+        let leader = view.vote.leader_id.node_id;
+        let mut round = Self { index, view, confirmed_by: Vec::new(), is_confirmed: false };
+        round.confirm(leader);
+        round
     }
 
-    fn is_confirmed(&self) -> bool {
-        is_quorum(&self.view.voters, |voter| self.confirmed.contains(voter))
+    /// The other voters, each with its node.
+    fn others(&self) -> impl Iterator<Item = (ReplicaId, u128)> {
+        let members = self.view.members.membership();
+        members.nodes().filter_map(move |(replica, host)| {
+            let is_other_voter = *replica != self.view.vote.leader_id.node_id
+                && members.get_joint_config().iter().any(|voters| voters.contains(replica));
+            is_other_voter.then_some((*replica, host.node_id))
+        })
+    }
+
+    fn confirm(&mut self, voter: ReplicaId) {
+        self.confirmed_by.push(voter);
+        let voters = self.view.members.membership().get_joint_config();
+        self.is_confirmed = is_quorum(voters, |voter| self.confirmed_by.contains(voter));
     }
 }
 
@@ -125,7 +142,7 @@ impl Group {
         // commits that followers were told of.
         let known = self.applied_in(&view).map_or(view.last, |at| at.index);
         let index = known.max(self.log.send_delays.highest_told());
-        Some(Round { index, view, confirmed: BTreeSet::from([self.replica]) })
+        Some(Round::new(index, view))
     }
 
     /// The index of a round that a majority has confirmed, unless this replica has voted for a later leader
@@ -139,17 +156,16 @@ impl Group {
         let mut round = self.begin_round().ok_or(ReadFailure::NotLeader)?;
         let group = self.number();
         let vote = round.view.vote;
-        let others: Vec<(ReplicaId, u128)> =
-            round.others().map(|member| (member.replica, member.node)).collect();
+        let others: Vec<(ReplicaId, u128)> = round.others().collect();
         let asked = others.into_iter().map(async |(replica, node)| {
             let to = Address { group, replica };
             (replica, self.node.network.confirm(node, to, vote).await)
         });
         let mut responses: FuturesUnordered<_> = asked.collect();
         let mut is_deposed = false;
-        while !round.is_confirmed() {
+        while !round.is_confirmed {
             match responses.next().await {
-                Some((replica, Confirmation::Confirmed)) => drop(round.confirmed.insert(replica)),
+                Some((replica, Confirmation::Confirmed)) => round.confirm(replica),
                 Some((_, Confirmation::Denied)) => {
                     is_deposed = true;
                     // The heartbeat makes the core notice the later leader too. An error means that the group
@@ -167,7 +183,7 @@ impl Group {
     }
 }
 
-/// Read indexes of many groups, in the same order. Asks each other node once, for all groups that are led
+/// Read indexes of many groups, in the same order. Asks another node once for all groups that are led
 /// here. `None` for a group that this does not settle: it has to be asked separately.
 pub(in crate::raft) async fn read_indexes(groups: &[Option<Arc<Group>>]) -> Vec<Option<u64>> {
     let mut rounds: Vec<Option<Round>> =
@@ -175,41 +191,61 @@ pub(in crate::raft) async fn read_indexes(groups: &[Option<Arc<Group>>]) -> Vec<
     // What was confirmed until then counts.
     let _ = timeout(TOGETHER_MAX, ask_together(groups, &mut rounds)).await;
     let end = |(group, round): (&Option<Arc<Group>>, Option<Round>)| {
-        let round = round.filter(Round::is_confirmed)?;
+        let round = round.filter(|round| round.is_confirmed)?;
         group.as_ref()?.end_round(&round).ok()
     };
     groups.iter().zip(rounds).map(end).collect()
 }
 
+/// The confirmations that one node is asked for.
+#[derive(Default)]
+struct Batch {
+    requests: Vec<(Address, Vote)>,
+    /// For each request, the position of its round.
+    positions: Vec<usize>,
+}
+
 /// Returns once a majority has confirmed every round, or all nodes have responded.
 async fn ask_together(groups: &[Option<Arc<Group>>], rounds: &mut [Option<Round>]) {
     let Some(first) = groups.iter().flatten().next() else { return };
-    let network = &first.node.network;
-    // For each node: the requests, and which round each of them belongs to.
-    let mut requests_to: BTreeMap<u128, (Vec<_>, Vec<usize>)> = BTreeMap::new();
+    let here = &first.node;
+    let mut batches: BTreeMap<u128, Batch> = BTreeMap::new();
     for (at, (group, round)) in groups.iter().zip(&*rounds).enumerate() {
         let (Some(group), Some(round)) = (group, round) else { continue };
-        for member in round.others() {
-            let (requests, of) = requests_to.entry(member.node).or_default();
-            requests.push((Address { group: group.number(), replica: member.replica }, round.view.vote));
-            of.push(at);
+        for (replica, node) in round.others() {
+            let batch = batches.entry(node).or_default();
+            batch.requests.push((Address { group: group.number(), replica }, round.view.vote));
+            batch.positions.push(at);
         }
     }
-    let asked = requests_to.into_iter().map(async |(node, (requests, of))| {
-        let confirmed = network.confirm_all(node, &requests).await;
-        (requests, of, confirmed)
-    });
-    let mut responses: FuturesUnordered<_> = asked.collect();
-    while !rounds.iter().flatten().all(Round::is_confirmed)
-        && let Some((requests, of, confirmed)) = responses.next().await
-    {
-        let confirmations = requests.into_iter().zip(of).zip(confirmed);
-        for (((to, _), at), _) in confirmations.filter(|(_, is_confirmed)| *is_confirmed) {
-            if let Some(round) = &mut rounds[at] {
-                round.confirmed.insert(to.replica);
+    // Three voters have a majority without any one node. Leave out an unresponsive node if there is one.
+    let spare = batches.keys().copied().min_by_key(|node| here.liveness.is_responsive(*node));
+    let spare = spare.and_then(|node| batches.remove_entry(&node));
+    let ask = |(node, batch): (u128, Batch)| async move {
+        let confirmed = here.network.confirm_all(node, &batch.requests).await;
+        (batch, confirmed)
+    };
+    let mut responses: FuturesUnordered<_> = batches.into_iter().map(ask).collect();
+    if timeout(SPARE_NODE_DELAY, count_responses(&mut responses, rounds)).await != Ok(true) {
+        responses.extend(spare.map(ask));
+        count_responses(&mut responses, rounds).await;
+    }
+}
+
+/// Adds responses to their rounds until all rounds are confirmed. Returns false if the responses end first.
+async fn count_responses(
+    responses: &mut (impl Stream<Item = (Batch, Vec<bool>)> + Unpin),
+    rounds: &mut [Option<Round>],
+) -> bool {
+    while !rounds.iter().flatten().all(|round| round.is_confirmed) {
+        let Some((batch, confirmed)) = responses.next().await else { return false };
+        for (((to, _), at), is_confirmed) in batch.requests.into_iter().zip(batch.positions).zip(confirmed) {
+            if is_confirmed && let Some(round) = &mut rounds[at] {
+                round.confirm(to.replica);
             }
         }
     }
+    true
 }
 
 #[cfg(test)]
@@ -254,9 +290,11 @@ mod tests {
         assert_eq!(read_indexes(&groups).await, [applied, None, None, applied]);
         assert!(cluster.net.seen(method::CONFIRM_ALL, |_, _| ()).len() <= 2);
         assert!(cluster.net.seen(method::CONFIRM, |_, _| ()).is_empty());
-        cluster.cut(1);
-        assert_eq!(read_indexes(&groups[..1]).await, [applied], "two of three are enough");
-        cluster.heal(1);
+        for follower in [1, 2] {
+            cluster.cut(follower);
+            assert_eq!(read_indexes(&groups[..1]).await, [applied], "two of three are enough");
+            cluster.heal(follower);
+        }
 
         cluster.cut(0);
         assert_eq!(read_indexes(&groups[..1]).await, [None]);

@@ -191,16 +191,23 @@ impl Attached {
             [_] => vec![None],
             many => self.local.read_indexes(many).await,
         };
-        let one = async |(group, index): (u16, Option<u64>)| {
-            let Some(replica) = self.local.replica(group) else { return ReadIndex::NotLeader(None) };
-            let index = match index {
-                Some(index) => Ok(ReadIndex::At(index)),
-                None => timeout_at(respond_by, self.index_here(&*replica)).await,
-            };
-            replica.hasten();
-            index.unwrap_or(ReadIndex::Failed(Unavailable::Unconfirmed))
-        };
-        join_all(groups.iter().copied().zip(together).map(one)).await
+        let mut indexes = vec![ReadIndex::NotLeader(None); groups.len()];
+        let mut separately = Vec::new();
+        for ((group, confirmed), index) in groups.iter().zip(together).zip(&mut indexes) {
+            let Some(replica) = self.local.replica(*group) else { continue };
+            if let Some(confirmed) = confirmed {
+                *index = ReadIndex::At(confirmed);
+                replica.hasten();
+                continue;
+            }
+            separately.push(async move {
+                let confirmed = timeout_at(respond_by, self.index_here(&*replica)).await;
+                *index = confirmed.unwrap_or(ReadIndex::Failed(Unavailable::Unconfirmed));
+                replica.hasten();
+            });
+        }
+        join_all(separately).await;
+        indexes
     }
 
     async fn serve_wait(&self, call: &WaitCall) -> Result<u64, ReadError> {

@@ -14,6 +14,7 @@ use super::limits::CallLimits;
 use super::links::Links;
 use super::local::{Local, LocalReplica};
 use super::placement::{META_GROUP, Placement};
+use super::rounds::Rounds;
 use crate::metrics::Metrics;
 use crate::shards::Unavailable;
 
@@ -24,6 +25,9 @@ pub(in crate::shards) struct Attached {
     pub local: Arc<dyn Local>,
     pub links: Arc<dyn Links>,
     pub(super) indexes: Indexes,
+    pub(super) rounds: Rounds,
+    /// Whether conversations can change without this node applying it. Updated only while listings wait.
+    pub misses_changes: watch::Sender<bool>,
     placement: watch::Receiver<Arc<Placement>>,
     /// For each group not hosted here: the node that last led it, or that last had a version others lacked.
     remembered: Mutex<HashMap<u16, u128>>,
@@ -50,6 +54,8 @@ impl Attached {
             reply_lanes: ReplyLanes::new(local.metrics()),
             local,
             indexes: Indexes::new(links.clone()),
+            rounds: Rounds::default(),
+            misses_changes: watch::Sender::new(false),
             links,
             placement,
             remembered: Mutex::default(),

@@ -35,7 +35,7 @@ impl Deadline {
 }
 
 /// An attempt that failed without an effect. Another one may succeed.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(in crate::shards) struct Missed {
     pub why: Unavailable,
     /// The group's leader, according to the node that was asked.

@@ -12,6 +12,7 @@ use super::attached::Attached;
 use super::attempt::{Deadline, Missed};
 use super::links::ReadIndex;
 use super::local::LocalReplica;
+use super::rounds::Failures;
 use super::route::Route;
 use super::search::{PAUSE_MAX, PAUSE_MIN, Search};
 use crate::conversation::ConversationId;
@@ -121,45 +122,56 @@ impl Attached {
         }
     }
 
-    /// Makes one attempt. Returns the replicas that failed, and why.
+    /// Makes one attempt, together with concurrent reads. Returns the replicas that failed, and why.
     async fn refresh_once<'a>(
         &self,
         replicas: &[&'a Arc<dyn LocalReplica>],
     ) -> Vec<(&'a Arc<dyn LocalReplica>, Missed)> {
-        let here = self.local.node_id();
-        let mut by_leader: BTreeMap<Option<u128>, Vec<&'a Arc<dyn LocalReplica>>> = BTreeMap::new();
-        for replica in replicas {
-            by_leader.entry(replica.leader()).or_default().push(replica);
+        let ids = replicas.iter().map(|replica| (replica.group(), replica.id())).collect();
+        let failures = self.rounds.share(ids, self.run_round(replicas)).await;
+        failures.into_iter().map(|(at, missed)| (replicas[at], missed)).collect()
+    }
+
+    /// Asks each leading node once for its read indexes, and waits until the replicas have applied them.
+    async fn run_round(&self, replicas: &[&Arc<dyn LocalReplica>]) -> Failures {
+        let mut by_leader: BTreeMap<Option<u128>, Vec<usize>> = BTreeMap::new();
+        for (at, replica) in replicas.iter().enumerate() {
+            by_leader.entry(replica.leader()).or_default().push(at);
         }
-        let calls = by_leader.into_iter().map(async |(leader, replicas)| {
-            let indexes = match leader {
-                None => {
-                    let why = replicas.iter().map(|replica| self.why_no_leader(replica.group()));
-                    why.map(ReadIndex::Failed).collect()
+        let calls = by_leader.into_iter().map(async |(leader, positions)| {
+            let groups: Vec<u16> = positions.iter().map(|at| replicas[*at].group()).collect();
+            let indexes = self.indexes_from(leader, &groups).await;
+            // Most groups are unchanged, so only the others get a future.
+            let mut waits = Vec::new();
+            for (at, index) in positions.into_iter().zip(indexes) {
+                let replica = &**replicas[at];
+                match index {
+                    Some(ReadIndex::At(index)) if has_applied(replica, index) => self.set_caught_up(replica),
+                    index => waits.push(async move {
+                        let index = match index {
+                            Some(index) => index,
+                            None => self.index_here(replica).await,
+                        };
+                        self.reach(replica, index).await.err().map(|missed| (at, missed))
+                    }),
                 }
-                Some(leader) if leader == here => self.indexes_here(&replicas).await,
-                Some(leader) => {
-                    let groups: Vec<u16> = replicas.iter().map(|replica| replica.group()).collect();
-                    self.indexes.many(leader, &groups).await
-                }
-            };
-            let each = replicas.into_iter().zip(indexes).map(async |(replica, index)| {
-                self.reach(&**replica, index).await.err().map(|missed| (replica, missed))
-            });
-            join_all(each).await
+            }
+            join_all(waits).await
         });
         join_all(calls).await.into_iter().flatten().flatten().collect()
     }
 
-    /// The read indexes of groups that this node is expected to lead, in the same order.
-    async fn indexes_here(&self, replicas: &[&Arc<dyn LocalReplica>]) -> Vec<ReadIndex> {
-        let groups: Vec<u16> = replicas.iter().map(|replica| replica.group()).collect();
-        let together = self.local.read_indexes(&groups).await;
-        let each = replicas.iter().zip(together).map(async |(replica, index)| match index {
-            Some(index) => ReadIndex::At(index),
-            None => self.index_here(&***replica).await,
-        });
-        join_all(each).await
+    /// Returns the read indexes of groups with the same leader, in the same order. `None` stands for a group
+    /// that is led here and has to be confirmed separately.
+    async fn indexes_from(&self, leader: Option<u128>, groups: &[u16]) -> Vec<Option<ReadIndex>> {
+        match leader {
+            None => groups.iter().map(|group| Some(ReadIndex::Failed(self.why_no_leader(*group)))).collect(),
+            Some(leader) if leader == self.local.node_id() => {
+                let indexes = self.local.read_indexes(groups).await;
+                indexes.into_iter().map(|index| index.map(ReadIndex::At)).collect()
+            }
+            Some(leader) => self.indexes.many(leader, groups).await.into_iter().map(Some).collect(),
+        }
     }
 
     /// The read index of a group that this node is expected to lead.
@@ -196,6 +208,10 @@ impl Attached {
         self.set_caught_up(replica);
         Ok(())
     }
+}
+
+fn has_applied(replica: &dyn LocalReplica, index: u64) -> bool {
+    replica.store().applied().is_some_and(|applied| applied.index >= index)
 }
 
 /// Waits, for a limited time, until the state here has reached `min_version`. A missing conversation has not

@@ -10,12 +10,14 @@ use crate::conversation::Outcome;
 use crate::metrics::Metrics;
 use crate::peer::Beats;
 use crate::raft::{ReadFailure, WriteFailure};
-use crate::store::GroupStore;
+use crate::store::{GroupStore, Lists};
 
 /// The replicas on this node.
 pub(in crate::shards) trait Local: Send + Sync + 'static {
     fn node_id(&self) -> u128;
     fn metrics(&self) -> &Metrics;
+    /// The lists of conversations, which all replicas here share.
+    fn lists(&self) -> &Lists;
     /// The times of this node's regular work.
     fn beats(&self) -> Beats;
     /// Notified when a conversation here may have been pinned by a fork.

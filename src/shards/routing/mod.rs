@@ -11,6 +11,7 @@ pub(super) mod links;
 pub(super) mod local;
 mod node;
 pub mod placement;
+mod rounds;
 pub(super) mod route;
 pub(super) mod search;
 pub(super) mod stamp;

@@ -11,7 +11,7 @@ use crate::conversation::Outcome;
 use crate::metrics::Metrics;
 use crate::peer::Beats;
 use crate::raft::{Group, Node, ReadFailure, WriteFailure};
-use crate::store::GroupStore;
+use crate::store::{GroupStore, Lists};
 
 impl Local for Node {
     fn node_id(&self) -> u128 {
@@ -20,6 +20,10 @@ impl Local for Node {
 
     fn metrics(&self) -> &Metrics {
         &self.shared.metrics
+    }
+
+    fn lists(&self) -> &Lists {
+        &self.shared.lists
     }
 
     fn beats(&self) -> Beats {

@@ -22,7 +22,7 @@ use crate::shards::routing::local::{Local, LocalReplica};
 use crate::shards::routing::placement::{GROUPS, Placement, group_of};
 use crate::shards::{Consistency, ReadOptions, Readiness, Shards, WriteError};
 use crate::store::{
-    Applied, Batch, CacheSizes, Copied, Failure, GroupStore, Index, IndexError, ListSettings, Records,
+    Applied, Batch, CacheSizes, Copied, Failure, GroupStore, Index, IndexError, ListSettings, Lists, Records,
     SharedStore,
 };
 
@@ -233,6 +233,10 @@ impl Local for FakeLocal {
 
     fn metrics(&self) -> &Metrics {
         &self.metrics
+    }
+
+    fn lists(&self) -> &Lists {
+        &self.shared.lists
     }
 
     fn beats(&self) -> Beats {

@@ -29,6 +29,12 @@ pub(in crate::store) struct KnownLabels {
 }
 
 impl Listed {
+    /// The lists that contain the conversation because of its metadata or its queue.
+    pub(super) fn filter_labels(&self) -> impl Iterator<Item = Label> {
+        let of_metadata = self.labels.iter().flat_map(|labels| labels.iter().copied());
+        of_metadata.chain(self.has_queue.then_some(Label::QUEUES))
+    }
+
     /// Its entries, without those by creation that it also has as `other`. So an append changes none of
     /// those.
     pub(super) fn entries(

@@ -24,6 +24,7 @@ mod listed;
 mod merge;
 mod run;
 mod saving;
+mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -38,6 +39,8 @@ use self::gaps::{Gap, Gaps, Steps};
 pub(in crate::store) use self::listed::{KnownLabels, Listed};
 use self::merge::Merge;
 use self::run::{ListChange, Run};
+pub(crate) use self::waiters::ListSubscription;
+use self::waiters::Waiters;
 use super::StoreError;
 use super::index::{Applied, Index};
 use crate::conversation::ConversationId;
@@ -62,6 +65,7 @@ pub(crate) struct Lists {
     state: Mutex<State>,
     /// The number of the next run. Held while runs are written, merged or checked.
     next_run: Mutex<u32>,
+    waiters: Arc<Waiters>,
 }
 
 struct State {
@@ -101,7 +105,13 @@ impl Lists {
             gaps: Gaps::default(),
             groups: BTreeMap::new(),
         };
-        Self { engine, settings: OnceLock::new(), state: Mutex::new(state), next_run: Mutex::new(0) }
+        Self {
+            engine,
+            settings: OnceLock::new(),
+            state: Mutex::new(state),
+            next_run: Mutex::new(0),
+            waiters: Arc::default(),
+        }
     }
 
     /// Whether they have every conversation, so that they can be read.
@@ -127,7 +137,12 @@ impl Lists {
         self.settings.get().map_or(&[], |settings| settings.metadata_keys.as_slice())
     }
 
-    /// A conversation of this group has moved, was created or erased.
+    /// Subscribes to the changes in the list of a metadata value, or in the list of queues.
+    pub(crate) fn subscribe(&self, label: Label) -> ListSubscription {
+        self.waiters.subscribe(label)
+    }
+
+    /// Records that a conversation of this group was created, changed or erased.
     pub(in crate::store) fn moved(
         &self,
         group: u16,
@@ -135,12 +150,16 @@ impl Lists {
         from: Option<&Listed>,
         to: Option<&Listed>,
     ) {
-        if from == to || self.settings.get().is_some_and(|settings| group >= settings.groups) {
+        if self.settings.get().is_some_and(|settings| group >= settings.groups) {
             return;
         }
-        let mut state = self.state.lock();
-        from.into_iter().flat_map(|from| from.entries(id, to)).for_each(|entry| state.remove(entry));
-        to.into_iter().flat_map(|to| to.entries(id, from)).for_each(|entry| state.add(entry));
+        if from != to {
+            let mut state = self.state.lock();
+            from.into_iter().flat_map(|from| from.entries(id, to)).for_each(|entry| state.remove(entry));
+            to.into_iter().flat_map(|to| to.entries(id, from)).for_each(|entry| state.add(entry));
+        }
+        // A conversation can change without moving, for example when it gets a title or a reply begins.
+        self.waiters.wake(from.into_iter().chain(to).flat_map(Listed::filter_labels));
     }
 
     /// Removes a position that the conversation does not have. Call it under the lock of the conversation's

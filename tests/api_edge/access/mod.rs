@@ -11,6 +11,7 @@ mod routes;
 mod shares;
 mod tokens;
 mod views;
+mod waiting_lists;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
