@@ -11,12 +11,15 @@
 //! `-- idle --text DIR` measures what idle conversations cost, with the real text below `DIR`.
 //! `-- disks --text DIR` measures how a new node is filled with them, and a scrub.
 //! `-- others` measures a search across a user's chats.
+//! `-- listing` measures the list of a user's chats.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
 
+mod cpu;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod idle;
+mod listing;
 mod others;
 mod protocols;
 mod replies;
@@ -53,6 +56,7 @@ enum Scenario {
     Idle,
     Disks,
     Others,
+    Listing,
 }
 
 fn main() -> ExitCode {
@@ -69,6 +73,7 @@ fn main() -> ExitCode {
             Scenario::Idle => idle::run(&common, &idle),
             Scenario::Disks => idle::disks::run(&common, &idle),
             Scenario::Others => others::run(&common),
+            Scenario::Listing => listing::run(&common),
         },
     )
 }

@@ -4,11 +4,9 @@ use super::Variant;
 use super::clients::Client;
 use super::history::History;
 use crate::Error;
-use crate::driver::{Extent, Response, closed_loop};
+use crate::cpu::measure;
+use crate::driver::Response;
 use crate::run::Measured;
-use std::collections::HashMap;
-use std::ffi::OsString;
-use std::fs;
 use std::time::Duration;
 
 /// Turns in one append while a conversation is filled.
@@ -52,37 +50,6 @@ impl<C: Client> Load<C> {
             *next += 1;
             Ok(Response { bytes, failure: None })
         };
-        // A warm-up, because caches hold what the previous variant has read.
-        closed_loop(Extent::AtLeast(length / 5), &mut self.clients, turn).await?;
-        let server = Cpu::of(&self.pids);
-        let own = Cpu::of(&[std::process::id()]);
-        let outcome = closed_loop(Extent::AtLeast(length), &mut self.clients, turn).await?;
-        let server_cpu = Cpu::of(&self.pids).since(&server);
-        if server_cpu.is_zero() {
-            return Err("this kernel has no /proc/PID/schedstat".into());
-        }
-        let load_cpu = Cpu::of(&[std::process::id()]).since(&own);
-        Ok(Measured { outcome, cpu_of_each: vec![server_cpu], load_cpu })
-    }
-}
-
-/// The nanoseconds of CPU of each thread of some processes. The totals in `/proc/PID/stat` count in steps of
-/// 10 ms, which is more than a backend of Postgres may take in a whole measurement.
-struct Cpu(HashMap<OsString, u64>);
-
-impl Cpu {
-    /// Leaves out what has ended: an idle thread of a pool, or `psql`'s backend.
-    fn of(pids: &[u32]) -> Cpu {
-        let threads = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok()).flatten();
-        let used = |thread: fs::DirEntry| {
-            let stat = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-            Some((thread.file_name(), stat.split(' ').next()?.parse().ok()?))
-        };
-        Cpu(threads.flatten().filter_map(used).collect())
-    }
-
-    fn since(&self, before: &Cpu) -> Duration {
-        let used = self.0.iter().map(|(thread, now)| now - before.0.get(thread).unwrap_or(&0));
-        Duration::from_nanos(used.sum())
+        measure(&self.pids, length, &mut self.clients, turn).await
     }
 }
