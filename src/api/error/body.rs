@@ -6,49 +6,50 @@ use utoipa::ToSchema;
 /// Why a request was not served.
 #[derive(Default, Serialize, ToSchema)]
 pub(crate) struct Error {
-    /// A code for programs.
+    /// A stable code that programs can test, such as `not_found`.
     pub error: &'static str,
-    /// A sentence for people. It names the field that is wrong.
+    /// An explanation for people. If a field is invalid, it names that field.
     pub message: String,
-    /// With `conflict`.
+    /// With `conflict`: the version that the request required.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_version: Option<u64>,
-    /// With `conflict` and `moved_on`.
+    /// With `conflict` and `moved_on`: the conversation's actual version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current_version: Option<u64>,
-    /// With `moved_on`: present (`true`) if the base of the sync is of another history.
+    /// With `moved_on`: present (`true`) if the server does not know the sync's base version, for example
+    /// after a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unknown_base: Option<bool>,
     /// With `invalid_range`: the summary that the range would cut through, or the range that was rewound
     /// before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub covering: Option<Range>,
-    /// With `too_large`.
+    /// With `too_large`: the limit that was exceeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_bytes: Option<u64>,
-    /// With `over_budget`: the message that does not fit. With `event_id_taken`: the one that has the id.
-    /// With `moved_on`: the one that the list does not fit.
+    /// The message that caused the error. With `over_budget`, it does not fit. With `event_id_taken`, it
+    /// already has the ID. With `moved_on`, it conflicts with the synced list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
-    /// With `over_budget`.
+    /// With `over_budget`: the tokens of the message that does not fit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token_count: Option<u64>,
-    /// With `over_budget`.
+    /// With `over_budget`: the window's budget.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub budget_tokens: Option<u64>,
-    /// With `awaiting_results`.
+    /// With `awaiting_results`: the tool calls that have no result yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tool_call_ids: Option<Vec<String>>,
     /// With `replying`: the ids of the open replies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replies: Option<Vec<String>>,
-    /// With `reply_ended`.
+    /// With `reply_ended`: how the reply ended, such as `stopped`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<String>,
     /// With `chunk_gap`: the number of the first missing chunk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
-    /// With `rate_limited` and `erased`.
+    /// With `rate_limited` and `erased`: how long to wait before a retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// With `internal` and `unknown_outcome`: the id under which the server's log has the request.
@@ -58,7 +59,9 @@ pub(crate) struct Error {
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Range {
+    /// The first seq of the range.
     from_seq: u64,
+    /// The last seq of the range, inclusive.
     to_seq: u64,
 }
 

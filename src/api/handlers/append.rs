@@ -29,32 +29,33 @@ use crate::conversation::{
 /// Where the appended messages are in the log.
 #[derive(Default, Serialize, ToSchema)]
 struct Appended {
-    /// For one message.
+    /// The message's seq, if one message was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     seq: Option<u64>,
-    /// For several messages.
+    /// The seq of the first message, if a list was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     first_seq: Option<u64>,
-    /// For several messages.
+    /// The seq of the last message, if a list was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_seq: Option<u64>,
+    /// The conversation's version.
     version: u64,
-    /// For one message.
+    /// The message's tokens, if one message was sent.
     #[schema(maximum = 4_294_967_295_u64)]
     #[serde(skip_serializing_if = "Option::is_none")]
     token_estimate: Option<u64>,
-    /// For several messages.
+    /// The tokens of each message, if a list was sent.
     #[schema(value_type = Option<Vec<u64>>)]
     #[serde(skip_serializing_if = "Option::is_none")]
     token_estimates: Option<Vec<u32>>,
-    /// For several messages, if one of them brought its own id: the seq of each. Some may have been there
-    /// before.
+    /// The seq of each message, if a list was sent in which a message has an ID. A message that was already
+    /// stored keeps its seq.
     #[serde(skip_serializing_if = "Option::is_none")]
     seqs: Option<Vec<u64>>,
     /// Present (`true`) if the request created the conversation.
     #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<bool>,
-    /// Present (`true`) if an earlier request has appended all of it.
+    /// Present (`true`) if an earlier request had already appended all messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     deduped: Option<bool>,
 }
@@ -130,7 +131,11 @@ pub(crate) fn append_doc(dialect: Dialect) -> Operation {
         .takes_copies()
         .takes(dialect.pick(body::<schema::AppendEvents>(), body::<schema::AppendMessages>()), true)
         .responds(201, "Appended.", body::<Appended>())
-        .responds(202, "Queued, now or before.", body::<queue::QueueChanged>())
+        .responds(
+            202,
+            "The messages were queued, by this request or an earlier one.",
+            body::<queue::QueueChanged>(),
+        )
         .responds(
             200,
             "Appended by an earlier request with this key, or with the same ids.",

@@ -19,25 +19,28 @@ use crate::conversation::{Action, CheckpointCursor, CheckpointsQuery, Outcome};
 
 #[derive(Serialize, ToSchema)]
 struct CheckpointPage {
-    /// The request's cursor is void, or there are no entries: forget what was read before.
+    /// If true, discard the entries that you read earlier: the request's cursor is no longer valid, or there
+    /// are no entries.
     reset: bool,
-    /// Oldest first.
+    /// The entries, oldest first.
     entries: Vec<StoredCheckpointEntry>,
     cursor: String,
+    /// Whether another page follows.
     has_more: bool,
 }
 
 #[derive(Serialize, ToSchema)]
 struct StoredCheckpointEntry {
     key: String,
-    /// Base64. A lazy entry has it only if `keys` names it.
+    /// The entry's content, in base64. Absent for a lazy entry, unless `keys` names it.
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct CheckpointsWritten {
-    /// After the new entries. If others have written since the request's cursor, it is that cursor.
+    /// The cursor after the new entries. If others have added entries since the request's cursor, that cursor
+    /// is returned unchanged.
     cursor: String,
 }
 
@@ -91,8 +94,16 @@ fn text_of(CheckpointCursor { epoch, number }: CheckpointCursor) -> String {
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
     describe(&format!("read_{}_checkpoints", dialect.resource()), "Read the checkpoints of a graph")
         .id()
-        .query("cursor", Kind::Text, "That of an earlier response. Only later entries are returned.")
-        .query("keys", Kind::Text, "Returns these entries instead, separated by commas.")
+        .query(
+            "cursor",
+            Kind::Text,
+            "The `cursor` of an earlier response: returns only later entries. By default, returns all.",
+        )
+        .query(
+            "keys",
+            Kind::Text,
+            "Returns only the entries with these comma-separated keys, including lazy data.",
+        )
         .responds(200, "A page of entries.", body::<CheckpointPage>())
         .fails(&[400, 404])
 }

@@ -92,7 +92,7 @@ pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
     .query(
         "touch",
         Kind::Flag,
-        "`false` leaves `updated_at`, the position in listings and the expiry as they are.",
+        "`false` keeps `updated_at`, the position in listings and the expiry. True by default.",
     )
     .if_version()
     .guarded()
@@ -160,12 +160,12 @@ pub(crate) fn delete_doc(dialect: Dialect) -> Operation {
     )
     .id()
     .if_version()
-    .query("erase", Kind::Flag, "`true`: nothing of it remains, and its id is free again.")
+    .query("erase", Kind::Flag, "Removes all of the conversation's data, and frees its ID. False by default.")
     .guarded()
     .empty(204, "Deleted, by this request or before.")
     .responds(
         202,
-        "It can no longer be read, and is being removed from all files and the archive.",
+        "The conversation can no longer be read, and is being removed from all files and the archive.",
         body::<Erasing>(),
     )
     .fails(&[400, 404, 409])

@@ -26,7 +26,7 @@ struct Erasure {
     of: Option<&'static str>,
     #[schema(value_type = String, format = DateTime)]
     erased_at: Time,
-    /// When it must be done.
+    /// The deadline for the erasure.
     #[schema(value_type = String, format = DateTime)]
     due_at: Time,
     /// When the data was gone from the files of all nodes and from the archive. Null until then.

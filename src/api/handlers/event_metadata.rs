@@ -26,8 +26,9 @@ use crate::shards::ReadOptions;
 /// The metadata of a message after a patch.
 #[derive(Serialize, ToSchema)]
 struct PatchedMessage {
+    /// The conversation's version.
     version: u64,
-    /// The message's seq. If it was copied, that of the newest copy.
+    /// The message's seq. If an edit or a switch has copied the message, this is the seq of the newest copy.
     seq: u64,
     #[schema(value_type = Object)]
     metadata: Box<RawValue>,

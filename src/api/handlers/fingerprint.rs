@@ -19,7 +19,8 @@ use crate::shards::ReadOptions;
 #[derive(Serialize, ToSchema)]
 struct SharedVersion {
     at_version: u64,
-    /// Differs if a restore or an import has given that version to other messages.
+    /// Identifies the messages at `at_version`. It changes if a restore or an import reuses that version for
+    /// other messages.
     fingerprint: String,
 }
 
@@ -41,9 +42,9 @@ pub(crate) async fn read(
 }
 
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    describe(&format!("fingerprint_of_{}", dialect.resource()), "Name a version for a share token")
+    describe(&format!("fingerprint_of_{}", dialect.resource()), "Get the claims for a share token")
         .id()
-        .query("at_version", Kind::Number, "The current version by default.")
+        .query("at_version", Kind::Number, "The version to share. The default is the current version.")
         .responds(200, "Claims for the token.", body::<SharedVersion>())
         .fails(&[400, 404])
 }

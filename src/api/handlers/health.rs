@@ -25,7 +25,9 @@ pub(crate) async fn live() -> Response {
 }
 
 pub(crate) fn live_doc(_: Dialect) -> Operation {
-    describe("live", "Whether the process serves").responds(200, "It serves.", body::<Health>()).done()
+    describe("live", "Check that the process is running")
+        .responds(200, "The process is running.", body::<Health>())
+        .done()
 }
 
 pub(crate) async fn ready(State(scope): State<Scope>) -> Response {
@@ -35,8 +37,12 @@ pub(crate) async fn ready(State(scope): State<Scope>) -> Response {
 
 pub(crate) fn ready_doc(_: Dialect) -> Operation {
     describe("ready", "Whether this node should get traffic")
-        .responds(200, "It should. `degraded`: only for reads.", body::<Health>())
-        .responds(503, "It should not. `reason` says why.", body::<Health>())
+        .responds(
+            200,
+            "The node is ready. If its status is `degraded`, it serves only reads.",
+            body::<Health>(),
+        )
+        .responds(503, "The node is not ready, and `reason` says why.", body::<Health>())
         .done()
 }
 

@@ -200,7 +200,7 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
             Kind::Text,
             "Only conversations whose metadata has this value under KEY, or an array with it. May be repeated.",
         )
-        .query("not.metadata.KEY", Kind::Text, "Only the conversations that `metadata.KEY` leaves out.")
+        .query("not.metadata.KEY", Kind::Text, "Excludes the conversations that `metadata.KEY` would select.")
         .search()
         .limit()
         .query("cursor", Kind::Text, "The `next_cursor` of the page before, in the same order.")

@@ -20,9 +20,10 @@ use crate::api::wire::{request, response};
 use crate::conversation::{Action, LogEdit, Outcome, StreamedVersion, Write};
 use crate::shards::{Edits, ReadOptions, SummaryMessage};
 
-/// What a copy of the log must repeat to give the same window.
+/// The changes other than appends. Repeat them in a copy of the log, so that it has the same window.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct EditList {
+    /// The conversation's version.
     version: u64,
     /// Whether messages were appended with ids, which a copy keeps with `keep_ids`.
     has_ids: bool,
@@ -34,6 +35,7 @@ pub(crate) struct EditList {
 
 #[derive(Serialize, ToSchema)]
 struct Related {
+    /// The conversation's version.
     version: u64,
 }
 
@@ -42,10 +44,12 @@ struct Edit {
     /// `rewind`, `compaction`, `redaction`, `settings`, `copy`, `moved`, `edited`, `alternative`, `removed`
     /// or `metadata`.
     r#type: &'static str,
-    /// The last message of the log at that time.
+    /// The seq of the log's last message when the change was made.
     after_seq: u64,
+    /// The first seq of the range.
     #[serde(skip_serializing_if = "Option::is_none")]
     from_seq: Option<u64>,
+    /// The last seq of the range, inclusive.
     #[serde(skip_serializing_if = "Option::is_none")]
     to_seq: Option<u64>,
     /// The first event that was copied or edited, or the first message of the reply that an alternative was
@@ -107,7 +111,7 @@ pub(crate) async fn read(
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
     describe(&format!("read_{}_edits", dialect.resource()), "List rewinds, summaries and redactions")
         .id()
-        .query("at_version", Kind::Number, "Only those up to this version.")
+        .query("at_version", Kind::Number, "Lists only the edits up to this version. By default, lists all.")
         .query("copy", Kind::Flag, "Adds the `part_tokens` that an exact copy needs to the summaries.")
         .freshness()
         .responds(200, "The edits.", body::<EditList>())
@@ -151,7 +155,7 @@ pub(crate) fn relate_doc(dialect: Dialect) -> Operation {
         .id()
         .guarded()
         .takes(body::<schema::Relation>(), true)
-        .responds(200, "Recorded, now or before.", body::<Related>())
+        .responds(200, "Recorded, by this request or an earlier one.", body::<Related>())
         .may_be_trimmed()
         .fails(&[400, 404, 408, 409, 413, 415])
 }

@@ -31,7 +31,8 @@ pub(super) const PAGE_BYTES_MAX: u64 = 8 << 20;
 const LINKED_PAGE_BYTES_MAX: u64 = 32 << 20;
 /// The longest wait of a long poll.
 const WAIT_SECONDS_MAX: u64 = 60;
-const INCLUDE_REWOUND: &str = "`false` leaves out the messages that were rewound, and does not count them.";
+const INCLUDE_REWOUND: &str =
+    "Whether to return rewound messages, and count them for `limit`. True by default.";
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
@@ -60,9 +61,9 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .query(
             "from_seq",
             Kind::Integer,
-            "Inclusive. A negative number counts from the end: -100 is for the last 100.",
+            "The first seq to return, 1 by default. `-100` returns the last 100 messages.",
         )
-        .query("to_seq", Kind::Number, "Inclusive.")
+        .query("to_seq", Kind::Number, "The last seq to return. The default is the newest.")
         .query(
             "cursor",
             Kind::Number,
@@ -75,7 +76,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
             "The `Fastpaca-History` that the cursor belongs to. After a restore, the response is then the first \
              page, with `reset`.",
         )
-        .query("order", Kind::OneOf(&["asc", "desc"]), "`asc` by default.")
+        .query("order", Kind::OneOf(&["asc", "desc"]), "Oldest first (`asc`, the default), or newest first.")
         .limit()
         .query("include_taken_back", Kind::Flag, INCLUDE_REWOUND)
         .query(
@@ -84,9 +85,9 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
             "How many seconds to wait for a message if there is none yet. Needs `cursor` and `order=asc`.",
         )
         .query("id", Kind::Text, "Only the message with this id, which the client gave it.")
-        .query("after", Kind::Text, "Instead of `cursor`: the id that the client gave to the message.")
+        .query("after", Kind::Text, "Like `cursor`, but names the message by the ID that the client gave it.")
         .query("copy", Kind::Flag, "In lines of JSON, adds the `part_tokens` that an exact copy needs.")
-        .query("branch", Kind::Number, "Read the branch through this message instead of the log.")
+        .query("branch", Kind::Number, "Reads only the branch that contains the message with this seq.")
         .search()
         .in_format()
         .for_chats()

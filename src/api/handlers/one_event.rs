@@ -36,6 +36,7 @@ use crate::shards::{
 struct Redaction {
     /// The number of the erasure. `GET /v1/erasures/{erasure}` reports its progress.
     erasure: u64,
+    /// The conversation's version.
     version: u64,
     /// The ranges of summaries that cover the message. They may still repeat its content.
     summaries: Vec<Range>,
@@ -66,7 +67,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .for_chats()
         .freshness()
         .conditional()
-        .responds(200, "The same as on a page.", body::<schema::Message>())
+        .responds(200, "The message.", body::<schema::Message>())
         .may_be_trimmed()
         .fails(&[400, 404])
 }
@@ -188,7 +189,7 @@ pub(crate) fn redact_doc(dialect: Dialect) -> Operation {
         .seq(event)
         .if_version()
         .guarded()
-        .responds(202, "Its content can no longer be read.", body::<Redaction>())
+        .responds(202, "The message's content can no longer be read.", body::<Redaction>())
         .may_be_trimmed()
         .fails(&[400, 404, 409])
 }

@@ -37,7 +37,8 @@ const EXPANDED_TOKENS_MAX: u64 = 1_000_000;
 struct OthersFound {
     /// The tool's result, to store as it is. It contains a reference in place of the excerpts.
     result: String,
-    /// The sources, the best first. Do not store them in the calling chat.
+    /// The messages that were found, best first. Do not store them in the calling chat, where an erasure
+    /// would not reach them.
     hits: Vec<OthersHit>,
     /// True if some chats could not be searched.
     partial: bool,
@@ -46,6 +47,7 @@ struct OthersFound {
 #[derive(Serialize, ToSchema)]
 struct OthersHit {
     conversation: String,
+    /// The message's position in the log, counted from 1.
     seq: u64,
 }
 
@@ -55,7 +57,8 @@ struct OthersExpanded {
     texts: Vec<String>,
     /// For each reference, the sources that are still available.
     hits: Vec<Vec<OthersHit>>,
-    /// Set if hits are missing. Add it to the window's `preamble_id`.
+    /// A digest of the excerpts that are not available, or null if all are. Add it to the window's
+    /// `preamble_id`.
     lacks: Option<String>,
     /// True if some sources could not be reached.
     partial: bool,
@@ -252,16 +255,24 @@ impl Wanted {
 
 pub(crate) fn search_doc(_: Dialect) -> Operation {
     with_scope(describe("search_other_chats", "Search the user's other chats for a model"))
-        .query("q", Kind::Text, "Words to search for. Without it and `at`, the openings of the newest chats.")
+        .query(
+            "q",
+            Kind::Text,
+            "Words to search for. Without `q` and `at`, returns the beginnings of the newest chats.",
+        )
         .query("after", Kind::Text, "Only messages from this day on, as in `2026-10-06`.")
         .query("before", Kind::Text, "Only messages before this day.")
-        .query("offset", Kind::Number, "Skip this many hits.")
-        .query("at", Kind::Text, "Read on from the place that a heading names.")
-        .query("older", Kind::Text, "Continue a search that has reached a limit, as its result says.")
+        .query("offset", Kind::Number, "How many hits to skip, 0 by default.")
+        .query(
+            "at",
+            Kind::Text,
+            "Reads on in one chat, from a position that the heading of an excerpt names.",
+        )
+        .query("older", Kind::Text, "Continues a search in older chats. The previous result names the value.")
         .query(
             "max_tokens",
             Kind::Within(TOKENS_MIN, TOKENS_MAX),
-            "Most tokens once expanded. 2,000 by default.",
+            "The maximum tokens of the result once its excerpts are expanded, 2,000 by default.",
         )
         .responds(200, "The result of the tool, and its sources.", body::<OthersFound>())
         .fails(&[400, 404])
@@ -276,10 +287,10 @@ pub(crate) fn expand_doc(_: Dialect) -> Operation {
 
 fn with_scope(operation: OperationDraft) -> OperationDraft {
     let stated =
-        "Only chats with exactly this value under KEY, which the calling one must have too. Required.";
+        "Required. Searches only chats with this value under KEY. The calling chat must have it too.";
     operation.id().query("metadata.KEY", Kind::Text, stated).query(
         "not.metadata.KEY",
         Kind::Text,
-        "No chats with this value under KEY, or with an array that has it.",
+        "Excludes chats that have this value under KEY, or an array that contains it.",
     )
 }

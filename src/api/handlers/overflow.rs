@@ -20,8 +20,9 @@ use crate::formats::receipt::RequestReceipt;
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct OverflowRecorded {
+    /// The conversation's version.
     version: u64,
-    /// Most tokens of the next request by the server's counts, with its instructions and tools.
+    /// The token limit for the next request, including its instructions and tools, as the server counts them.
     max_tokens: u64,
     /// The size of the model's context, if the provider has named it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -29,15 +30,17 @@ pub(super) struct OverflowRecorded {
     /// The tokens that the request asked for as output, if the provider has named them.
     #[serde(skip_serializing_if = "Option::is_none")]
     output_tokens: Option<u64>,
-    /// A message that every request needs and that cannot be shortened, if no request can be smaller than the
-    /// rejected one.
+    /// Present if no request can be smaller than the rejected one. It names a required message that cannot be
+    /// shortened.
     #[serde(skip_serializing_if = "Option::is_none")]
     over_budget: Option<RequiredMessage>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct RequiredMessage {
+    /// The message's position in the log, counted from 1.
     seq: u64,
+    /// The number of tokens in the message.
     token_count: u32,
 }
 

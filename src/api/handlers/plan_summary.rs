@@ -25,7 +25,9 @@ use crate::tokens::EstimatorSpec;
 /// The next summary to write. Send it to `compact` with `from_seq`, `to_seq` and `read_version`.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct CompactionPlan {
+    /// The first seq of the range.
     from_seq: u64,
+    /// The last seq of the range, inclusive.
     to_seq: u64,
     read_version: u64,
     /// A summary of at most this many tokens fits the window.
@@ -104,10 +106,22 @@ fn compaction_doc(operation: OperationDraft) -> OperationDraft {
     let input = Kind::Within(MIN_INPUT_TOKENS as u32, MAX_INPUT_TOKENS as u32);
     operation
         .id()
-        .query("keep_tokens", Kind::Number, "Most tokens that stay live. A third of the budget by default.")
-        .query("input_tokens", input, "Most tokens of the summary input. The budget by default.")
+        .query(
+            "keep_tokens",
+            Kind::Number,
+            "How many tokens of the newest turns stay unsummarised. A third of the budget by default.",
+        )
+        .query(
+            "input_tokens",
+            input,
+            "The maximum tokens of the text to summarise. The default is the budget.",
+        )
         .query("budget_tokens", Kind::Number, "Plan for windows that are read with this budget.")
-        .query("estimator", Kind::Text, "Counts the summary input instead of the node's estimator.")
+        .query(
+            "estimator",
+            Kind::Text,
+            "The token estimator for the text to summarise. The default is the node's estimator.",
+        )
         .converted()
         .freshness()
         .responds(200, "A summary is due.", body::<CompactionPlan>())

@@ -26,22 +26,25 @@ use crate::shards::{ReadOptions, StoredEvent};
 /// Messages were queued or withdrawn.
 #[derive(Serialize, ToSchema)]
 pub(super) struct QueueChanged {
-    /// The number under which they wait, or waited.
+    /// The number that identifies these messages in the queue. Use it to withdraw them.
     queued: u64,
+    /// The conversation's version.
     version: u64,
-    /// Absent if the queue is empty now.
+    /// What the queued messages wait for. Absent if the queue is empty now.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<schema::QueueState>, nullable = false)]
     queue: Option<QueueState>,
-    /// Present (`true`) if an earlier request has done this.
+    /// Present (`true`) if an earlier request had already made this change.
     #[serde(skip_serializing_if = "Option::is_none")]
     deduped: Option<bool>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct QueueTaken {
+    /// The conversation's version.
     version: u64,
-    /// The messages that have joined last, unless the conversation has gone on since.
+    /// The seqs of the queued messages that last joined the transcript. Empty if the conversation has
+    /// continued since.
     seqs: Vec<u64>,
 }
 
@@ -141,9 +144,17 @@ pub(crate) fn take_doc(dialect: Dialect) -> Operation {
         "Let the queued messages join the transcript now",
     )
     .id()
-    .query("reply", Kind::Text, "The open reply that takes them, between two finished rounds.")
-    .query("writer", Kind::Text, "Required with `reply`.")
-    .query("interrupt", Kind::Flag, "Gives up the tool calls that await a result.")
+    .query(
+        "reply",
+        Kind::Text,
+        "The ID of an open reply that takes the messages between two rounds of tool calls.",
+    )
+    .query("writer", Kind::Text, "The `writer` of the open reply. Required with `reply`.")
+    .query(
+        "interrupt",
+        Kind::Flag,
+        "Stops waiting for the results of unfinished tool calls. False by default.",
+    )
     .if_version()
     .guarded()
     .responds(200, "The queue is empty.", body::<QueueTaken>())
@@ -198,6 +209,6 @@ pub(crate) fn withdraw_doc(dialect: Dialect) -> Operation {
     .path("queued", Kind::Number, "The number that the append returned.")
     .if_version()
     .guarded()
-    .responds(200, "Withdrawn, now or before.", body::<QueueChanged>())
+    .responds(200, "Withdrawn, by this request or an earlier one.", body::<QueueChanged>())
     .fails(&[400, 404, 409])
 }

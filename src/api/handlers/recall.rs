@@ -30,7 +30,7 @@ const SCANS_MAX: usize = 4;
 
 #[derive(Serialize, ToSchema)]
 struct RecallResult {
-    /// To return to the model as it is.
+    /// The tool's result. Return it to the model unchanged.
     text: String,
 }
 
@@ -138,12 +138,16 @@ pub(crate) fn recall_doc(dialect: Dialect) -> Operation {
         .id()
         .query("q", Kind::Text, "Words to search for. The passages that suit them best come first.")
         .query("before", Kind::Number, "Search only the messages before this seq.")
-        .query("seq", Kind::Number, "Read this message instead.")
-        .query("offset", Kind::Number, "Read it from this character on. With `q`: skip this many hits.")
+        .query("seq", Kind::Number, "Reads the message with this seq instead of searching.")
+        .query(
+            "offset",
+            Kind::Number,
+            "With `seq`, how many characters to skip. With `q`, how many hits. 0 by default.",
+        )
         .query(
             "max_tokens",
             Kind::Within(TOKENS_MIN, TOKENS_MAX),
-            "Most tokens of the text. 2,000 by default.",
+            "The maximum tokens of the result, 2,000 by default.",
         )
         .converted()
         .freshness()

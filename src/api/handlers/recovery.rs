@@ -24,11 +24,11 @@ use crate::shards::{EventsQuery, ReadOptions};
 struct Recovery {
     /// Read the window again with this as `retry`, and call the model. `null` if no other request would help.
     retry: Option<String>,
-    /// For an error: `overflow`, `invalid`, `content`, `account` or `other`.
+    /// The kind of the reported error: `overflow`, `invalid`, `content`, `account` or `other`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
-    /// True if the request was a probe that has failed, or is to be skipped. The retry then has the steps in
-    /// force.
+    /// True if the request was a probe that has failed or must be skipped. The retry then applies the active
+    /// fallback steps again.
     #[serde(skip_serializing_if = "Option::is_none")]
     probe: Option<bool>,
     /// For a success: `overflow`, or the step of the fallback that has helped.

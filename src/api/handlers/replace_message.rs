@@ -26,6 +26,7 @@ use crate::shards::{ReadOptions, StoredEvent};
 /// The state after an edit.
 #[derive(Serialize, ToSchema)]
 struct Edited {
+    /// The conversation's version.
     version: u64,
     /// The seq of the new message. The later messages have the seqs after it.
     seq: u64,

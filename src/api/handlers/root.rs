@@ -25,7 +25,7 @@ pub(crate) struct RootLinks {
     conversations: &'static str,
     openapi: &'static str,
     health: &'static str,
-    /// Absent if the console is switched off.
+    /// The path of the web console. Absent if the console is switched off.
     #[serde(skip_serializing_if = "Option::is_none")]
     console: Option<&'static str>,
 }
@@ -50,7 +50,7 @@ pub(crate) async fn read(State(scope): State<Scope>, headers: HeaderMap) -> Resp
 
 pub(crate) fn read_doc(_: Dialect) -> Operation {
     describe("get_root", "The server's version, and links to its parts")
-        .responds(200, "For a program.", body::<Root>())
+        .responds(200, "The version and the links.", body::<Root>())
         .empty(303, "A browser is sent to the console.")
         .done()
 }

@@ -39,19 +39,21 @@ const REDUCTIONS: [(&str, Reductions); 5] = [
 /// What a reply's model was sent. A figure is null if it is not known.
 #[derive(Default, Serialize, ToSchema)]
 struct Sent {
-    /// That of the reply.
+    /// The seq of the reply.
     seq: u64,
-    /// `recorded`, `first_step_only`, `incomplete`, `changed` or `unknown`.
+    /// How much is known about the request: `recorded`, `first_step_only`, `incomplete`, `changed` or
+    /// `unknown`.
     status: &'static str,
     /// Unless the status is `recorded`: what is not known, and why.
     message: Option<&'static str>,
     model: Option<String>,
+    /// The provider format of the request.
     format: Option<&'static str>,
     /// The step of the fallback that has changed the request.
     fallback: Option<&'static str>,
-    /// The tokens that the messages could take.
+    /// The tokens that were available for messages.
     budget_tokens: Option<u64>,
-    /// The tokens that they took.
+    /// The tokens of the messages that were sent.
     used_tokens: Option<u64>,
     /// The tokens of the instructions, tools and output schema.
     reserved_tokens: Option<u64>,
@@ -62,7 +64,7 @@ struct Sent {
     /// The input that the provider billed, including `cached_tokens`.
     billed_tokens: Option<u64>,
     cached_tokens: Option<u64>,
-    /// Changes with the instructions and tools.
+    /// A digest of the instructions and tools, which shows whether they differed between two requests.
     preamble_digest: Option<String>,
     /// What became of each event of the log up to the request, in order.
     #[schema(inline)]
@@ -83,11 +85,13 @@ struct Sent {
 
 #[derive(Serialize, ToSchema)]
 struct SentRange {
+    /// The first seq of the range.
     from_seq: u64,
+    /// The last seq of the range, inclusive.
     to_seq: u64,
-    /// `whole`, `reduced`, `summarised`, `left_out` or `unknown`.
+    /// How the messages were sent: `whole`, `reduced`, `summarised`, `left_out` or `unknown`.
     state: &'static str,
-    /// Why it is `reduced` or `left_out`.
+    /// Why the messages were `reduced` or `left_out`.
     reasons: Vec<&'static str>,
     /// True if the reasons apply only to some of its messages.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -96,11 +100,14 @@ struct SentRange {
 
 #[derive(Serialize, ToSchema)]
 struct SummarySent {
+    /// The first seq of the range.
     from_seq: u64,
+    /// The last seq of the range, inclusive.
     to_seq: u64,
-    /// True if it covers a redacted message. It may repeat that text, so `messages` is empty.
+    /// True if the summary covers a redacted message. It might repeat the redacted text, so `messages` is
+    /// empty.
     redacted: bool,
-    /// Only on the first page.
+    /// The summary's messages. Only the first page contains them.
     #[schema(value_type = Vec<schema::WindowMessage>)]
     messages: Vec<Box<RawValue>>,
 }
@@ -203,11 +210,15 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .id()
         .seq(dialect.event())
         .query("cursor", Kind::Number, "The `next_cursor` of the previous page.")
-        .query("limit", Kind::Within(0, PAGE_MAX as u32), "Most `events`. 1,000 by default.")
+        .query(
+            "limit",
+            Kind::Within(0, PAGE_MAX as u32),
+            "The maximum number of `events` on a page, 1,000 by default.",
+        )
         .query(
             "step",
             Kind::OneOf(&["first", "last"]),
-            "Which step of an AI SDK reply. The first by default.",
+            "Which model call of an AI SDK reply to describe. The default is `first`.",
         )
         .media()
         .freshness()

@@ -27,6 +27,7 @@ use crate::shards::{EventsQuery, ReadError, ReadOptions};
 
 #[derive(Serialize, ToSchema)]
 struct Compacted {
+    /// The conversation's version.
     version: u64,
 }
 

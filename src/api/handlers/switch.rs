@@ -19,8 +19,10 @@ use crate::conversation::{Action, Outcome, Written};
 /// The state after a switch.
 #[derive(Serialize, ToSchema)]
 struct Switched {
+    /// The conversation's version.
     version: u64,
-    /// The seq that the message has in the transcript. It differs from `to_seq` if it is a copy.
+    /// The seq of the named message in the new transcript. It differs from `to_seq` if the switch has copied
+    /// the message.
     seq: u64,
     /// False if the branch was the transcript already.
     changed: bool,
@@ -49,11 +51,14 @@ pub(crate) async fn switch(
 }
 
 pub(crate) fn switch_doc(dialect: Dialect) -> Operation {
-    describe(&format!("switch_{}", dialect.resource()), "Make the branch through a message the transcript")
-        .id()
-        .guarded()
-        .takes(body::<schema::Switch>(), true)
-        .responds(200, "The branch is the transcript.", body::<Switched>())
-        .may_be_trimmed()
-        .fails(&[400, 404, 408, 409, 413, 415])
+    describe(
+        &format!("switch_{}", dialect.resource()),
+        "Switch the transcript to the branch that contains a message",
+    )
+    .id()
+    .guarded()
+    .takes(body::<schema::Switch>(), true)
+    .responds(200, "The branch is the transcript.", body::<Switched>())
+    .may_be_trimmed()
+    .fails(&[400, 404, 408, 409, 413, 415])
 }

@@ -36,20 +36,23 @@ const ATTEMPTS_MAX: usize = 8;
 /// What a sync has changed.
 #[derive(Default, Serialize, ToSchema)]
 pub(crate) struct Synced {
-    /// Begin the reply with this as `if_version`, and pass it as the next `base_version`.
+    /// The version after the sync. Pass it as `if_version` when you begin the reply, and as the next
+    /// `base_version`.
     version: u64,
-    /// Of that version, if the request asks for it. Pass it as the next `base_fingerprint`.
+    /// Identifies the history at `version`, if the request asked for it. Pass it as the next
+    /// `base_fingerprint`.
     #[serde(skip_serializing_if = "Option::is_none")]
     fingerprint: Option<String>,
     /// The seqs of the messages that were appended, copies included.
     appended: Vec<u64>,
-    /// Present if messages were rewound.
+    /// The range of messages that the sync has rewound, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     rewound: Option<Range>,
     /// The seq of the list's last message. Absent if that is not in the transcript.
     #[serde(skip_serializing_if = "Option::is_none")]
     seq: Option<u64>,
-    /// The positions in the list of messages that stay out, because they were rewound, redacted or erased.
+    /// The positions in the list of messages that were not stored again, because they had been rewound,
+    /// redacted or erased.
     #[schema(value_type = Vec<u64>)]
     skipped: Vec<usize>,
     /// How many messages others have appended since `base_version` that the list lacks.
@@ -58,8 +61,8 @@ pub(crate) struct Synced {
     /// Present (`true`) if the request created the conversation.
     #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<bool>,
-    /// Present (`true`) if an earlier request with this key was applied. `version` and `appended` are its
-    /// own.
+    /// Present (`true`) if an earlier request with this idempotency key was applied. `version` and `appended`
+    /// then describe that request.
     #[serde(skip_serializing_if = "Option::is_none")]
     deduped: Option<bool>,
 }
@@ -132,7 +135,11 @@ pub(crate) fn sync_doc(dialect: Dialect) -> Operation {
         .guarded()
         .takes(body::<schema::SyncMessages>(), true)
         .responds(201, "Appended or rewound.", body::<Synced>())
-        .responds(200, "In step already, or applied by an earlier request with this key.", body::<Synced>())
+        .responds(
+            200,
+            "The transcript already matches the list, or an earlier request with this key was applied.",
+            body::<Synced>(),
+        )
         .may_be_trimmed()
         .fails(&[400, 404, 408, 409, 413, 415])
 }

@@ -46,8 +46,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         "Translate the transcript into a provider's format",
     )
     .id()
-    .query("from_seq", Kind::Number, "Inclusive.")
-    .query("to_seq", Kind::Number, "Inclusive.")
+    .query("from_seq", Kind::Number, "The first seq to return, 1 by default.")
+    .query("to_seq", Kind::Number, "The last seq to return. The default is the newest.")
     .in_format()
     .freshness()
     .responds(200, "The messages that were not rewound.", body::<schema::Transcript>())

@@ -147,32 +147,51 @@ pub(crate) fn fit_doc(dialect: Dialect) -> Operation {
 fn window_doc(operation: OperationDraft) -> OperationDraft {
     operation
         .id()
-        .query("budget_tokens", Kind::Number, "A larger or smaller budget than the conversation's.")
-        .query("reserved_tokens", Kind::Number, "The tokens of instructions and tools that are not posted.")
-        .query("at_version", Kind::Number, "The window as it was at this version.")
+        .query(
+            "budget_tokens",
+            Kind::Number,
+            "The window's maximum size in tokens. The default is the conversation's budget.",
+        )
+        .query(
+            "reserved_tokens",
+            Kind::Number,
+            "The tokens of your instructions and tools. They count against the limit after an overflow.",
+        )
+        .query(
+            "at_version",
+            Kind::Number,
+            "Returns the window as it was at this version. The default is the current version.",
+        )
         .if_version()
-        .query("explain", Kind::Flag, "Adds what was left out, and why.")
+        .query(
+            "explain",
+            Kind::Flag,
+            "Adds `left_out` and `notes`, which say what was left out and why. False by default.",
+        )
         .query(
             "delta",
             Kind::Text,
-            "`start`, or the last `next_delta`. Messages of that response then appear as `[from, count]`.",
+            "Avoids resending messages. Pass `start`, and then the last `next_delta`. Messages that the \
+             previous response contained then appear as `[from, count]`. Off by default.",
         )
         .query("model", Kind::Text, "Count the messages for this model, and apply the rules of its family.")
         .query("family", Kind::Text, "The family of a `model` whose name does not show it.")
         .query(
             "old_reasoning",
             Kind::OneOf(&["read", "dropped"]),
-            "What the model does with the unsigned reasoning of earlier turns.",
+            "Whether the model reads the unsigned reasoning of earlier turns. By default, `model` decides.",
         )
         .query(
             "preamble_id",
             Kind::Text,
-            "Any text that changes with instructions or tools that are not posted.",
+            "Identifies instructions and tools that you do not post, so that the receipt records when they \
+             change. Pass any string that changes with them.",
         )
         .query(
             "recall",
             Kind::Flag,
-            "Placeholders name the recall tool, as they do if it is among posted tools.",
+            "Makes the placeholders of omitted content point the model to the recall tool. By default, \
+             they do so only if you post that tool.",
         )
         .query(
             "keep_interrupted",
@@ -180,8 +199,17 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
             "Without `format`: keep the tool calls that a user message has interrupted. Off by default.",
         )
         .query("format", Kind::FORMAT, "Respond with the next request to this provider's model.")
-        .query("strict", Kind::Flag, "With `openai-chat`: also obey strict chat templates.")
-        .query("names", Kind::Flag, "With `format`: put each speaker's `name` before the text.")
+        .query(
+            "strict",
+            Kind::Flag,
+            "With `openai-chat`: makes roles alternate, for strict chat templates. By default, `model` \
+             decides.",
+        )
+        .query(
+            "names",
+            Kind::Flag,
+            "With `format`: puts each speaker's `name` before the text. False by default.",
+        )
         .query(
             "cache_ttl",
             Kind::OneOf(&["5m", "1h"]),
@@ -191,12 +219,14 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
         .query(
             "probe",
             Kind::Flag,
-            "You retry a rejected call, so the window may ignore the fallback's steps.",
+            "Lets the server leave out the active fallback steps, to test whether they are still needed. \
+             Set it only if you retry a rejected model call. False by default.",
         )
         .query(
             "probe_in_turn",
             Kind::Flag,
-            "With `probe`: you report outages too, so it may do that within a turn.",
+            "With `probe`: also allows probes between the model calls of one turn. Set it only if you \
+             report a `5xx` or a lost connection to `recovery` too. False by default.",
         )
         .converted()
         .freshness()

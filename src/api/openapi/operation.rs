@@ -67,7 +67,8 @@ pub(crate) fn describe(id: &str, summary: &str) -> OperationDraft {
 
 impl OperationDraft {
     pub(crate) fn id(self) -> OperationDraft {
-        let text = "1 to 512 bytes of UTF-8 without control characters, percent-encoded.";
+        let text =
+            "The conversation's ID: 1 to 512 bytes of UTF-8 without control characters, percent-encoded.";
         self.path("id", Kind::Id, text)
     }
 
@@ -77,7 +78,7 @@ impl OperationDraft {
         self.path("seq", Kind::Text, &text).query(
             "id",
             Kind::Text,
-            "With `by-id` as `seq`: any id, also digits.",
+            "The message's ID, if the path has `by-id` in place of the seq. Use it for an ID of only digits.",
         )
     }
 
@@ -121,7 +122,7 @@ impl OperationDraft {
 
     /// The size of a page.
     pub(crate) fn limit(self) -> OperationDraft {
-        self.query("limit", Kind::Within(1, 1_000), "100 by default.")
+        self.query("limit", Kind::Within(1, 1_000), "The maximum number of items on a page, 100 by default.")
     }
 
     /// The parameter `format` of reads of the log.
@@ -134,23 +135,28 @@ impl OperationDraft {
         self.query(
             "media",
             Kind::OneOf(&["inline", "link"]),
-            "`link` replaces files by paths that serve them.",
+            "`inline` (the default) returns files inside their messages. `link` returns paths to them.",
         )
     }
 
     /// What a page of a chat asks for besides its messages.
     pub(crate) fn for_chats(self) -> OperationDraft {
-        self.query("versions", Kind::Flag, "Adds `versions` and `copy_of` to the messages that have them.")
-            .media()
+        self.query(
+            "versions",
+            Kind::Flag,
+            "Adds `versions` to messages that have alternatives, and `copy_of` to copies. False by default.",
+        )
+        .media()
     }
 
     pub(crate) fn search(self) -> OperationDraft {
-        let text = "Only what has all of these words in any case. Double quotes make a phrase.";
-        let text_in = "`all` also searches tool calls and results, reasoning and system messages.";
+        let text = "Words that must all occur, ignoring case. Double quotes make a phrase.";
+        let text_in =
+            "`all` also searches tool calls, results, reasoning and system messages. `text` by default.";
         self.query("q", Kind::Text, text).query("q_in", Kind::OneOf(&["text", "all"]), text_in).query(
             "q_versions",
             Kind::OneOf(&["current", "all"]),
-            "`all` searches every branch, not only the transcript.",
+            "`current` (the default) searches the transcript, and `all` searches every branch.",
         )
     }
 
@@ -163,7 +169,12 @@ impl OperationDraft {
 
     pub(crate) fn consistency(self) -> OperationDraft {
         let kind = Kind::OneOf(&["linearizable", "local"]);
-        self.query("consistency", kind, "`linearizable` by default.")
+        self.query(
+            "consistency",
+            kind,
+            "`linearizable` (the default) reflects every acknowledged write. `local` needs no quorum, but \
+             may be stale.",
+        )
     }
 
     /// `consistency` and `min_version`.
@@ -186,13 +197,21 @@ impl OperationDraft {
 
     /// `copy`, for a write.
     pub(crate) fn takes_copies(self) -> OperationDraft {
-        self.query("copy", Kind::Flag, "Widens the size limits by what an export adds to messages.")
+        self.query(
+            "copy",
+            Kind::Flag,
+            "Raises the size limits, so that exported messages fit with their added fields. False by \
+             default.",
+        )
     }
 
     /// `If-None-Match`, and the response if the client has the newest.
     pub(crate) fn conditional(self) -> OperationDraft {
-        self.header("If-None-Match", "The `ETag` of an earlier response.")
-            .empty(304, "The client has the newest response.")
+        self.header(
+            "If-None-Match",
+            "The `ETag` of an earlier response. If it is still current, the response is `304`.",
+        )
+        .empty(304, "Nothing has changed since the response with that `ETag`.")
     }
 
     /// `If-Match`, and the response if it does not hold.

@@ -24,23 +24,23 @@ use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
 /// `metadata.reply`.
 #[derive(Default, Deserialize, Serialize, ToSchema)]
 pub(crate) struct ReplyState {
-    /// Only in a list.
+    /// The reply's ID. Present only in a list of replies.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     /// `open`, `completed`, `stopped`, `failed`, `abandoned` or `too_large`.
     #[serde(default)]
     #[schema(required = true)]
     status: String,
-    /// While it is open: the number of its next chunk.
+    /// While the reply is open: the number of its next chunk.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
-    /// Once it has ended: the seqs of what was appended. Empty if nothing was.
+    /// Once the reply has ended: the seqs of the messages that it became, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     seqs: Option<Vec<u64>>,
-    /// Once it has ended: the version after the append.
+    /// Once the reply has ended: the conversation's version after its messages were appended.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
-    /// Once it has ended: what the conversation's queue needs now, if anything.
+    /// Once the reply has ended: what the conversation's queued messages wait for, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::api::openapi::schema::QueueState>, nullable = false)]
     queue: Option<QueueState>,
@@ -50,7 +50,7 @@ pub(crate) struct ReplyState {
     /// Why the model's output ended, in the same words for all formats.
     #[serde(skip_serializing_if = "Option::is_none")]
     finish_reason: Option<String>,
-    /// The same in the provider's words.
+    /// Why the model's output ended, as the provider has named it.
     #[serde(skip_serializing_if = "Option::is_none")]
     provider_finish_reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,7 +88,7 @@ impl ReplyState {
 /// The replies of a conversation that are not in its log.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct OpenReplies<'a> {
-    /// The open ones, oldest first.
+    /// The open replies, oldest first.
     replies: Vec<OpenReply<'a>>,
     /// The outcome of the last reply, if it ended without a message and the conversation has not gone on.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -98,6 +98,7 @@ pub(crate) struct OpenReplies<'a> {
 #[derive(Serialize, ToSchema)]
 pub(crate) struct OpenReply<'a> {
     id: &'a str,
+    /// The format of the reply's chunks.
     format: &'a str,
     /// Always `open`.
     status: &'static str,
@@ -180,8 +181,16 @@ pub(crate) fn get_doc(dialect: Dialect) -> Operation {
     describe(&format!("get_reply_of_{}", dialect.resource()), "Get the status of a reply, or its outcome")
         .id()
         .reply()
-        .query("wait", Kind::Within(0, Wait::SECONDS_MAX), "Wait up to this many seconds for the end.")
-        .responds(200, "Its status and `next`, or its outcome.", body::<ReplyState>())
+        .query(
+            "wait",
+            Kind::Within(0, Wait::SECONDS_MAX),
+            "How many seconds to wait for the reply to end, 0 by default.",
+        )
+        .responds(
+            200,
+            "The status of the open reply, or the outcome of the finished one.",
+            body::<ReplyState>(),
+        )
         .fails(&[400, 404])
 }
 

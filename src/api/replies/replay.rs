@@ -100,7 +100,11 @@ pub(crate) fn open_doc(dialect: Dialect) -> Operation {
         .reply()
         .query("from", Kind::Number, "The number of the first chunk, 0 by default.")
         .query("as", Kind::OneOf(&["text"]), "`text`: only the text, as JSON strings.")
-        .query("after_version", Kind::Number, "With `current`: also a reply that ended after this version.")
+        .query(
+            "after_version",
+            Kind::Number,
+            "Lets `current` also select a finished reply, if it ended after this version.",
+        )
         .header("Last-Event-ID", "`REPLY:NUMBER`: resume after this chunk.")
         .streams(200, media_type::EVENT_STREAM, "Server-sent events in the framing of the reply's format.")
         .empty(204, "There is no current reply, or nothing follows `Last-Event-ID`.")

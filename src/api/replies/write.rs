@@ -37,7 +37,8 @@ const SAMPLED_CHUNK_BYTES: usize = 512;
 /// A reply that was begun or taken over.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ReplyBegun {
-    /// Send it with each write. Absent if the reply was begun before, and was not taken over.
+    /// The value to pass as `writer` with each write. Absent if the reply already existed and was not taken
+    /// over.
     #[serde(skip_serializing_if = "Option::is_none")]
     writer: Option<String>,
     /// The number of the next chunk.
@@ -52,7 +53,7 @@ pub(crate) struct ReplyBegun {
 pub(crate) struct ChunksWritten {
     /// The number of the next chunk.
     next: u64,
-    /// Present if messages are queued: how many.
+    /// How many messages are queued. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting: Option<u64>,
 }

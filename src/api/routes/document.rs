@@ -154,6 +154,29 @@ mod tests {
         assert!(objects > 30 && integers > 30, "{objects} objects, {integers} integers");
     }
 
+    #[test]
+    fn every_field_of_a_request_has_a_description() {
+        let json = json();
+        let mut schemas = Vec::new();
+        visit(&json["paths"], &mut |operation| schemas.extend(operation.get("requestBody").cloned()));
+        let mut fields = 0;
+        while let Some(schema) = schemas.pop() {
+            visit(&schema, &mut |part| {
+                let target =
+                    part.get("$ref").and_then(|path| json.pointer(path.as_str()?.strip_prefix('#')?));
+                schemas.extend(target.cloned());
+            });
+            for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+                // An optional reference has its description one level down.
+                let mut is_described = false;
+                visit(field, &mut |part| is_described |= part.contains_key("description"));
+                assert!(is_described, "{name} has no description in {schema}");
+                fields += 1;
+            }
+        }
+        assert!(fields > 100, "{fields} fields");
+    }
+
     /// A schema and a parameter list the formats by hand.
     #[test]
     fn every_list_of_formats_is_complete() {

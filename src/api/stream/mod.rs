@@ -86,11 +86,12 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
         "The `Fastpaca-History` that `cursor` belongs to. After a restore, the stream then begins with `reset`. \
          Empty: the first frame names it.",
     )
-    .query("replies", Kind::Flag, "`true`: also the frames `replies`, `chunks` and `reply_ended`.")
+    .query("replies", Kind::Flag, "Adds the frames `replies`, `chunks` and `reply_ended`. False by default.")
     .query(
         "rewrites",
         Kind::Flag,
-        "`true`: one `rewrite` frame stands for an edit or a switch with its copies.",
+        "Sends an edit or a switch as one `rewrite` frame, without the copied messages. False by \
+             default.",
     )
     .query("as", Kind::OneOf(&["text"]), "With `replies`: only the text of each chunk, or `null`.")
     .query(

@@ -9,7 +9,7 @@ use super::{IfReplying, QueueState};
 #[derive(ToSchema)]
 pub(crate) struct Conversation {
     id: String,
-    /// Absent for a token, like the other settings.
+    /// The window's maximum size in tokens. A browser token sees neither this nor the other settings.
     #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64, nullable = false)]
     token_budget: Option<u64>,
     #[schema(exclusive_minimum = 0, maximum = 1, nullable = false)]
@@ -20,6 +20,7 @@ pub(crate) struct Conversation {
     status: Status,
     /// 0 at creation. Every event and every other change adds 1.
     version: u64,
+    /// The seq of the newest message in the log, or 0 if there is none.
     last_seq: u64,
     #[schema(format = DateTime)]
     created_at: String,
@@ -34,10 +35,10 @@ pub(crate) struct Conversation {
     /// In listings: whether a reply is open.
     #[schema(nullable = false)]
     replying: Option<bool>,
-    /// In listings: present if the queue needs something.
+    /// In listings: what the queued messages wait for. Absent if nothing is queued or due.
     #[schema(nullable = false)]
     queue: Option<QueueState>,
-    /// With `q`.
+    /// Where the search matched. Present only with `q`.
     #[schema(nullable = false)]
     hit: Option<Hit>,
 }
@@ -45,13 +46,13 @@ pub(crate) struct Conversation {
 /// Where a search matches.
 #[derive(ToSchema)]
 pub(crate) struct Hit {
-    /// The message, unless only the metadata of the conversation matches.
+    /// The seq of the matching message. Absent if only the conversation's metadata matches.
     #[schema(nullable = false)]
     seq: Option<u64>,
-    /// In a listing: present (`true`) if that message is not in the transcript.
+    /// In listings: present (`true`) if the matching message was rewound.
     #[schema(nullable = false)]
     taken_back: Option<bool>,
-    /// Otherwise the key of that metadata.
+    /// The key of the conversation's metadata that matches. Present only if `seq` is absent.
     #[schema(nullable = false)]
     key: Option<String>,
     /// Plain text around the first match.
@@ -59,32 +60,43 @@ pub(crate) struct Hit {
     matches: Vec<SnippetRange>,
 }
 
-/// Counted in Unicode code points. `end` is exclusive.
+/// The position of a match in the snippet, in Unicode code points. `end` is exclusive.
 #[derive(ToSchema)]
 pub(crate) struct SnippetRange {
     start: u64,
     end: u64,
 }
 
-/// The branch that is to be the transcript.
+/// Switches the transcript to another branch of the conversation.
 #[derive(ToSchema)]
 pub(crate) struct Switch {
-    /// A message of the branch, which goes on with its most recent descendants.
+    /// The seq of any message in the branch. After that message, the branch follows the most recent versions.
     to_seq: u64,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
     if_version: Option<u64>,
+    /// What to do if a reply is open. The default is `reject`.
     if_replying: Option<IfReplying>,
 }
 
-/// An edit of the type `copy`, `moved`, `edited`, `alternative` or `removed`, as another log lists it.
+/// Repeats an entry of another conversation's `edits`, so that a copy of its log has the same message
+/// versions.
 #[derive(ToSchema)]
 pub(crate) struct Relation {
+    /// The entry's type: `copy`, `moved`, `edited`, `alternative` or `removed`.
     #[schema(pattern = "^(copy|moved|edited|alternative|removed)$")]
     r#type: String,
+    /// The first seq of the range.
     from_seq: u64,
+    /// The last seq of the range, inclusive.
     to_seq: u64,
+    /// The seq of the first earlier message that the range copies, replaces or is an alternative to.
     of_seq: u64,
-    /// For `copy` and `moved`: append the copies, too. `from_seq` must be the next seq.
+    /// For `copy` and `moved`: also appends the copies. `from_seq` must then be the next seq. False by
+    /// default.
     append: Option<bool>,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
     if_version: Option<u64>,
 }
 
@@ -100,28 +112,35 @@ pub(crate) enum Status {
 /// budget of 8,000 tokens, a ratio of 0.7 and the policy `last_n`.
 #[derive(ToSchema)]
 pub(crate) struct Settings {
+    /// The window's maximum size in tokens. The default is 8,000.
     #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64)]
     token_budget: Option<u64>,
-    /// If it is omitted, `policy.config.trigger_ratio` and `policy.trigger_ratio` are read.
+    /// The share of the budget beyond which a summary is due. The default is `policy.config.trigger_ratio`,
+    /// then `policy.trigger_ratio`, then 0.7.
     #[schema(exclusive_minimum = 0, maximum = 1)]
     trigger_ratio: Option<f64>,
+    /// Selects the messages of the window. The default is `last_n`, with a limit of 400 messages.
     policy: Option<Policy>,
-    /// At most 64 KiB.
+    /// Your own data about the conversation, such as its user and title. At most 64 KiB. Empty by default.
     metadata: Option<Map<String, Value>>,
-    /// When the conversation was created elsewhere. Ignored unless it is earlier.
+    /// The original creation time of an imported conversation. Ignored unless it is earlier than the stored
+    /// time. The default is now.
     #[schema(format = DateTime)]
     created_at: Option<String>,
-    /// When the conversation was last changed elsewhere. Ignored unless it is earlier and the request changes
-    /// nothing else.
+    /// The original time of an imported conversation's last change. Ignored unless it is earlier than the
+    /// stored time, and the request changes nothing else. The default is now.
     #[schema(format = DateTime)]
     updated_at: Option<String>,
-    /// The conversation is erased this long after its last write. `null`: never.
+    /// Erases the conversation this long after its last write. `null` cancels the expiry. By default, it
+    /// never expires.
     #[schema(minimum = 1, maximum = 3_153_600_000_u64)]
     expires_in_seconds: Option<u64>,
-    /// The conversation is erased at this time, even if it is still written to. `null`: never.
+    /// Erases the conversation at this time, even if it is still in use. `null` cancels the expiry. By
+    /// default, it never expires.
     #[schema(format = DateTime)]
     expires_at: Option<String>,
-    /// The request fails with 409 unless this is the current version.
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
     if_version: Option<u64>,
     /// Creates the conversation as a copy of another one. Allows no other settings.
     fork_of: Option<ForkOf>,
@@ -130,14 +149,17 @@ pub(crate) struct Settings {
 /// The conversation to copy, with either `at_seq` or `at_version`.
 #[derive(ToSchema)]
 pub(crate) struct ForkOf {
+    /// The ID of the conversation to copy.
     id: String,
     /// Copies the log up to this event, with the settings and the metadata.
     at_seq: Option<u64>,
     /// Copies only the messages that a share token for this version shows.
     at_version: Option<u64>,
-    /// As the token's claim.
+    /// With `at_version`: the share token's `fingerprint`, which ensures that the version still has the
+    /// messages that were shared.
     fingerprint: Option<String>,
-    /// As the token's claim. `text` by default.
+    /// With `at_version`: how much of each message to copy, as in a share token: `text` (the default),
+    /// `messages` or `all`.
     #[schema(pattern = "^(text|messages|all)$")]
     see: Option<String>,
 }
@@ -145,28 +167,32 @@ pub(crate) struct ForkOf {
 /// How windows are built.
 #[derive(ToSchema)]
 pub(crate) struct Policy {
+    /// The rule that selects the messages. We recommend `auto`. The default is `last_n`.
     #[schema(pattern = "^(auto|last_n|skip_parts|strip_tool_results|manual|budget)$")]
     strategy: Option<String>,
+    /// The strategy's options. Each has a default.
     config: Option<PolicyConfig>,
 }
 
-/// Fields that the strategy does not use are stored and ignored.
+/// The options of a strategy. Fields that the strategy does not use are stored and ignored.
 #[derive(ToSchema)]
 pub(crate) struct PolicyConfig {
-    /// Most messages in the window, the newest ones. 400 by default.
+    /// The maximum number of messages in the window, which keeps the newest ones. The default is 400.
     #[schema(minimum = 1)]
     limit: Option<u64>,
-    /// Most tokens in the window. The token budget by default.
+    /// The maximum number of tokens in the window. The default is the token budget.
     #[schema(minimum = 1)]
     max_tokens: Option<u64>,
     /// For `skip_parts`: leave out parts whose type begins with one of these. `tool` and `reasoning` by
     /// default.
     skip_kinds: Option<Vec<SkipKind>>,
-    /// `off`: a tool call may be in the window without its result. `on` by default.
+    /// `on` (the default) keeps each tool call together with its result. With `off`, a window may contain one
+    /// without the other.
     #[schema(pattern = "^(on|off)$")]
     pairing: Option<String>,
-    /// A full window is cut down to this share of its bounds, so that windows keep their beginning for many
-    /// turns. 0.3 for `auto`. The others by default leave out only what does not fit.
+    /// A full window is cut down to this share of its limits. It then keeps its beginning for many turns,
+    /// which preserves the prompt cache. The default is 0.3 for `auto`. Other strategies by default drop only
+    /// what does not fit.
     #[schema(exclusive_minimum = 0, exclusive_maximum = 1)]
     cut_to: Option<f64>,
     /// For `auto`: whether the first user message is pinned. `on` by default.
@@ -178,11 +204,12 @@ pub(crate) struct PolicyConfig {
     /// What happens to a tool round that cannot fit the budget. `shorten` by default.
     #[schema(pattern = "^(shorten|reject)$")]
     oversized_results: Option<String>,
+    /// An alternative place for the conversation's `trigger_ratio`, used if that is omitted.
     #[schema(exclusive_minimum = 0, maximum = 1)]
     trigger_ratio: Option<f64>,
 }
 
-/// The beginning of a part's type.
+/// A prefix of a part's type, such as `tool` or `reasoning`.
 #[derive(ToSchema)]
 #[schema(min_length = 1)]
 pub(crate) struct SkipKind(String);
@@ -211,26 +238,33 @@ list!(ContextList { contexts });
 /// Removes entries of a graph's checkpoints and adds others, in one step.
 #[derive(ToSchema)]
 pub(crate) struct WriteCheckpoints {
-    /// That of the last response. Without it, the conversation must have no entries.
+    /// The `cursor` of your last read or write of checkpoints. Omit it only if the conversation has no
+    /// entries.
     cursor: Option<String>,
+    /// The entries to add. None by default.
     add: Option<Vec<NewCheckpointEntry>>,
-    /// Keys. Rejected if any entry follows the cursor.
+    /// The keys of the entries to remove. The request is rejected if entries were added since `cursor`. None
+    /// by default.
     remove: Option<Vec<String>>,
-    /// Creates the conversation with these settings, unless it exists.
+    /// Creates the conversation with these settings if it does not exist. By default, a missing conversation
+    /// is a `404`.
     create: Option<Settings>,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
     if_version: Option<u64>,
 }
 
 #[derive(ToSchema)]
 struct NewCheckpointEntry {
-    /// The entry replaces one with the same key.
+    /// Identifies the entry, in 16 hexadecimal digits. An existing entry with this key is replaced.
     #[schema(pattern = "^[0-9a-f]{16}$")]
     key: String,
-    /// Base64.
+    /// The entry's content, in base64.
     #[schema(min_length = 4)]
     data: String,
-    /// A read from a cursor omits the data.
+    /// If true, a read returns the data only if it names this entry in `keys`. False by default.
     lazy: Option<bool>,
-    /// A message ID. Redacting that message removes the entry.
+    /// The ID of a message whose content this entry repeats. Redacting that message removes the entry. None
+    /// by default.
     copy_of: Option<String>,
 }

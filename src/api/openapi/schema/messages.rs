@@ -33,31 +33,41 @@ macro_rules! append {
         /// One message, or several, which are appended together or not at all.
         #[derive(ToSchema)]
         pub(crate) struct $name {
+            /// One message to append. Give either this field or the list.
             $event: Option<NewMessage>,
+            /// 1 to 1,000 messages to append atomically.
             #[schema(min_items = 1, max_items = 1000)]
             $events: Option<Vec<NewMessage>>,
+            /// The provider format of the messages. By default, the server recognises it by their fields.
             format: Option<Format>,
-            /// Counts the tokens of these messages instead of the node's estimator.
+            /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default
+            /// is the node's estimator.
             #[schema(example = "anthropic:claude-sonnet-4-5")]
             estimator: Option<String>,
-            /// 1 to 128 bytes.
+            /// Makes the request safe to retry: a repetition with the same key changes nothing. 1 to 128
+            /// bytes. None by default.
             #[schema(min_length = 1, max_length = 128)]
             idempotency_key: Option<String>,
+            /// The request fails with `409 conflict` unless the conversation is at this version. Not checked
+            /// by default.
             if_version: Option<u64>,
-            /// Creates the conversation with these settings, unless it exists.
+            /// Creates the conversation with these settings if it does not exist. By default, a missing
+            /// conversation is a `404`.
             create: Option<Settings>,
-            /// Merged into the metadata. `null` removes a key.
+            /// Keys to merge into the conversation's metadata. `null` removes a key. None by default.
             metadata: Option<Map<String, Value>>,
-            /// Deletes the conversation after that, so that it can only be read.
+            /// Deletes the conversation after the append, which makes it read-only. False by default.
             close: Option<bool>,
-            /// First rewinds everything after this seq. A negative number rewinds as many of the
-            /// newest.
+            /// Rewinds all messages after this seq before appending. `-N` rewinds the newest N messages. By
+            /// default, nothing is rewound.
             rewind_to: Option<i64>,
-            /// With `format`: a message with a known id and new content rewinds that message and all after
-            /// it, and is appended.
+            /// With `format`: if a message has the ID of a stored one but other content, rewinds the stored
+            /// message and all later ones before appending. False by default.
             replace: Option<bool>,
-            /// For copies of a log: appends every message, and remembers its id even without `format`.
+            /// For copying a log: appends every message without deduplication, and records its ID even
+            /// without `format`. False by default.
             keep_ids: Option<bool>,
+            /// What to do if a reply is open. The default is `reject`.
             if_replying: Option<IfReplyingOrQueue>,
         }
     };
@@ -71,13 +81,21 @@ macro_rules! edit {
         /// The new content of a message. It keeps its ID, and its date and metadata unless it brings its own.
         #[derive(ToSchema)]
         pub(crate) struct $name {
+            /// The message that replaces the old one.
             $one: NewMessage,
+            /// The provider format of the messages. By default, the server recognises it by their fields.
             format: Option<Format>,
-            /// Counts the tokens of the message instead of the node's estimator.
+            /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default
+            /// is the node's estimator.
             estimator: Option<String>,
+            /// Makes the request safe to retry: a repetition with the same key changes nothing. 1 to 128
+            /// bytes. None by default.
             #[schema(min_length = 1, max_length = 128)]
             idempotency_key: Option<String>,
+            /// The request fails with `409 conflict` unless the conversation is at this version. Not checked
+            /// by default.
             if_version: Option<u64>,
+            /// What to do if a reply is open. The default is `reject`.
             if_replying: Option<IfReplying>,
         }
     };
@@ -86,65 +104,81 @@ macro_rules! edit {
 edit!(EditEvent { event });
 edit!(EditMessage { message });
 
-/// The history that the caller holds. The transcript is made to end with it.
+/// A list of messages that the caller holds. The server changes the transcript so that it ends with this
+/// list.
 #[derive(ToSchema)]
 pub(crate) struct SyncMessages {
-    /// Leading system messages are neither compared nor stored.
+    /// The list, oldest first. Leading system messages are neither compared nor stored.
     #[schema(max_items = 100_000)]
     messages: Vec<NewMessage>,
+    /// The provider format of the messages.
     format: Format,
-    /// Rewinds what the list has dropped or changed. Otherwise such a list gets 409.
+    /// Rewinds the stored messages that the list has dropped or changed. By default, such a list is rejected
+    /// with `409 moved_on`.
     rewind: Option<bool>,
-    /// For clients that rewrite what they resend. Ignores whitespace around texts, the queries of files'
-    /// URLs, the content of tool results, and system messages that the list lacks.
+    /// Compares less strictly, for clients that rewrite old messages. Ignores whitespace around text, the
+    /// query in a file's URL, the content of tool results, and system messages that the list omits. False by
+    /// default.
     loose: Option<bool>,
-    /// The version at which the list was last in step. What has happened to the log since then stays.
+    /// The `version` that the last sync of this list returned. Changes that others have made since then are
+    /// kept. None by default.
     base_version: Option<u64>,
-    /// The `fingerprint` that came with `base_version`. It tells whether a restore has lost that history.
+    /// The `fingerprint` that was returned with `base_version`. It lets the server detect that a restore has
+    /// lost that version. None by default.
     base_fingerprint: Option<String>,
-    /// Adds `fingerprint` to the response.
+    /// Adds `fingerprint` to the response, for the next `base_fingerprint`. False by default.
     fingerprint: Option<bool>,
-    /// How many of the messages were in step at `base_version`. Needed if the log was erased since.
+    /// The length that the list had at `base_version`. Needed only if the conversation was erased since.
     base_count: Option<u64>,
-    /// The list has only the messages that are new since `base_version`.
+    /// Declares that the list contains only the messages that are new since `base_version`. False by default.
     partial: Option<bool>,
-    /// Counts the tokens of new messages instead of the node's estimator.
+    /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default is the
+    /// node's estimator.
     estimator: Option<String>,
-    /// 1 to 128 bytes.
+    /// Makes the request safe to retry: a repetition with the same key changes nothing. 1 to 128 bytes. None
+    /// by default.
     #[schema(min_length = 1, max_length = 128)]
     idempotency_key: Option<String>,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
     if_version: Option<u64>,
-    /// Creates the conversation with these settings, unless it exists.
+    /// Creates the conversation with these settings if it does not exist. By default, a missing conversation
+    /// is a `404`.
     create: Option<Settings>,
-    /// Merged into the metadata. `null` removes a key.
+    /// Keys to merge into the conversation's metadata. `null` removes a key. None by default.
     metadata: Option<Map<String, Value>>,
+    /// What to do if a reply is open. The default is `reject`.
     if_replying: Option<IfReplying>,
 }
 
 /// The messages that were not rewound, translated into one format.
 #[derive(ToSchema)]
 pub(crate) struct Transcript {
+    /// The conversation's version.
     version: u64,
-    /// Has the fields of a request to the provider.
+    /// The messages, under the field names of a request to the provider.
     request: Map<String, Value>,
 }
 
-/// A message of the log, in the stored form, with all fields that it had. With `format`, the field
-/// `message` has it as it was sent. If it was sent in another format, `message` has the stored form, and a
-/// field `format` is null.
+/// A message of the log. By default it is in the stored form, with `role`, `parts` and all other fields that
+/// were appended. If you read with `format`, the field `message` contains it as it was sent. If it was sent
+/// in another format, `message` contains the stored form, and the field `format` is null.
 #[derive(ToSchema)]
 pub(crate) struct Message {
+    /// The message's position in the log, counted from 1.
     seq: u64,
-    /// Without `format`.
+    /// Who wrote the message, such as `user` or `assistant`. Absent if you read with `format`.
     #[schema(nullable = false)]
     role: Option<String>,
-    /// Without `format`.
+    /// The message's content. Absent if you read with `format`.
     #[schema(nullable = false)]
     parts: Option<Vec<Part>>,
-    /// Without `format`, or if it has fields that `message` does not show.
+    /// The message's metadata. If you read with `format`, it is present only if it has keys that `message`
+    /// does not show.
     #[schema(nullable = false)]
     metadata: Option<Map<String, Value>>,
-    /// In which form the parts were sent, unless other fields show it.
+    /// The shape in which the content was appended, if the other fields leave that ambiguous. Keep it when
+    /// you copy the message.
     #[schema(nullable = false, pattern = "^(content|bare_content|bare_parts|item|beside)$")]
     sent_as: Option<String>,
     /// The `format` that the append named, unless the shape of the message shows it.
@@ -159,19 +193,21 @@ pub(crate) struct Message {
     /// With `versions=true`: the seqs of this message and its alternatives, oldest first.
     #[schema(nullable = false)]
     versions: Option<Vec<u64>>,
-    /// With `versions=true`, on the last message of the transcript: the versions of what followed it before
-    /// a rewind.
+    /// With `versions=true`, on the last message of the transcript: the seqs of rewound messages that
+    /// directly followed it.
     #[schema(nullable = false)]
     next_versions: Option<Vec<u64>>,
-    /// With `versions=true`: the original, if a switch or a sync has appended this message again.
+    /// With `versions=true`: the seq of the original, if this message is a copy that a switch or a sync has
+    /// appended.
     #[schema(nullable = false)]
     copy_of: Option<u64>,
-    /// With `q`.
+    /// Where the search matched. Present only with `q`.
     #[schema(nullable = false)]
     hit: Option<Hit>,
-    /// Absent in the view `text` of a token.
+    /// The number of tokens in the message. Absent for a browser token with the view `text`.
     #[schema(maximum = 4_294_967_295_u64, nullable = false)]
     token_count: Option<u64>,
+    /// When the server stored the message.
     #[schema(format = DateTime)]
     inserted_at: String,
 }
@@ -180,10 +216,12 @@ macro_rules! page {
     ($name:ident { $events:ident }) => {
         #[derive(ToSchema)]
         pub(crate) struct $name {
+            /// The messages.
             $events: Vec<Message>,
             /// The `cursor` of the next page. Null if a page in descending order is empty.
             #[schema(required)]
             next_cursor: Option<u64>,
+            /// Whether another page follows.
             has_more: bool,
             /// Present (`true`) if the cursor belongs to a conversation that was erased. This is then the
             /// first page of the new one.
@@ -207,6 +245,7 @@ pub(crate) struct EventTail {
     /// The `offset` of the next older page. Null at the beginning of the log.
     #[schema(required)]
     next_offset: Option<u64>,
+    /// Whether another page follows.
     has_more: bool,
 }
 
@@ -216,6 +255,7 @@ pub(crate) struct MessageTail {
     /// The `offset` of the next older page. Null at the beginning of the log.
     #[schema(required)]
     next_offset: Option<u64>,
+    /// Whether another page follows.
     has_more: bool,
 }
 
@@ -235,14 +275,19 @@ pub(crate) struct Compact {
     replacement: Option<Vec<NewMessage>>,
     /// The version that the summary was written from. `409 stale_summary` if the range has changed since.
     read_version: Option<u64>,
-    /// Stores the summary even if it seems to do harm.
+    /// Skips the checks that reject a summary which would probably harm the window. False by default.
     force: Option<bool>,
-    /// With an empty `replacement`: widens the range until it separates no tool call from its results.
+    /// With an empty `replacement`: widens the range until it separates no tool call from its results. False
+    /// by default.
     whole_rounds: Option<bool>,
-    /// Counts the tokens of these messages instead of the node's estimator.
+    /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default is the
+    /// node's estimator.
     #[schema(example = "anthropic:claude-sonnet-4-5")]
     estimator: Option<String>,
+    /// The provider format of the messages. By default, the server recognises it by their fields.
     format: Option<Format>,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
     if_version: Option<u64>,
     /// `replace`: the summary may also replace a system message that begins the log. `keep` by default.
     #[schema(pattern = "^(keep|replace)$")]
@@ -252,14 +297,18 @@ pub(crate) struct Compact {
 /// Rewinds everything after `to_seq`.
 #[derive(ToSchema)]
 pub(crate) struct Rewind {
-    /// The last seq that stays. 0 rewinds everything, and a negative number as many of the newest.
+    /// The seq of the last message to keep. 0 rewinds everything, and `-N` rewinds the newest N messages.
     to_seq: i64,
-    /// The format in which the response returns the rewound messages.
+    /// The format in which the response returns the rewound messages. The default is their stored form.
     format: Option<Format>,
-    /// 1 to 128 bytes. A retry gets the first response.
+    /// Makes the request safe to retry: a repetition with the same key changes nothing. 1 to 128 bytes. None
+    /// by default.
     #[schema(min_length = 1, max_length = 128)]
     idempotency_key: Option<String>,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
     if_version: Option<u64>,
+    /// What to do if a reply is open. The default is `reject`.
     if_replying: Option<IfReplying>,
 }
 
@@ -268,10 +317,14 @@ macro_rules! rewound {
         /// The messages that were rewound, without those that had been rewound before.
         #[derive(ToSchema)]
         pub(crate) struct $name {
+            /// The conversation's version.
             version: u64,
+            /// The first seq of the range.
             from_seq: u64,
-            /// Below `from_seq` if there was nothing to rewind. Then the version has not changed.
+            /// The last seq that was rewound. It is below `from_seq` if there was nothing to rewind, and the
+            /// version is then unchanged.
             to_seq: u64,
+            /// The messages.
             $events: Vec<Message>,
             /// Whether more messages were rewound than are listed here. The log still has them.
             has_more: bool,

@@ -14,9 +14,10 @@ pub(crate) use messages::*;
 pub(crate) use replies::*;
 pub(crate) use windows::*;
 
-/// Names a node. By default, the one that receives the request.
+/// Names a node.
 #[derive(ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeName {
+    /// The node's name. The default is the node that receives the request.
     name: Option<String>,
 }

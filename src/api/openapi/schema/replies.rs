@@ -9,20 +9,26 @@ use super::{Format, NewMessage, Part};
 pub(crate) struct BeginReply {
     /// A provider's format, `text` (chunks are strings), or `json` (chunks are relayed, never assembled).
     format: String,
-    /// The metadata of the finished message.
+    /// The metadata of the message that the reply becomes. Empty by default.
     metadata: Option<Map<String, Value>>,
-    /// Counts the tokens of the finished message instead of the node's estimator.
+    /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default is the
+    /// node's estimator.
     estimator: Option<String>,
     /// How long the writer may be silent before the reply is abandoned, 30 by default.
     #[schema(minimum = 5, maximum = 600)]
     idle_seconds: Option<u32>,
     /// For `ai-sdk`: the seq of the message that this reply continues and replaces.
     continues: Option<u64>,
-    /// Returns a new `writer` for a reply that is open, and fences the old one.
+    /// Takes over an open reply: returns a new `writer`, and rejects further writes of the old one. False by
+    /// default.
     take_over: Option<bool>,
-    /// Takes the reply over for a new attempt, which replaces its unfinished output.
+    /// Like `take_over`, but for a new model call, whose output replaces the unfinished output. False by
+    /// default.
     restart: Option<bool>,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
     if_version: Option<u64>,
+    /// What to do if a reply is open. The default is `reject`.
     if_replying: Option<IfReplying>,
 }
 
@@ -35,7 +41,8 @@ pub(crate) enum IfReplying {
     Proceed,
 }
 
-/// As `IfReplying`. With `queue`, a user message waits for open replies and for the results of tool calls.
+/// What an append does while a reply is open: `reject` (the default), `stop` the reply first, `proceed`
+/// alongside it, or `queue` the message until replies have ended and tool calls have their results.
 #[derive(ToSchema)]
 #[schema(rename_all = "lowercase")]
 pub(crate) enum IfReplyingOrQueue {
@@ -45,8 +52,8 @@ pub(crate) enum IfReplyingOrQueue {
     Queue,
 }
 
-/// Queued messages wait for a reply to end, or for tool results. Or nothing holds them back, and a reply to
-/// them is `due`.
+/// What queued messages wait for: the end of a reply, or tool results. `due` means that they wait only for
+/// your application to begin a reply.
 #[derive(ToSchema)]
 #[schema(rename_all = "snake_case")]
 pub(crate) enum QueueState {
@@ -57,49 +64,54 @@ pub(crate) enum QueueState {
 
 #[derive(ToSchema)]
 pub(crate) struct Queue {
+    /// The conversation's version.
     version: u64,
     #[schema(nullable = false)]
     queue: Option<QueueState>,
     messages: Vec<QueuedMessage>,
 }
 
-/// It has the fields of a message of the log, but no seq.
+/// A message that waits to join the transcript. It has no seq yet.
 #[derive(ToSchema)]
 pub(crate) struct QueuedMessage {
-    /// The number by which it is withdrawn. The messages of one append share it.
+    /// The number with which you can withdraw the message. All messages of one append have the same number.
     queued: u64,
-    /// Without `format`.
+    /// Who wrote the message. Absent if you read with `format`.
     #[schema(nullable = false)]
     role: Option<String>,
-    /// Without `format`.
+    /// The message's content. Absent if you read with `format`.
     #[schema(nullable = false)]
     parts: Option<Vec<Part>>,
     #[schema(nullable = false)]
     metadata: Option<Map<String, Value>>,
+    /// When the server stored the message.
     #[schema(format = DateTime)]
     inserted_at: String,
 }
 
 #[derive(ToSchema)]
 pub(crate) struct Chunks {
-    /// Empty for a heartbeat. `{"fastpaca_receipt": "..."}` records the request of the next response.
+    /// The next chunks of the model's stream. An empty list is a heartbeat. The chunk `{"fastpaca_receipt":
+    /// "..."}` records which window the following output is based on.
     chunks: Vec<Value>,
 }
 
 #[derive(ToSchema)]
 pub(crate) struct EndReply {
-    /// The number of chunks that were sent.
+    /// The number of chunks that you have sent. If the server is missing some, it responds with `409
+    /// chunk_gap`. Not checked by default.
     next: Option<u64>,
-    /// Reports that the model call has failed.
+    /// Reports that the model call has failed. False by default.
     failed: Option<bool>,
-    /// Why it has failed: a string, or the provider's error object. Implies `failed`.
+    /// Why the model call has failed: a string, or the provider's error object. Implies `failed`.
     error: Option<Value>,
-    /// Appended instead of the assembled message.
+    /// The messages to append. By default, the server assembles a message from the chunks.
     events: Option<Vec<NewMessage>>,
     /// Another name of `events`.
     messages: Option<Vec<NewMessage>>,
-    /// The format of these messages, by default that of the reply.
+    /// The provider format of `events`. The default is the reply's format.
     format: Option<Format>,
-    /// Counts the tokens of these messages instead of the node's estimator.
+    /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default is the
+    /// node's estimator.
     estimator: Option<String>,
 }

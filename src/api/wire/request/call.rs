@@ -80,10 +80,10 @@ impl<'a> ModelCall<'a> {
     }
 }
 
-/// The references to other chats that a request has.
+/// The references to other chats that occur in a request for a model.
 #[derive(ToSchema)]
 pub(crate) struct References {
-    /// Each is the beginning of a tool's result, up to its closing bracket.
+    /// The references. Each is the beginning of a result of the recall tool, up to the closing bracket.
     pub references: Vec<String>,
 }
 
