@@ -8,16 +8,8 @@ import { unlessAborted } from "./http/abort.js";
 import { variable, withoutPassword } from "./http/foreign.js";
 import { withUrls } from "./http/links.js";
 import { emptyClaims, Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./http/token.js";
-import {
-  Credential,
-  eventPath,
-  Http,
-  isRefused,
-  OUTLASTS_OUTAGE,
-  path,
-  queryString,
-  randomId,
-} from "./http/transport.js";
+import { Credential, eventPath, Http, isRefused, OUTLASTS_OUTAGE, path, randomId } from "./http/transport.js";
+import { listingPath, watchConversations, WatchConversationsOptions } from "./listing.js";
 import { readFor } from "./model-call/room.js";
 import { STALE_MAX } from "./summaries.js";
 import type {
@@ -62,12 +54,6 @@ function nodeUrls(given: string | readonly string[]): string[] {
   const wrong = listed.find((url) => !/^(https?:\/\/|\/)/i.test(url));
   if (wrong) throw new TypeError(`"${withoutPassword(wrong)}" must begin with http:// or https://`);
   return given === "" ? [""] : listed.map((url) => url.replace(/\/+$/, ""));
-}
-
-/** A query omits `undefined`, so the filter would select everybody's conversations. */
-function filterValue(key: string, value: unknown): unknown {
-  if ([value].flat().includes(undefined)) throw new TypeError(`the filter for the metadata "${key}" is undefined`);
-  return value;
 }
 
 export class Endpoints {
@@ -165,28 +151,27 @@ export class Endpoints {
   }
 
   /** One page of at most `limit` conversations, 100 by default, and the `cursor` for the next. */
-  async conversationPage({
-    metadata = {},
-    metadata_contains = {},
-    not_metadata = {},
-    ...query
-  }: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
-    const named = (prefix: string, filter: object) =>
-      Object.fromEntries(Object.entries(filter).map(([key, value]) => [prefix + key, filterValue(key, value)]));
-    if (query.prefix === null) throw new TypeError("`prefix` must be a text, not null");
-    const filters = [
-      named("metadata.", metadata),
-      named("metadata.", metadata_contains),
-      named("not.metadata.", not_metadata),
-    ];
-    return this.http.json("GET", `/v1/conversations${queryString(query, ...filters)}`);
+  async conversationPage(options: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
+    return this.http.json("GET", listingPath(options));
+  }
+
+  /**
+   * Yields the first page of matching conversations, and yields it again whenever it changes. After the first page, it
+   * keeps retrying through outages. Throws `invalid_request` unless you filter by `queue` or by an indexed metadata key.
+   *
+   * ```ts
+   * for await (const page of fp.watchConversations({ metadata: { user }, signal })) render(page.conversations);
+   * ```
+   */
+  watchConversations(options: WatchConversationsOptions): AsyncGenerator<ConversationPage> {
+    return watchConversations(this.http, options);
   }
 
   /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */
   async patchMetadata(
     conversation: Id,
     metadata: Metadata,
-    options: { touch?: boolean } = {},
+    options: { touch?: boolean; if_version?: number } = {},
   ): Promise<{ version: number; metadata: Metadata }> {
     return this.http.json("PATCH", path(conversation, "/metadata", options), { metadata });
   }

@@ -7,6 +7,7 @@ export { Reply } from "./reply.js";
 export type { ChatOptions, CompleteOptions, StopOptions } from "./chat.js";
 export type { Credential } from "./http/transport.js";
 export type { Id } from "./data/ids.js";
+export type { WatchConversationsOptions } from "./listing.js";
 export type { ExcerptSource, RecallOthersOptions } from "./recall/other-chats.js";
 export type { OwnerOptions } from "./http/owner.js";
 export type { RecallOptions } from "./recall/this-chat.js";

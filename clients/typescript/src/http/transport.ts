@@ -14,7 +14,7 @@ import { Leaders } from "./leaders.js";
 
 /** A round is one attempt at each node. */
 const ROUNDS_MAX = 6;
-const RESPONSE_MAX_MS = 35_000;
+export const RESPONSE_MAX_MS = 35_000;
 /** How long the first attempts wait if there is another node to try. */
 const FAILOVER_MS = 10_000;
 /** A large body gets more time. */
@@ -22,7 +22,7 @@ const CHARACTERS_PER_MS = 1_000;
 /** The longest pause of a request with a deadline, which must not sleep through a server's return. */
 const URGENT_PAUSE_MAX_MS = 1_000;
 /** Parameters that this package sends automatically. An older server ignores them. */
-const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history"];
+const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history", "wait"];
 
 /** Replaces the default number of attempts. */
 export interface Patience {
@@ -75,7 +75,7 @@ export class Http {
   /** By conversation: how many probes of `complete` have got no response, since its last success. */
   readonly failedProbes = new Map<string, number>();
   private readonly leaders: Leaders;
-  private readonly urls: string[];
+  readonly urls: string[];
   private readonly basic: (string | undefined)[];
 
   constructor(
@@ -90,6 +90,11 @@ export class Http {
 
   get canFailOver(): boolean {
     return this.urls.length > 1;
+  }
+
+  /** How often a request is tried by default. */
+  get attemptsMax(): number {
+    return ROUNDS_MAX * this.urls.length;
   }
 
   /** Where a page finds the files that links name. */
@@ -121,15 +126,20 @@ export class Http {
         if (conversation) this.leaders.learn(node, conversation, response.headers);
         return await confirmed(method, this.urls[node], path, response);
       } catch (error) {
-        // Another node may not be behind the gateway that has responded.
-        if (isFinal(error) && !(this.canFailOver && isRefused(error, "invalid_response"))) throw error;
+        if (!this.mayRetry(error)) throw error;
         const pauseMs = this.failOver(node, ++failures, error);
-        if (deadline ? Date.now() > deadline : failures === ROUNDS_MAX * this.urls.length) throw error;
+        if (deadline ? Date.now() > deadline : failures === this.attemptsMax) throw error;
         await sleep(deadline ? Math.min(pauseMs, URGENT_PAUSE_MAX_MS) : pauseMs);
       } finally {
         clearTimeout(timer);
       }
     }
+  }
+
+  /** Whether another attempt may succeed after this error. */
+  mayRetry(error: unknown): boolean {
+    // Another node may not be behind the gateway that has responded.
+    return !isFinal(error) || (this.canFailOver && isRefused(error, "invalid_response"));
   }
 
   /** Leaves a node that has failed, and returns how long to pause before the next attempt. */
@@ -156,7 +166,7 @@ export class Http {
     const ignored = response.headers.get("fastpaca-ignored");
     if (ignored?.split(",").some((name) => !OPTIONAL.includes(name.trim())))
       this.warnOnce(`the server ignored these unknown names: ${ignored}`);
-    if (response.ok) return response;
+    if (response.ok || (response.status === 304 && "if-none-match" in headers)) return response;
 
     const rejection = await readRejection(url, response);
     if (response.status !== 401 || !mayRenew || typeof this.credential !== "function") throw rejection;
@@ -191,7 +201,8 @@ export class Http {
   }
 }
 
-async function confirmed(method: string, url: string, path: string, response: Response): Promise<any> {
+/** Parses a successful response. Throws `invalid_response` if it is not from Fastpaca. */
+export async function confirmed(method: string, url: string, path: string, response: Response): Promise<any> {
   const text = await response.text();
   // JSON that ends early comes from a lost connection, so that error is retried.
   const body = /^\s*\{/.test(text) ? JSON.parse(text) : undefined;

@@ -17,6 +17,7 @@ const env = {
   PATH: process.env.PATH,
   FASTPACA_LISTEN: "127.0.0.1:0",
   FASTPACA_KEYS_FILE: "keys.toml",
+  FASTPACA_INDEXED_METADATA: "user,todo",
   FASTPACA_LOG_FORMAT: "json",
   FASTPACA_API_KEY: crypto.randomUUID(),
   FASTPACA_PIN_WORKERS: "false",

@@ -1,0 +1,114 @@
+// Builds the request for a list of conversations, and watches such a list with long polls.
+
+import { confirmed, Http, queryString, RESPONSE_MAX_MS, sleep } from "./http/transport.js";
+import type { ConversationPage, ListOptions, SearchOptions } from "./types.js";
+
+/** Below the 60 seconds after which many proxies close a silent connection. */
+const WAIT_SECONDS = 55;
+/** How much longer than its wait a request may take, before the node counts as failed. */
+const LATE_MAX_MS = 10_000;
+/** The shortest time between two requests, so that a busy list is not read after every message. */
+const REQUEST_INTERVAL_MS = 500;
+/** The time between two requests if the server does not wait, as releases up to 0.7.0 do not. */
+const POLL_INTERVAL_MS = 5_000;
+
+/** The filters must include `queue`, or a key of `metadata` that the server indexes. */
+export interface WatchConversationsOptions extends Omit<ListOptions, keyof SearchOptions | "cursor" | "max_results"> {
+  /** Sorts by the last change (`updated`, the default) or by creation, newest first, or by ID. */
+  order?: ListOptions["order"];
+  /** The maximum number of conversations on the page, up to 1,000. The default is 100. */
+  limit?: number | undefined;
+  /** How many seconds each request waits for a change, up to 60. Keep it below your proxy's timeout. The default is 55. */
+  wait?: number | undefined;
+  /** Ends the iteration when it is aborted. By default, the iteration continues until you leave the loop. */
+  signal?: AbortSignal | undefined;
+}
+
+export function listingPath({
+  metadata = {},
+  metadata_contains = {},
+  not_metadata = {},
+  ...query
+}: Omit<ListOptions, "max_results"> & { wait?: number }): string {
+  if (query.prefix === null) throw new TypeError("`prefix` must be a text, not null");
+  const filters = [
+    prefixed("metadata.", metadata),
+    prefixed("metadata.", metadata_contains),
+    prefixed("not.metadata.", not_metadata),
+  ];
+  return `/v1/conversations${queryString(query, ...filters)}`;
+}
+
+/** Names a filter's query parameters. Rejects `undefined`: a query omits it, and would select everybody's conversations. */
+function prefixed(prefix: string, filter: object): object {
+  const parameters = Object.entries(filter).map(([key, value]) => {
+    if ([value].flat().includes(undefined)) throw new TypeError(`the filter for the metadata "${key}" is undefined`);
+    return [prefix + key, value];
+  });
+  return Object.fromEntries(parameters);
+}
+
+export async function* watchConversations(
+  http: Http,
+  { order = "updated", wait = WAIT_SECONDS, signal, ...filters }: WatchConversationsOptions,
+): AsyncGenerator<ConversationPage> {
+  const path = listingPath({ ...filters, order, wait });
+  let etag: string | null = null;
+  let shown: string | undefined;
+  let failures = 0;
+  while (!signal?.aborted) {
+    const { node } = http;
+    const startedAt = performance.now();
+    let page: ConversationPage | undefined;
+    try {
+      ({ page, etag } = await readIfChanged(http, path, etag, wait, signal));
+      failures = 0;
+    } catch (error) {
+      if (signal?.aborted) return;
+      failures++;
+      // Before the first page, the cause may be a wrong URL, which the caller must learn of.
+      const givesUp = shown === undefined && failures === http.attemptsMax;
+      if (givesUp || !http.mayRetry(error)) throw error;
+      await sleep(http.failOver(node, failures, error), signal);
+      continue;
+    }
+    if (page && contentOf(page) !== shown) {
+      shown = contentOf(page);
+      yield page;
+    }
+    const intervalMs = etag !== null && wait > 0 ? REQUEST_INTERVAL_MS : POLL_INTERVAL_MS;
+    await sleep(Math.max(0, startedAt + intervalMs - performance.now()), signal);
+  }
+}
+
+/** Makes one attempt. Returns no page if the list still has this ETag after the wait. */
+async function readIfChanged(
+  http: Http,
+  path: string,
+  etag: string | null,
+  waitSeconds: number,
+  signal: AbortSignal | undefined,
+): Promise<{ page?: ConversationPage; etag: string | null }> {
+  const url = http.urls[http.node];
+  const attempt = new AbortController();
+  const limitMs = etag === null ? RESPONSE_MAX_MS : 1000 * waitSeconds + LATE_MAX_MS;
+  const timer = setTimeout(() => attempt.abort(new Error(`${url} did not respond in time`)), limitMs);
+  const abort = () => attempt.abort();
+  signal?.addEventListener("abort", abort);
+  try {
+    const response = await http.open(path, {
+      headers: etag === null ? {} : { "if-none-match": etag },
+      signal: attempt.signal,
+    });
+    if (response.status === 304) return { etag };
+    return { page: await confirmed("GET", url, path, response), etag: response.headers.get("etag") };
+  } finally {
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", abort);
+  }
+}
+
+/** Serialises a page for comparison. Leaves out the cursor, which differs in each response to a browser token. */
+function contentOf({ conversations, next_cursor }: ConversationPage): string {
+  return JSON.stringify([conversations, next_cursor !== null]);
+}
