@@ -16,6 +16,7 @@ import { type ReactNode, useEffect, useState } from "react";
 
 import { eraseChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
+import { useLiveChats } from "@/lib/live-chats";
 import { locate } from "@/lib/locate";
 
 import { Problems } from "./problems";
@@ -26,7 +27,7 @@ export function Assistant({
   id,
   user,
   stored,
-  chats,
+  chats: rendered,
 }: {
   id: string;
   user: string;
@@ -34,6 +35,7 @@ export function Assistant({
   chats: Listed[];
 }): ReactNode {
   const router = useRouter();
+  const chats = useLiveChats(rendered);
   const [loaded] = useState(stored);
   const chat = useStoredChat({
     id,
@@ -63,7 +65,7 @@ export function Assistant({
   const isRegenerating = !chat.hasCaughtUp && loaded.messages.some(({ parentId }) => parentId === loaded.headId);
   const status = isRegenerating && chat.status === "ready" ? "submitted" : chat.status;
 
-  // Updates the list of chats, and the page that the browser's back button returns to.
+  // Updates the page that the browser's back button returns to.
   const isStreaming = chat.status === "streaming";
   useEffect(() => {
     if (isStreaming) router.refresh();
@@ -77,7 +79,7 @@ export function Assistant({
       adapters: {
         threadList: {
           threadId: id,
-          threads: chats.map((listed) => ({ ...listed, status: "regular" })),
+          threads: chats.map(({ id, title }) => ({ id, title, status: "regular" })),
           onSwitchToNewThread: () => router.push("/"),
           onSwitchToThread: (other) => router.push(`/chat/${other}`),
           async onDelete(erased) {
@@ -92,7 +94,7 @@ export function Assistant({
 
   return (
     <AssistantRuntimeProvider runtime={runtime}>
-      <Sidebar />
+      <Sidebar chats={chats} />
       <Thread problems={<Problems chat={chat} />} />
     </AssistantRuntimeProvider>
   );

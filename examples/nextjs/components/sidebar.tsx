@@ -1,9 +1,12 @@
 import { ThreadListItemPrimitive as Item, ThreadListPrimitive as List } from "@assistant-ui/react";
 import type { ReactNode } from "react";
 
+import type { Listed } from "@/lib/chats";
+
 import { Icon } from "./icon";
 
-export function Sidebar(): ReactNode {
+export function Sidebar({ chats }: { chats: Listed[] }): ReactNode {
+  const replying = new Set(chats.filter((chat) => chat.replying).map((chat) => chat.id));
   return (
     <List.Root className="sidebar" role="navigation">
       <h1>Trip planner</h1>
@@ -13,11 +16,12 @@ export function Sidebar(): ReactNode {
       </List.New>
       <div className="chats">
         <List.Items>
-          {() => (
+          {({ threadListItem }) => (
             <Item.Root className="chat">
               <Item.Trigger className="title" dir="auto">
                 <Item.Title />
               </Item.Trigger>
+              {replying.has(threadListItem.id) && <span className="replying" role="img" aria-label="Replying" />}
               <Item.Delete className="icon" aria-label="Erase">
                 <Icon name="erase" />
               </Item.Delete>

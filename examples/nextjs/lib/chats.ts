@@ -1,6 +1,6 @@
 // Each chat has its user in its metadata. `owned_by` checks that key, and the list of chats filters by it.
 
-import { Fastpaca, Refused } from "fastpaca";
+import { type ConversationPage, Fastpaca, Refused } from "fastpaca";
 import { cookies } from "next/headers";
 
 export const fp = new Fastpaca();
@@ -12,6 +12,7 @@ export type Owner = { user: string };
 export interface Listed {
   id: string;
   title: string;
+  replying: boolean;
 }
 
 /** `undefined` if nobody is signed in. */
@@ -32,12 +33,15 @@ export async function asUser(route: (owned_by: Owner) => Promise<Response>): Pro
 }
 
 /** The user's newest chats. With `FASTPACA_INDEXED_METADATA=user`, the server reads no others. */
-export async function listChats(): Promise<Listed[]> {
-  const metadata = await currentOwner();
-  const chats: Listed[] = [];
-  if (metadata === undefined) return chats;
-  for await (const chat of fp.conversations({ metadata, order: "updated" })) {
-    if (chats.push({ id: chat.id, title: chat.metadata.title }) === LISTED_MAX) break;
-  }
-  return chats;
+export async function listChats(owner: Owner): Promise<Listed[]> {
+  return chatsIn(await fp.conversationPage({ metadata: owner, order: "updated", limit: LISTED_MAX }));
+}
+
+/** Yields the user's newest chats, and again after each change. This requires the index. */
+export async function* watchChats(owner: Owner, signal: AbortSignal): AsyncGenerator<Listed[]> {
+  for await (const page of fp.watchConversations({ metadata: owner, limit: LISTED_MAX, signal })) yield chatsIn(page);
+}
+
+function chatsIn({ conversations }: ConversationPage): Listed[] {
+  return conversations.map(({ id, metadata, replying }) => ({ id, title: metadata.title, replying }));
 }

@@ -115,6 +115,25 @@ def test_the_list_has_a_users_chats_and_erases_them(page, browser, server):
     assert "A day in Oslo" not in [chat["metadata"]["title"] for chat in server.conversations()]
 
 
+def test_two_tabs_list_each_others_chats_titles_and_running_replies(page, server):
+    second = page.context.new_page()
+    load(second, lambda: second.goto("/"))
+    server.put("of-a-stranger", metadata={"user": "stranger", "title": "A secret"})
+    send(second, "A day in Bern")
+    shows(second, "Bern", "Evening")
+    expect(page.locator(".chat")).to_have_text(["A day in Bern"])
+
+    send(page, "Count")
+    running = second.locator(".chat", has=second.get_by_label("Replying"))
+    expect(running).to_have_text(["Count"])
+    button(page, "Stop").click()
+    expect(running).to_have_count(0)
+
+    server.conversation(second.url.rpartition("/")[2]).update(metadata={"title": "Bears"}, touch=False)
+    for tab in (page, second):
+        expect(tab.locator(".chat")).to_have_text(["Count", "Bears"])
+
+
 def test_edits_and_regenerates_are_branches_and_any_of_them_continues(page):
     send(page, "A day in Kyoto")
     shows(page, "Kyoto", "Kyoto")
