@@ -5,7 +5,7 @@ import { digest } from "./data/json.js";
 import { messagesIn, withMessages } from "./data/messages.js";
 import { isFromModel } from "./data/metadata.js";
 import { checkTimeZone, timed } from "./data/times.js";
-import type { Endpoints } from "./endpoints.js";
+import type { Endpoints, WithFormat } from "./endpoints.js";
 import { unlessAborted } from "./http/abort.js";
 import { Owner, OwnerOptions, withoutOwner } from "./http/owner.js";
 import type { TokenOptions } from "./http/token.js";
@@ -75,26 +75,54 @@ type Spread<Messages extends object[]> = Messages &
   (Messages extends [infer First, unknown] ? NotList<First> : unknown);
 type NotList<T> = T extends readonly unknown[] ? never : unknown;
 
+interface SeqBounds {
+  /** The seq of the first event to read. The default is 1. */
+  from_seq?: number;
+  /** The seq of the last event to read. The default is the newest. */
+  to_seq?: number;
+}
+
+interface ToolFormat {
+  /** The provider format of the tool's definition. The default is the handle's `format`. */
+  format?: Format;
+}
+
 export interface CompleteOptions extends RequestOptions {
-  /** Ends the wait for Fastpaca, and prevents further attempts. Pass it to the model call too. */
+  /**
+   * Rejects the call, and prevents further attempts, when it is aborted. Pass it to your model call too. None by
+   * default.
+   */
   signal?: AbortSignal | null | undefined;
 }
 
 export interface StopOptions {
-  /** If no reply is open, waits this long for one to begin. A browser's stop can overtake its own request. */
+  /**
+   * If no reply is open, waits this many seconds for one to begin, since a browser's stop can arrive before the request
+   * that it stops. The default is 0.
+   */
   wait_seconds?: number | undefined;
 }
 
 /**
- * The settings apply when the conversation is created. If it has others, a warning is logged: `update` changes them.
- * The room applies to every read. With `context_tokens`, the default policy is `auto`, and the default budget is that size.
+ * The options of a handle. The `Settings` apply only when the conversation is created. If an existing conversation has
+ * other settings, a warning is logged, and `update` changes them. The options of `Room` apply to every read of the
+ * window.
  */
 export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestOptions, "cache_ttl"> {
-  /** The format of the messages that you append, and of the requests that you get. */
+  /**
+   * The provider format of the messages that you append, and of the requests that you read. There is no default:
+   * `request`, `complete` and `sync` need a format here or in their own options.
+   */
   format?: Format | undefined;
-  /** Called in the background whenever a window says that a summary is due. */
+  /**
+   * Writes a summary with your model. It is called in the background whenever a summary is due. By default, nothing is
+   * summarised.
+   */
   summarise?: Summarise | undefined;
-  /** With `false`, a rejected model call is retried only if its request was too long. */
+  /**
+   * Whether a model call that the provider rejects is retried with a simpler request. With `false`, only a request that
+   * was too long is retried. The default is `true`.
+   */
   fallback?: boolean | undefined;
   /**
    * The user's IANA time zone, such as `Europe/Berlin`. The model then reads when each new user message was sent, in a
@@ -103,9 +131,10 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
   time_zone?: string | null | undefined;
 }
 
+/** A handle for one conversation, which remembers its format and settings. `Fastpaca.conversation` returns one. */
 export class Chat {
   readonly id: string;
-  /** It checks the owner, unlike `root`. */
+  /** The client for this conversation's requests. Unlike `root`, it checks `owned_by`. */
   private readonly client: Endpoints;
   private readonly owner?: Owner<Endpoints>;
   private readonly others: Others;
@@ -138,7 +167,16 @@ export class Chat {
     this.room = this.roomWith({});
   }
 
-  /** Appends messages as your SDK has them, atomically and exactly once. To add options, pass a list. */
+  /**
+   * Appends messages in your SDK's format, atomically and exactly once. To add options, pass the messages as a list.
+   *
+   * Throws `Refused` with the code `replying` for a user message while a reply is open, `conflict` if `if_version` does
+   * not match, or `tombstoned` if the conversation is deleted.
+   *
+   * ```ts
+   * await chat.append({ role: "user", content: "Hello" });
+   * ```
+   */
   append(messages: object[], options?: AppendOptions): Promise<Appended>;
   append(messages: object[], options: QueueOptions): Promise<Appended | Queued>;
   append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
@@ -152,8 +190,16 @@ export class Chat {
   }
 
   /**
-   * Makes the transcript end with a history that you hold, atomically. If the list only extends the last one of
-   * this handle, just the rest is sent. Its leading system messages are the default `instructions` of `request`.
+   * Stores a list of messages that you hold, so that the transcript ends with that list. If the list extends this
+   * handle's previous one, only the new messages are sent. Leading system messages are not stored, and become the
+   * default `instructions` of `request`.
+   *
+   * Throws `Refused` with the code `moved_on` if the list contradicts the transcript and `rewind` is not set, or
+   * `replying` while a reply is open.
+   *
+   * ```ts
+   * await chat.sync(messages, { rewind: true });
+   * ```
    */
   async sync(
     messages: readonly object[],
@@ -162,12 +208,18 @@ export class Chat {
     if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
     const send = (list: readonly object[], options: SyncOptions) => {
       // Only the last message can have been sent just now. If it is stored already, it keeps its date.
-      const dated = list.map((message, at) => (at === list.length - 1 ? timed(message, this.options.time_zone) : message));
+      const dated = list.map((message, at) =>
+        at === list.length - 1 ? timed(message, this.options.time_zone) : message,
+      );
       return this.client.sync(this.id, dated, { create: this.create, estimator: this.estimator, ...options, format });
     };
     return unlessAborted(this.checked(this.base.sync(messages, options, send)), options.signal);
   }
 
+  /**
+   * The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. By default, the handle's `model`
+   * selects it, or else the server.
+   */
   private get estimator(): string | undefined {
     return estimatorFor(this.room.model ?? this.options.model);
   }
@@ -193,8 +245,8 @@ export class Chat {
   }
 
   /**
-   * The next request for the model, to spread into the call of its SDK. Pass `instructions` here: given to the
-   * SDK, they would replace the summaries. `tools` are only counted, so pass them to the SDK too.
+   * Returns the next request for the model, to spread into the call of its SDK. Pass `instructions` here, since passing
+   * them to the SDK would overwrite the summaries. `tools` are only counted, so pass them to the SDK too.
    *
    * The result is `any`, unless you name the format, as in `request<"anthropic">()`.
    */
@@ -207,11 +259,19 @@ export class Chat {
   }
 
   /**
-   * Passes the next `request` to `call`, appends the model's response that it returns, and resolves to that. If the
-   * provider rejects the request, `call` gets shorter or plainer ones. So it must call the model once, and run no
-   * tools. If none succeeds, this throws the provider's first error.
+   * Passes the next `request` to `call`, appends the model's response that `call` returns, and resolves to that
+   * response. If the provider rejects the request, `call` runs again with a shorter or simpler one. So it must call the
+   * model once, and run no tools.
    *
-   * `call` may also return the `Response` of `fetch`. A stream of OpenAI's Responses API is stored as you read its end.
+   * `call` may also return the `Response` of `fetch`. A stream of OpenAI's Responses API is stored once you have read
+   * it to the end.
+   *
+   * Throws the provider's first error if no attempt succeeds. Throws `Refused` with the code `over_budget` if a
+   * required message does not fit, or `awaiting_results` if a tool call has no result yet.
+   *
+   * ```ts
+   * const response = await chat.complete((request) => openai.chat.completions.create({ model, ...request }));
+   * ```
    */
   async complete<T>(
     call: (request: any) => T | PromiseLike<T>,
@@ -269,7 +329,10 @@ export class Chat {
     return { http: client.http, id, others, room: () => this.room, fallback: this.options.fallback };
   }
 
-  /** A call that runs tools is never repeated, so it gets no probe. */
+  /**
+   * Reads the request for a model call that may be retried. A call that runs tools is never retried, so it gets no
+   * probe.
+   */
   private async repeatableRequest(options: RequestOptions, query: RetryQuery | undefined) {
     const tools = options.tools ?? this.options.tools;
     this.calls.runsTools = areRunnable(tools);
@@ -317,17 +380,20 @@ export class Chat {
   }
 
   /**
-   * Reports the provider's error for the last `request`. Resolves to `true` if it said that the request was too long:
-   * the next one is then shorter, so call the model again. If you know that it was too long, in words that the server
-   * does not know, pass no error. Never rejects.
+   * Reports the provider's error for the last `request`. Resolves to `true` if the error says that the request was too
+   * long. The next request is then shorter, so call the model again. To report an overflow whose error the server would
+   * not recognise, pass no error. Never rejects.
    */
   async reportOverflow(error?: unknown): Promise<boolean> {
     this.receipts.moveOn();
     return (await reportOverflow(this.caller, { receipt: this.receipts.newest }, error)) !== undefined;
   }
 
-  /** A tool with which the model finds what has left its window, as an entry of the format's list of tools. */
-  recallTool({ format = this.format, ...options }: RecallOptions & { format?: Format } = {}): any {
+  /**
+   * Returns the definition of the tool `recall_conversation`, for your provider's list of tools. The model uses it to
+   * look up messages that no longer fit its window.
+   */
+  recallTool({ format = this.format, ...options }: RecallOptions & ToolFormat = {}): any {
     return toolFor(format, RECALL_DEFINITION, (input) => this.recall(input, options));
   }
 
@@ -336,8 +402,11 @@ export class Chat {
     return recall(this.client.http, this.id, input, options);
   }
 
-  /** A tool with which the model searches the chats of `others`, as an entry of the format's list of tools. */
-  recallOthersTool({ format = this.format, ...options }: RecallOthersOptions & { format?: Format } = {}): any {
+  /**
+   * Returns the definition of the tool `recall_other_chats`, for your provider's list of tools. The model uses it to
+   * search the chats that the option `others` selects.
+   */
+  recallOthersTool({ format = this.format, ...options }: RecallOthersOptions & ToolFormat = {}): any {
     this.others.checkIsGiven();
     return toolFor(format, OTHERS_DEFINITION, (input) => this.recallOthers(input, options));
   }
@@ -354,12 +423,12 @@ export class Chat {
     return this.others.search(input, options);
   }
 
-  /** The messages that a result of `recall_other_chats` quotes, as far as they are still available. */
+  /** Returns the messages that a result of `recall_other_chats` quotes, except those that are no longer available. */
   sources(result: string): Promise<ExcerptSource[]> {
     return this.others.sources(result);
   }
 
-  /** The window's messages in their stored form. */
+  /** Reads the messages that fit the model's context, in their stored form. */
   window(options: WindowOptions = {}): Promise<Window> {
     return this.read(options, (query) => this.client.window(this.id, query));
   }
@@ -376,7 +445,10 @@ export class Chat {
     return window;
   }
 
-  /** With instructions alone, the budget is for the messages only, as programs without a context size expect. */
+  /**
+   * Merges the handle's room with that of one read. Instructions alone make no room: programs without a context size
+   * expect the whole budget for messages.
+   */
   private roomWith(given: Room): Room {
     const { instructions, ...room } = { ...splitRoom(this.options)[0], ...given };
     if (Object.keys(room).length === 0) return {};
@@ -387,8 +459,8 @@ export class Chat {
   }
 
   /**
-   * All messages as they were appended, without notes and rewound or redacted messages. If some are in another
-   * format than the conversation's, the server translates the transcript.
+   * Returns all messages as they were appended, without notes and rewound or redacted messages. If some are in another
+   * format than the handle's, the server translates the transcript.
    */
   async messages<Message = any>({ media }: Pick<ShowOptions, "media"> = {}): Promise<Message[]> {
     const messages: Message[] = [];
@@ -419,17 +491,18 @@ export class Chat {
     return messagesIn(request);
   }
 
-  /** The log in its stored form, including rewound events. */
-  events(
-    query: EventsOptions & { from_seq?: number; to_seq?: number; format: Format },
-  ): AsyncGenerator<FormattedEvent & LogEvent>;
-  events(query?: EventsOptions & { from_seq?: number; to_seq?: number }): AsyncGenerator<LogEvent>;
-  events(query: EventsOptions & { from_seq?: number; to_seq?: number } = {}): AsyncGenerator<LogEvent> {
+  /** Yields the events of the log, by default in their stored form and including rewound ones. */
+  events(query: EventsOptions & SeqBounds & WithFormat): AsyncGenerator<FormattedEvent & LogEvent>;
+  events(query?: EventsOptions & SeqBounds): AsyncGenerator<LogEvent>;
+  events(query: EventsOptions & SeqBounds = {}): AsyncGenerator<LogEvent> {
     const { from_seq, to_seq, ...rest } = query;
     return this.client.events(this.id, from_seq, to_seq, rest);
   }
 
-  /** The `limit` newest messages that have every term, 20 by default, in their stored form, and the `cursor` for more. */
+  /**
+   * Searches this conversation for messages that contain every word of `q`. Returns the newest 20 by default, in their
+   * stored form, with a `next_cursor` for more.
+   */
   async search(
     q: string,
     { limit = 20, ...query }: Omit<EventsOptions, "q" | "format"> = {},
@@ -446,11 +519,22 @@ export class Chat {
   }
 
   /**
-   * Begins a reply, and writes the model's stream to it in the background. If the provider rejects the handle's
-   * `request`, a function is called again, as in `complete`.
+   * Begins a reply, and writes the model's stream to it in the background, so that any client can follow or stop it. If
+   * `source` is a function and the provider rejects the handle's `request`, the function is called again, as in
+   * `complete`.
+   *
+   * Throws `Refused` with the code `replying` if another reply is open, or `conflict` if `if_version` does not match.
+   * The model's own errors are thrown by `Reply.wait`.
+   *
+   * ```ts
+   * const reply = await chat.reply(async (signal) =>
+   *   openai.chat.completions.create({ model, ...(await chat.request()), stream: true }, { signal }),
+   * );
+   * await reply.wait();
+   * ```
    */
   reply<Chunk>(source: Source<Chunk>, options?: ReplyOptions): Promise<Reply<Chunk>>;
-  /** A call into which an untyped `request` is spread has the type of a whole response, even with `stream: true`. */
+  /** Begins a reply from a call whose stream TypeScript cannot infer, because an untyped `request` was spread into it. */
   reply(source: (signal: AbortSignal) => PromiseLike<object>, options?: ReplyOptions): Promise<Reply<any>>;
   async reply(source: any, options: ReplyOptions = {}): Promise<Reply<unknown>> {
     const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
@@ -460,7 +544,9 @@ export class Chat {
     return reply;
   }
 
-  /** Stops the open replies, or the one with this ID, wherever they are being written. Their text stays. */
+  /**
+   * Stops all open replies, or the one with this ID, even if another process writes them. Their text so far is stored.
+   */
   async stop(which: string | StopOptions = {}): Promise<Outcome[]> {
     const { http } = this.client;
     const open = which && typeof which === "string" ? [{ id: which }] : await this.openReplies(Object(which));
@@ -481,7 +567,7 @@ export class Chat {
     }
   }
 
-  /** The messages that wait after an append with `if_replying: "queue"`, in their stored form, oldest first. */
+  /** Returns the messages that wait after an append with `if_replying: "queue"`, in their stored form, oldest first. */
   async queued(): Promise<QueuedMessage[]> {
     return (await this.client.http.json<{ messages: QueuedMessage[] }>("GET", path(this.id, "/queue"))).messages;
   }
@@ -492,14 +578,22 @@ export class Chat {
   }
 
   /**
-   * Lets the queued messages join now, and returns the seqs that await a reply. `interrupt` gives up the tool calls
-   * that await a result. During a reply, use its own `takeQueued`.
+   * Moves the queued messages into the transcript now, and returns the seqs of those that await a reply. While a reply
+   * is open, use `Reply.takeQueued` instead.
    */
-  async takeQueued(options: { interrupt?: boolean } = {}): Promise<number[]> {
+  async takeQueued(
+    options: {
+      /** Stops waiting for the results of unfinished tool calls. The default is `false`. */
+      interrupt?: boolean;
+    } = {},
+  ): Promise<number[]> {
     return (await this.client.http.json<{ seqs: number[] }>("POST", path(this.id, "/queue/take", options))).seqs;
   }
 
-  /** Writes the summaries that are due, after any that are being written, and returns how many. */
+  /**
+   * Writes all summaries that are due, and returns their number. If this client is already summarising the
+   * conversation, it waits for that first.
+   */
   async summarise(summarise = this.summariser): Promise<number> {
     if (summarise === undefined) throw new TypeError("summaries need a model: conversation(id, { summarise })");
     const name = `summary ${this.id}`;
@@ -516,26 +610,40 @@ export class Chat {
       await this.summarise().catch((error) => console.warn(`fastpaca: could not summarise ${this.id}:`, error));
   }
 
-  /** Which messages a reply's model was sent, and why not the others. Name the reply by its seq or its ID. */
+  /**
+   * Reports which messages the model was sent for a reply, and why the others were left out. Name the reply by its seq
+   * or its ID.
+   */
   sent(reply: number | string, options: SentOptions = {}): Promise<Sent> {
     return readSent(this.client.http, this.id, reply, options);
   }
 
-  /** What a page shows, again after each change. Ends when the conversation is deleted or erased. */
+  /**
+   * Yields the transcript with its open replies, and yields it again after each change. Ends when the conversation is
+   * deleted or erased.
+   */
   watch(options: WatchOptions = {}): AsyncGenerator<Transcript> {
     return watch(this.client, this.id, options);
   }
 
+  /**
+   * Yields a frame for each change after the version `cursor`, or from now on by default. Reconnects automatically, and
+   * ends when the conversation is deleted or erased. After a `gap` or `reset` frame, read the log again.
+   */
   follow(cursor?: number, options?: FollowOptions): AsyncGenerator<Frame> {
     return this.client.follow(this.id, cursor, options);
   }
 
+  /** Takes all events after `toSeq` out of the transcript. The log keeps them. `-N` rewinds the newest N events. */
   rewind(toSeq: number, options?: RewindOptions): Promise<Rewound> {
     this.receipts.moveOn();
     return this.client.rewind(this.id, toSeq, options);
   }
 
-  /** Makes the branch through an event the transcript. A history that you hold must then be read again. */
+  /**
+   * Switches the transcript to the branch that contains this event. If you hold a list of the messages, read it again
+   * afterwards.
+   */
   switch(toSeq: number, options?: SwitchOptions): Promise<Switched> {
     // Otherwise a list of the old branch would be continued on the new one.
     this.base.forget();
@@ -543,20 +651,32 @@ export class Chat {
     return this.client.switch(this.id, toSeq, options);
   }
 
-  /** Replaces one message, named by its seq or its ID. The later ones stay, under new seqs. */
+  /** Replaces one message, named by its seq or its ID. Later messages stay in the transcript, but get new seqs. */
   edit(event: number | string, message: object, options?: EditOptions): Promise<Edited> {
     this.base.forget();
     this.receipts.moveOn();
     return this.client.edit(this.id, event, message, { format: this.format, estimator: this.estimator, ...options });
   }
 
-  /** Takes one message out of the transcript, named by its seq or its ID. A call and its results go together. */
-  remove(event: number | string, options?: { if_version?: number }): Promise<{ version: number }> {
+  /**
+   * Takes one message out of the transcript, named by its seq or its ID. A tool call and its results are removed
+   * together.
+   */
+  remove(
+    event: number | string,
+    options?: {
+      /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
+      if_version?: number;
+    },
+  ): Promise<{ version: number }> {
     this.base.forget();
     return this.client.remove(this.id, event, options);
   }
 
-  /** Creates this conversation from the messages of `source` that a share token with these claims shows. */
+  /**
+   * Creates this conversation as a copy of a shared chat, so that a guest can continue it. Copies only what a share
+   * token with these claims shows of `source`.
+   */
   async continueShared(source: Id, claims: SharedOptions): Promise<Conversation> {
     return this.client.put(this.id, { ...this.create, fork_of: { ...claims, id: conversationId(source) } });
   }
@@ -569,17 +689,31 @@ export class Chat {
     return fork;
   }
 
+  /** Returns the conversation's settings and state. Throws `not_found` if it does not exist. */
   get(): Promise<Conversation> {
     return this.client.get(this.id);
   }
 
-  /** The options of `token` that share the chat as it is now. Store them with the link. */
+  /**
+   * Identifies the chat's current messages, for sharing. Store the result with the link, and pass it to `token` for
+   * each guest.
+   */
   fingerprint(): Promise<{ at_version: number; fingerprint: string }> {
     return this.client.http.json("GET", path(this.id, "/fingerprint"));
   }
 
   /** Changes settings, and merges `metadata`. With `touch: false`, the conversation keeps its position in lists. */
-  async update({ metadata, touch, ...settings }: Settings & { touch?: boolean }): Promise<Conversation> {
+  async update({
+    metadata,
+    touch,
+    ...settings
+  }: Settings & {
+    /**
+     * Whether a change of metadata sets `updated_at`, and so moves the conversation to the top of lists. The default
+     * is `true`.
+     */
+    touch?: boolean;
+  }): Promise<Conversation> {
     // `PUT` alone would create an erased conversation again.
     const current = metadata
       ? await this.client.patchMetadata(this.id, metadata, { touch }).then(() => this.get())
@@ -587,7 +721,7 @@ export class Chat {
     return Object.keys(settings).length === 0 ? current : this.client.put(this.id, settings);
   }
 
-  /** Redacts one message, named by its seq or its ID. */
+  /** Permanently erases the content of one message, named by its seq or its ID. A placeholder keeps its position. */
   redact(event: number | string): ReturnType<Endpoints["redact"]> {
     return this.client.redact(this.id, event);
   }
@@ -597,6 +731,10 @@ export class Chat {
     return this.client.delete(this.id);
   }
 
+  /**
+   * Permanently erases the conversation. It is unreadable at once, and leaves the disks in the background. Returns the
+   * erasure's number.
+   */
   erase(): Promise<{ erasure: number }> {
     return this.client.erase(this.id);
   }
@@ -608,7 +746,10 @@ export class Chat {
   }
 }
 
-/** @internal An AI SDK message may have only data parts too, but it has an ID. */
+/**
+ * @internal Whether an event was appended by `note`. An AI SDK message may also consist of one data part, but it has an
+ * ID.
+ */
 export function isNote({ id, parts }: { id?: string; parts?: Part[] }): boolean {
   return id === undefined && parts?.length === 1 && parts[0].type?.startsWith("data-");
 }

@@ -19,9 +19,12 @@ const LOG_LINES_MAX = 10;
 const KEY_NAME = "embedded";
 
 export interface EmbeddedOptions {
-  /** The program. By default, the one that was installed with this package, or else `fastpaca` from `PATH`. */
+  /**
+   * The path of the server's executable. The default is the one that was installed with this package, or else
+   * `fastpaca` from `PATH`.
+   */
   binary?: string | undefined;
-  /** Settings of the server, by their names in a configuration file, such as `cors_origins`. */
+  /** Settings of the server, by their names in a configuration file, such as `cors_origins`. None by default. */
   settings?: Record<string, string | number | boolean> | undefined;
 }
 

@@ -47,6 +47,11 @@ import type {
 
 const PAGE_MAX = 1_000;
 
+export interface WithFormat {
+  /** The provider format of the messages. */
+  format: Format;
+}
+
 function nodeUrls(given: string | readonly string[]): string[] {
   const listed = (typeof given === "string" ? given.split(",") : given).map((url) => url.trim()).filter(Boolean);
   // A page may name a path of its own origin, or "" for the origin itself.
@@ -59,6 +64,7 @@ function nodeUrls(given: string | readonly string[]): string[] {
 export class Endpoints {
   /** The first of `urls`. */
   readonly url: string;
+  /** The URLs of the nodes that this client sends requests to. */
   readonly urls: readonly string[];
   /** @internal */
   readonly http: Http;
@@ -72,15 +78,24 @@ export class Endpoints {
   readonly #keyName?: string;
 
   /**
-   * @param url One node, or several as a list or with commas. `FASTPACA_URL` by default, or else `http://localhost:4000`.
-   * @param key `FASTPACA_API_KEY` by default. In a browser, pass a function that fetches a token.
+   * @param url The URL of one node, or a list of them. The default is `FASTPACA_URL`, or else `http://localhost:4000`.
+   * @param key The API key, `FASTPACA_API_KEY` by default. In a browser, pass a function that fetches a token.
    * @param options.keyName The key's name in the server's keys file. Only `token` needs it.
    * @param options.publicUrl The server's address in links to files, if browsers cannot reach `url`.
    */
   constructor(
     url?: string | readonly string[],
     key?: Credential,
-    { keyName, publicUrl, ...unknown }: { keyName?: string; publicUrl?: string } = {},
+    {
+      keyName,
+      publicUrl,
+      ...unknown
+    }: {
+      /** The key's name in the server's keys file. Only `token` needs it, and there is no default. */
+      keyName?: string;
+      /** The server's address in links to files, if browsers cannot reach `url`. The default is `url`. */
+      publicUrl?: string;
+    } = {},
   ) {
     const urls = nodeUrls(url ?? variable("FASTPACA_URL") ?? "http://localhost:4000");
     this.url = urls[0];
@@ -97,24 +112,31 @@ export class Endpoints {
     return this.http.json("PUT", path(conversation), settings);
   }
 
-  /** Creates a conversation unless it exists, and returns it either way. So of two users, only one becomes its owner. */
+  /**
+   * Creates a conversation unless it exists, and returns it either way. An existing conversation keeps its settings and
+   * metadata.
+   */
   async create(conversation: Id, settings: Omit<PutOptions, "if_version"> = {}): Promise<Conversation> {
     return this.http
       .json<Conversation>("PUT", path(conversation), settings, { headers: { "if-none-match": "*" } })
       .catch((error) => (isRefused(error, "precondition_failed") ? this.get(conversation) : Promise.reject(error)));
   }
 
+  /** Returns a conversation's settings and state. Throws `not_found` if it does not exist. */
   async get(conversation: Id): Promise<Conversation> {
     return this.http.json("GET", path(conversation));
   }
 
-  /** All conversations that match, page by page. */
+  /** Yields all conversations that match the filters, fetching further pages as needed. */
   async *conversations(options: ListOptions = {}): AsyncGenerator<ListedConversation> {
     for await (const page of this.conversationPages(options))
       for (const conversation of page.conversations) yield conversation;
   }
 
-  /** The `limit` most recently changed conversations that have every term, 20 by default, and the `cursor` for more. */
+  /**
+   * Searches for conversations that contain every word of `q`. Returns the 20 most recently changed by default, with a
+   * `next_cursor` for more.
+   */
   async search(
     q: string,
     { limit = 20, ...filters }: Omit<ListOptions, "q"> = {},
@@ -150,7 +172,10 @@ export class Endpoints {
     }
   }
 
-  /** One page of at most `limit` conversations, 100 by default, and the `cursor` for the next. */
+  /**
+   * Returns one page of matching conversations, at most 100 by default. Pass its `next_cursor` as `cursor` for the next
+   * page.
+   */
   async conversationPage(options: Omit<ListOptions, "max_results"> = {}): Promise<ConversationPage> {
     return this.http.json("GET", listingPath(options));
   }
@@ -171,7 +196,15 @@ export class Endpoints {
   async patchMetadata(
     conversation: Id,
     metadata: Metadata,
-    options: { touch?: boolean; if_version?: number } = {},
+    options: {
+      /**
+       * Whether a change of metadata sets `updated_at`, and so moves the conversation to the top of lists. The default
+       * is `true`.
+       */
+      touch?: boolean;
+      /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
+      if_version?: number;
+    } = {},
   ): Promise<{ version: number; metadata: Metadata }> {
     return this.http.json("PATCH", path(conversation, "/metadata", options), { metadata });
   }
@@ -205,19 +238,18 @@ export class Endpoints {
     return unlessAborted(this.http.json("POST", url, request, { patience, signal }), signal);
   }
 
-  /** Makes the transcript end with a list of messages, atomically. `Chat.sync` sends less. */
-  async sync(
-    conversation: Id,
-    messages: readonly object[],
-    options: SyncOptions & { format: Format },
-  ): Promise<Synced> {
+  /**
+   * Stores a list of messages that you hold, so that the transcript ends with that list. Unlike `Chat.sync`, it uploads
+   * the whole list each time.
+   */
+  async sync(conversation: Id, messages: readonly object[], options: SyncOptions & WithFormat): Promise<Synced> {
     const { idempotency_key = randomId(), signal, ...rest } = options;
     const patience = hasResult(messages.at(-1)) ? OUTLASTS_OUTAGE : undefined;
     const body = { ...rest, messages, idempotency_key };
     return unlessAborted(this.http.json("POST", path(conversation, "/sync"), body, { patience, signal }), signal);
   }
 
-  /** The log from one seq to another, page by page. `limit` in the query bounds the total. */
+  /** Yields the events from `fromSeq` to `toSeq` inclusive, by default all, fetching further pages as needed. */
   async *events<Event = LogEvent>(
     conversation: Id,
     fromSeq = 1,
@@ -253,7 +285,11 @@ export class Endpoints {
     }
   }
 
-  window(conversation: Id, query: RequestOptions & { format: Format }): Promise<NextRequest>;
+  /**
+   * Reads the messages that fit the model's context: as a provider's request with `format`, and otherwise in their
+   * stored form.
+   */
+  window(conversation: Id, query: RequestOptions & WithFormat): Promise<NextRequest>;
   window(conversation: Id, query?: WindowOptions): Promise<Window>;
   async window(conversation: Id, query: RequestOptions = {}): Promise<Window | NextRequest> {
     const window = await readFor<Window | NextRequest>(this.http, conversationId(conversation), "/window", query);
@@ -303,18 +339,18 @@ export class Endpoints {
     }
   }
 
-  /** Rewinds every event after `toSeq`. A negative number rewinds that many of the newest. */
+  /** Takes all events after `toSeq` out of the transcript. The log keeps them. `-N` rewinds the newest N events. */
   async rewind(conversation: Id, toSeq: number, options: RewindOptions = {}): Promise<Rewound> {
     const { idempotency_key = randomId(), ...rest } = options;
     return this.http.json("POST", path(conversation, "/rewind"), { ...rest, to_seq: toSeq, idempotency_key });
   }
 
-  /** Makes the branch through an event the transcript. */
+  /** Switches the transcript to the branch that contains this event. */
   async switch(conversation: Id, toSeq: number, options: SwitchOptions = {}): Promise<Switched> {
     return this.http.json("POST", path(conversation, "/switch"), { ...options, to_seq: toSeq });
   }
 
-  /** Replaces one message, named by its seq or its ID. The later ones stay, under new seqs. */
+  /** Replaces one message, named by its seq or its ID. Later messages stay in the transcript, but get new seqs. */
   async edit(conversation: Id, event: number | string, message: object, options: EditOptions = {}): Promise<Edited> {
     const { idempotency_key = randomId(), ...rest } = options;
     return this.http.json("PUT", eventPath(conversation, event), {
@@ -324,11 +360,17 @@ export class Endpoints {
     });
   }
 
-  /** Takes one message out of the transcript, named by its seq or its ID. A call and its results go together. */
+  /**
+   * Takes one message out of the transcript, named by its seq or its ID. A tool call and its results are removed
+   * together.
+   */
   async remove(
     conversation: Id,
     event: number | string,
-    options: { if_version?: number } = {},
+    options: {
+      /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
+      if_version?: number;
+    } = {},
   ): Promise<{ version: number }> {
     const { seq } =
       typeof event === "number"
@@ -351,14 +393,14 @@ export class Endpoints {
   }
 
   /**
-   * The frames after `cursor` (the last version processed; by default, from now), until the conversation is
-   * deleted or erased. Reconnects automatically. After `gap` and `reset`, read the log again.
+   * Yields a frame for each change after the version `cursor`, or from now on by default. Reconnects automatically, and
+   * ends when the conversation is deleted or erased. After a `gap` or `reset` frame, read the log again.
    */
   follow(conversation: Id, cursor?: number, options: FollowOptions = {}): AsyncGenerator<Frame> {
     return follow(this.http, conversationId(conversation), cursor, options);
   }
 
-  /** Redacts one event, named by its seq or its message ID. */
+  /** Permanently erases the content of one message, named by its seq or its ID. A placeholder keeps its position. */
   async redact(
     conversation: Id,
     event: number | string,
@@ -372,12 +414,19 @@ export class Endpoints {
     await this.http.json("DELETE", path(conversation));
   }
 
+  /**
+   * Permanently erases the conversation. It is unreadable at once, and leaves the disks in the background. Returns the
+   * erasure's number.
+   */
   async erase(conversation: Id): Promise<{ erasure: number }> {
     this.recent.forget(conversationId(conversation));
     return this.http.json("DELETE", path(conversation, "", { erase: true }));
   }
 
-  /** Signs a browser token for one conversation, or for all with a prefix. `user` is for rate limits. */
+  /**
+   * Signs a token with which a browser can read one conversation, or all whose IDs have a prefix. Rate limits apply to
+   * each `user`.
+   */
   async token(user: string, options: TokenOptions & Scope): Promise<string> {
     if (typeof this.#key !== "string" || this.#keyName === undefined) {
       throw new TypeError("a token needs a key of the server's keys file: new Fastpaca(url, secret, { keyName })");

@@ -2,7 +2,10 @@
 
 import type { Hit } from "./types.js";
 
-/** The snippet in pieces of plain text. Its offsets count code points, so `slice` would misplace them after an emoji. */
+/**
+ * Splits a search hit's snippet into matching and other pieces of plain text. Use it instead of `slice`, which would
+ * misplace the matches after an emoji.
+ */
 export function highlight({ snippet, matches }: Hit): { text: string; isMatch: boolean }[] {
   const characters = Array.from(snippet);
   const edges = [0, ...matches.flatMap(({ start, end }) => [start, end])];

@@ -37,23 +37,44 @@ const ERROR_CHARACTERS_MAX = 2_000;
 export type Source<T> = Stream<T> | ((signal: AbortSignal) => Stream<T> | PromiseLike<Stream<T>>);
 
 export interface ReplyOptions {
-  /** Random by default. */
+  /** The ID by which others can follow or stop the reply. The default is random. */
   id?: string | undefined;
-  /** The conversation's format by default, or else `text`. */
+  /** The format of the stream's chunks. The default is the handle's `format`, or else `text`. */
   format?: ReplyFormat | undefined;
-  /** For the event that the reply becomes. */
+  /** The metadata of the message that the reply becomes. Empty by default. */
   metadata?: Metadata | undefined;
+  /**
+   * What to do if another reply is open: throw `replying` (`reject`, the default), `stop` that reply first, or
+   * `proceed` alongside it.
+   */
   if_replying?: IfReplying | undefined;
+  /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
+  /**
+   * The server ends the reply if it hears nothing from this process for this many seconds, from 5 to 600. Heartbeats
+   * cover a slow model. The default is 30.
+   */
   idle_seconds?: number | undefined;
-  /** Writes chunks at most this often, for hosts that limit outgoing requests. At most half of `idle_seconds`. */
+  /**
+   * The minimum milliseconds between two writes of chunks, for hosts that limit outgoing requests. It is capped at half
+   * of `idle_seconds`. The default is 0.
+   */
   batch_ms?: number | undefined;
+  /**
+   * The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. By default, the handle's `model`
+   * selects it, or else the server.
+   */
   estimator?: string | undefined;
-  /** Adds to the chunks of an open reply with this ID, and fences its writer. */
+  /** Continues the open reply with this `id`, whose previous writer can then write no more. The default is `false`. */
   take_over?: boolean | undefined;
-  /** The same for a new model call, whose output replaces what was unfinished. */
+  /**
+   * Like `take_over`, but for a new model call, whose output replaces the unfinished output. The default is `false`.
+   */
   restart?: boolean | undefined;
-  /** The seq of an AI SDK message that the reply continues. */
+  /**
+   * The seq of an AI SDK message that the reply extends, for example after an approval. By default, the reply becomes a
+   * new message.
+   */
   continues?: number | undefined;
   /** @internal Chooses the chunks that do not wait for their batch. By default, only the first. */
   isUrgent?: ((chunk: any) => boolean) | undefined;
@@ -65,7 +86,10 @@ export interface Requests {
   caller: Caller;
 }
 
-/** A reply that this process writes. Iterating it yields the model's chunks once they are stored; leaving the loop stops nothing. */
+/**
+ * A reply that this process writes. Iterate it to receive the model's chunks once they are stored. Leaving the loop
+ * does not stop the reply.
+ */
 export class Reply<T> implements AsyncIterable<T> {
   /** Receipts take a number like any chunk, but readers get only the model's. */
   private readonly chunks: (T | undefined)[] = [];
@@ -168,19 +192,19 @@ export class Reply<T> implements AsyncIterable<T> {
     );
   }
 
-  /** Aborted when the reply fails, or ends before the model does, as it does after a stop. */
+  /** A signal for the model call. It is aborted if the reply fails, or is stopped before the model has finished. */
   get signal(): AbortSignal {
     return this.model.signal;
   }
 
-  /** How many messages were queued at the last write or heartbeat. */
+  /** How many messages wait in the conversation's queue, as of the reply's last write or heartbeat. */
   get waiting(): number {
     return this.queued;
   }
 
   /**
-   * Lets the queued messages join the transcript, and returns the seqs that await a reply. Call it between two
-   * rounds, once you have appended them: the reply's output so far is discarded.
+   * Moves the queued messages into the transcript, and returns the seqs of those that await a reply. Call it between
+   * two model calls. First append the finished tool calls and results, since the reply's output so far is discarded.
    */
   async takeQueued(): Promise<number[]> {
     await this.flush();

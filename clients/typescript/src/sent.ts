@@ -3,18 +3,19 @@
 import { eventPath, Http, path } from "./http/transport.js";
 import type { Format, LogEvent, SeqRange } from "./types.js";
 
+/** Consecutive events that were treated alike in a request. */
 export interface SentRange extends SeqRange {
   state: "whole" | "reduced" | "summarised" | "left_out" | "unknown";
   reasons: string[];
-  /** The reasons apply only to some of its messages. */
+  /** Present if the reasons apply only to some messages of the range. */
   approximate?: true;
 }
 
-/** A figure is `null` if it is not known. */
+/** What the model was sent for one reply. A value is `null` if it was not recorded. */
 export interface Sent {
   seq: number;
   status: "recorded" | "first_step_only" | "incomplete" | "changed" | "unknown";
-  /** What is not known, and why. */
+  /** Explains what is not known about the request, unless `status` is `recorded`. */
   message: string | null;
   model: string | null;
   format: Format | null;
@@ -31,14 +32,17 @@ export interface Sent {
   summaries: (SeqRange & { redacted: boolean; messages: LogEvent[] })[];
   /** The events that were sent, as the log has them now. */
   events: LogEvent[];
-  /** The seqs of those that were removed since. */
+  /** The seqs of the sent events that have since been removed from the transcript. */
   removed: number[];
-  /** The seqs of those whose tool results stood for excerpts of other chats. For the last step, also the reply's own. */
+  /**
+   * The seqs of the events whose tool results the model received as excerpts of other chats. With `step: "last"`, they
+   * can include the reply itself.
+   */
   excerpts: number[];
 }
 
 export interface SentOptions {
-  /** Which step of an AI SDK reply to read. By default, the first. */
+  /** Which model call of an AI SDK reply to describe. The default is `first`. */
   step?: "first" | "last" | undefined;
 }
 

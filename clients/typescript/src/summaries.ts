@@ -15,7 +15,9 @@ const SENT_LINE = /\[Sent \w+ \d{4}-\d\d-\d\d \d\d:\d\d [+-]\d\d:\d\d\]/;
 /** Added to the prompt if messages are timed, since the summary is read on later days. */
 const DATES = 'Replace relative times such as "tomorrow" with dates, using the [Sent ...] line of each message. ';
 
-/** Sends the prompt to a model and returns its text. `plan.max_tokens` is the room for it. */
+/**
+ * Your function that sends the prompt to a model, and returns the summary. The summary must fit into `plan.max_tokens`.
+ */
 export type Summarise = (prompt: string, plan: Plan) => string | Promise<string>;
 
 /** Takes steps until nothing is due, and returns how many summaries were stored. */

@@ -7,21 +7,29 @@ import { isInstruction } from "./model-call/instructions.js";
 import type { Receipts } from "./model-call/receipts.js";
 import type { Synced, SyncOptions } from "./types.js";
 
-/** What a sync knows of the list before it. It is JSON, and has no text of the messages. */
+/**
+ * Describes the list of the previous sync, so that the next one can send only new messages. You can store it as JSON,
+ * and it contains no message text.
+ */
 export interface Base {
-  /** The number of its messages, without leading system messages. */
+  /** The number of messages in the list, without leading system messages. */
   count: number;
+  /** A hash of the list, which shows whether the next list extends it. */
   digest: string;
-  /** The first `count` of them were the transcript at `version`. */
+  /** The last point at which the list and the transcript were known to be equal. */
   stored?: { count: number; version: number; fingerprint?: string };
 }
 
 export interface ChatSyncOptions extends SyncOptions {
-  /** That of the last result, if you keep the list between requests. By default, the handle's own. */
+  /**
+   * The `base` that the previous sync of this list returned. Pass it if you create a new handle for each request. The
+   * default is this handle's last base.
+   */
   base?: Base | undefined;
 }
 
 export interface ChatSynced extends Synced {
+  /** Pass this as `base` to the next sync, if another handle makes it. */
   base: Base;
 }
 

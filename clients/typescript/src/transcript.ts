@@ -6,21 +6,28 @@ import { hasSignedLinks } from "./http/links.js";
 import { isFinal, isRefused, path, sleep } from "./http/transport.js";
 import type { FollowOptions, Frame, LogEvent, Outcome, QueuedMessage, SeqRange, ShowOptions } from "./types.js";
 
+/** A reply that is still being written. */
 export interface OpenReply {
   id: string;
-  /** The text so far. Of a provider's format, only a token that may not see `all` receives text. */
+  /**
+   * The reply's text so far. It is empty if the reader receives a provider's raw chunks, as a key or a token with
+   * `see: "all"` does.
+   */
   text: string;
-  /** Those that are hidden, or that a new attempt has replaced, are `null`. */
+  /**
+   * The reply's chunks so far. A chunk is `null` if the token may not see it, or if a retried model call has replaced
+   * it.
+   */
   chunks: unknown[];
 }
 
-/** A snapshot. Whatever has not changed is the same object as in the last one. */
+/** A snapshot of what a chat page shows. Unchanged parts keep their object identity between snapshots. */
 export interface Transcript {
   status: "active" | "tombstoned" | "erased";
-  /** Oldest first, without rewound events unless they belong to the `branch`. */
+  /** The messages, oldest first. Rewound events are left out, unless they belong to the selected `branch`. */
   events: LogEvent[];
   replies: OpenReply[];
-  /** Present while messages wait for the turn to end. Show them after the replies. */
+  /** The messages that wait for the turn to end, if any. Show them after the replies. */
   queued?: QueuedMessage[];
   /** How the last reply ended if it left no message, as when the model fails before its first token. */
   outcome?: Outcome;
@@ -29,9 +36,12 @@ export interface Transcript {
 export interface WatchOptions extends ShowOptions, Pick<FollowOptions, "onConnection"> {
   /** Begins with at most this many of the newest events. By default, all. */
   last?: number | undefined;
-  /** If the conversation does not exist, yields an empty transcript and waits for it, instead of throwing `not_found`. */
+  /**
+   * If the conversation does not exist yet, yields an empty transcript and waits for its creation. By default, that
+   * throws `not_found`.
+   */
   wait?: boolean | undefined;
-  /** Ends the iteration. */
+  /** Ends the iteration when it is aborted. None by default. */
   signal?: AbortSignal | undefined;
 }
 

@@ -1,118 +1,172 @@
 // What the HTTP API takes and returns. Fields keep the names that they have there.
 
+/** The message format of a provider's API or of an SDK. */
 export type Format = "openai-chat" | "openai-responses" | "anthropic" | "gemini" | "bedrock" | "ai-sdk";
+/**
+ * The format of a reply's chunks: a provider's stream, plain strings (`text`), or JSON that is only relayed to readers
+ * (`json`).
+ */
 export type ReplyFormat = Format | "text" | "json";
-/** With `unknown`, this would reject an interface. */
+/** Your own JSON data about a conversation or a message. The values are `any`, so that you can pass an interface. */
 export type Metadata = Record<string, any>;
 export type Query = Record<string, string | number | boolean | undefined>;
-/** What a request does while a reply is open. The default is `reject`. */
+/**
+ * What a write does while a reply is open: throw `replying` (`reject`, the default), `stop` the reply first, or
+ * `proceed` alongside it.
+ */
 export type IfReplying = "reject" | "stop" | "proceed";
-/** What queued messages wait for. With `due`, they wait only for somebody to begin a reply. */
+/**
+ * What queued messages wait for: the end of a reply, or tool results. `due` means that they wait only for your
+ * application to begin a reply.
+ */
 export type QueueState = "awaits_reply" | "awaits_results" | "due";
 
-/** A system prompt: a text, your provider's blocks, or system messages. Their cache breakpoints are kept and counted. */
+/**
+ * A system prompt: a string, your provider's blocks, or system messages. Cache breakpoints in it are kept, and count
+ * towards the provider's limit.
+ */
 export type Instructions = string | object | readonly object[];
 
+/** A piece of a message's content, such as text, a file or a tool call. */
 export interface Part {
+  /** The kind of content, such as `text`. It determines the other fields. */
   type: string;
   [more: string]: unknown;
 }
 
+/** A message to append, in Fastpaca's own form. You can also append messages in a provider's format. */
 export interface NewEvent {
+  /** Who wrote the message, such as `user`, `assistant`, `system` or `tool`. */
   role: string;
+  /** The content as a list of parts. Pass either this or `content`. */
   parts?: Part[];
+  /** The content as plain text. Pass either this or `parts`. */
   content?: string;
+  /** Your own data about the message, which is never sent to a model. Empty by default. */
   metadata?: Metadata;
+  /** The number of tokens in the message. By default, the server counts them. */
   token_count?: number;
 }
 
+/** A message as the log stores it. */
 export interface LogEvent {
+  /** The event's position in the log, counted from 1. */
   seq: number;
   id?: string;
   role: string;
   parts: Part[];
   metadata: Metadata;
   token_count: number;
+  /** When the server stored the message. */
   inserted_at: string;
+  /** When the message was written, if it was appended with a date or a `time_zone`. */
   created_at?: string;
-  /** The event was rewound. */
+  /** Whether the event was rewound, so that it is no longer in the transcript. */
   taken_back?: boolean;
-  /** The event was redacted. */
+  /** Whether the event was redacted, so that a placeholder has replaced its content. */
   erased?: boolean;
-  /** With `versions`, if it has alternatives: their seqs and its own, oldest first. */
+  /**
+   * The seqs of this message and its alternatives, oldest first. Present if you read with `versions`, and alternatives
+   * exist.
+   */
   versions?: number[];
-  /** With `versions`, on the last event: the rewound ones that followed it, as after a regenerate that failed. */
+  /**
+   * The seqs of rewound messages that directly followed this one, for example after a failed regenerate. Present only
+   * on the last event, if you read with `versions`.
+   */
   next_versions?: number[];
-  /** With `versions`: the event that a switch has copied. */
+  /**
+   * The seq of the original, if a switch has appended this event as a copy. Present only if you read with `versions`.
+   */
   copy_of?: number;
-  /** In the results of a search. */
+  /** Where the search matched. Present only in search results. */
   hit?: Hit;
 }
 
-/** Where a search has matched. `highlight` splits it for a page. */
+/** Where a search has matched. Pass it to `highlight` to mark the matches on a page. */
 export interface Hit {
-  /** The message, or else the `key` of the conversation's metadata. */
+  /** The seq of the matching message. Absent if only the conversation's metadata matches. */
   seq?: number;
+  /** The key of the conversation's metadata that matches. Present only if `seq` is absent. */
   key?: string;
-  /** Plain text. */
+  /** Plain text around the first match. */
   snippet: string;
-  /** In code points of the snippet. */
+  /** The positions of the matches in the snippet, in Unicode code points. `end` is exclusive. */
   matches: { start: number; end: number }[];
 }
 
 export interface SearchOptions {
-  /** Terms that must all occur. Double quotes make a phrase. */
+  /** Searches for these words, which must all occur. Double quotes make a phrase. By default, nothing is searched. */
   q?: string | undefined;
-  /** `all` adds tool calls and results, reasoning, system messages and the names of files. */
+  /**
+   * What `q` searches. `text` (the default) is what the user and the assistant wrote. `all` adds tool calls and
+   * results, reasoning, system messages and file names.
+   */
   q_in?: "text" | "all" | undefined;
-  /** `all` searches every branch, not only the transcript. */
+  /** Whether `q` searches only the transcript (`current`, the default), or every branch (`all`). */
   q_versions?: "current" | "all" | undefined;
 }
 
-/** A message of a window. A summary, or the marker of a gap, has the last seq that it stands for. */
+/** A message of a window: an event of the log, a summary, or a marker for omitted messages. */
 export interface WindowMessage extends LogEvent {
+  /** For a summary or a marker: the last seq of the range that it replaces. */
   to_seq?: number;
 }
 
 interface WindowSize {
+  /** The conversation's version. */
   version: number;
+  /** The tokens of the window's messages. They never exceed the budget. */
   used_tokens: number;
+  /**
+   * Whether the window is fuller than `trigger_ratio`, or the budget has forced something out. Prefer `compaction_due`.
+   */
   needs_compaction: boolean;
-  /** The server has a plan for a summary. */
+  /** Whether a summary is due. `Chat.summarise` writes it. */
   compaction_due?: boolean;
   /** The number of things that were left out of messages or changed in them. `explain` lists them. */
   omitted?: number;
-  /** With a `Room`: what it leaves for the messages. */
+  /**
+   * The tokens that remain for messages beside the instructions, tools and output. Present if you pass options of
+   * `Room`.
+   */
   budget_tokens?: number;
-  /** With a `Room`: the tokens of its instructions, tools and output schema. */
+  /** The tokens of the instructions, tools and output schema. Present if you pass options of `Room`. */
   reserved_tokens?: number;
-  /** With a `Room`: the estimate of the input that the provider will bill. */
+  /** An estimate of all input that the provider will bill. Present if you pass options of `Room`. */
   input_tokens?: number;
-  /** Records this request. Store it with the reply. */
+  /** Identifies this request. Pass it to `append` with the model's reply, to record what the model was sent. */
   receipt?: string;
-  /** The named model rejects its reasoning once anything before that has changed. */
+  /** Whether the model rejects its earlier reasoning if anything before that reasoning has changed. */
   binds_reasoning?: boolean;
-  /** The billed input shows that the model's server cuts requests, probably to `context_tokens`. */
+  /**
+   * Present if the billed input shows that the model's server silently cuts requests. `context_tokens` is its likely
+   * context size.
+   */
   truncation?: { sent_tokens: number; billed_tokens: number; context_tokens: number };
-  /** Recent reasoning that the billed input lacks. With `old_reasoning: "dropped"`, it would take no room. */
+  /**
+   * The tokens of recent reasoning that was sent but not billed, so the model probably ignores it. Pass
+   * `old_reasoning: "dropped"` to free that space.
+   */
   unread_reasoning_tokens?: number;
   /** The family of the named model, such as `claude`, if the server knows it. */
   family?: string;
-  /** With `family`: whether the model's provider needs a user message first. */
+  /** Whether the model's provider requires a user message first. Present with `family`. */
   needs_opening?: boolean;
-  /** After a rejection: the step that has made the history plainer. */
+  /** The fallback step, such as `clean`, that has simplified this window after the provider rejected a request. */
   fallback?: string;
-  /** Whether the window ignores the steps of the fallback that are in force. */
+  /** Whether this window leaves out the active fallback steps, to test whether they are still needed. */
   probe?: boolean;
-  /** The named model restricts the order of roles, or may do so. */
+  /** The order of roles that the model requires. A request in a provider's format already follows it. */
   roles?: "joined" | "one_system" | "alternating";
 }
 
+/** The messages that fit a model's context, in their stored form. */
 export interface Window extends WindowSize {
   messages: WindowMessage[];
-  /** The newest user message, or something else that a model needs, does not fit the budget. */
+  /** Names a required message, such as the newest user message, if it does not fit the budget. */
   over_budget?: { seq: number; token_count: number };
-  /** With `explain`, or `over_budget`. */
+  /** The ranges of the log that are not in the window, and why. Present with `explain` or `over_budget`. */
   left_out?: { from_seq: number; to_seq: number; reason: string }[];
 }
 
@@ -129,54 +183,88 @@ interface RequestFields {
 /** What to spread into the call of a provider's SDK. `any` unless `F` names a format. */
 export type ModelRequest<F extends Format> = Format extends F ? any : RequestFields[F];
 
-/** A window with `format`. */
+/** A window that was read with `format`, as a request for that provider. */
 export interface NextRequest extends WindowSize {
-  /** The first message after everything that was left out. */
+  /** The seq of the first message after everything that was left out. */
   cut_seq: number;
-  /** While this stays, requests begin with the same messages. */
+  /** The version of the window's last cut. While it stays the same, each request only extends the previous one. */
   cut_version: number;
-  /** Untyped, so that it fits the parameters of any provider's SDK. */
+  /** The fields to spread into the model call. They are untyped, so that they fit any provider's SDK. */
   request: any;
   /** The cache breakpoint for the instructions, in the request's format. */
   instructions_breakpoint?: object;
-  /** With `explain`. */
+  /** The ranges of the log that are not in the request, and why. Present with `explain`. */
   left_out?: Window["left_out"];
+  /** What was left out of each message or changed in it. Present with `explain`. */
   notes?: { seq: number; text: string }[];
 }
 
+/** The rule that selects the messages of a window. */
 export interface Policy {
+  /** The rule's name, such as `auto` or `last_n`. */
   strategy: string;
+  /** The strategy's options, such as `{ limit: 50 }` for `last_n`. Each option has a default. */
   config?: Record<string, unknown>;
 }
 
+/** The settings that the server stores with a conversation. */
 export interface Settings {
+  /** The window's maximum size in tokens. The default is 8,000, or a handle's `context_tokens`. */
   token_budget?: number | undefined;
+  /** The share of the budget beyond which a summary is due, above 0 and up to 1. The default is 0.7. */
   trigger_ratio?: number | undefined;
+  /** Selects the messages of the window. The default is `last_n`, or `auto` for a handle with `context_tokens`. */
   policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy | undefined;
+  /** Your own data about the conversation, such as its user and title. Empty by default. */
   metadata?: Metadata | undefined;
+  /**
+   * Erases the conversation this long after its last change. `null` cancels the expiry. By default, it never expires.
+   */
   expires_in_seconds?: number | null | undefined;
+  /** Erases the conversation at this RFC 3339 time. `null` cancels the expiry. By default, it never expires. */
   expires_at?: string | null | undefined;
 }
 
-/** The claims of a share token. */
+/** Identifies the messages of a chat that were shared by link. */
 export interface SharedOptions {
+  /** The version of the conversation that was shared, as `Chat.fingerprint` returns it. */
   at_version: number;
+  /**
+   * The value that `Chat.fingerprint` returned. It ensures that `at_version` still has the messages that were shared.
+   */
   fingerprint: string;
+  /** How much of each message to copy: the same view as in the share token. The default is `text`. */
   see?: "text" | "messages" | "all" | undefined;
 }
 
 export interface PutOptions extends Settings {
+  /**
+   * Creates the conversation as a copy of another one: up to an event, or as it was shared. By default, it starts
+   * empty.
+   */
   fork_of?: ({ id: string } & ({ at_seq: number } | SharedOptions)) | undefined;
+  /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
-  /** The dates of an imported conversation. */
+  /**
+   * The original creation time of an imported conversation, in RFC 3339. Ignored unless it is earlier than the stored
+   * time. The default is now.
+   */
   created_at?: string | undefined;
+  /**
+   * The original time of an imported conversation's last change, in RFC 3339. Ignored unless it is earlier than the
+   * stored time. The default is now.
+   */
   updated_at?: string | undefined;
 }
 
+/** A conversation's settings and state. */
 export interface Conversation extends Settings {
   id: string;
+  /** `active`, or `tombstoned` once it is deleted and so read-only. */
   status: string;
+  /** Increases with every event and every other change. */
   version: number;
+  /** The seq of the newest event, or 0 if there is none. */
   last_seq: number;
   token_budget: number;
   policy?: Policy;
@@ -186,39 +274,59 @@ export interface Conversation extends Settings {
 }
 
 export interface ListedConversation extends Conversation {
-  /** A reply is open. */
+  /** Whether a reply is being written. */
   replying: boolean;
+  /** What the queued messages wait for. Absent if nothing is queued or due. */
   queue?: QueueState;
-  /** In the results of a search. */
+  /** Where the search matched. Present only in search results. */
   hit?: Hit;
 }
 
-/** Every value must match, also of a list. A stored array matches if one of its elements does. */
+/**
+ * Metadata values to filter by, such as `{ user: "42" }`. A stored array matches if it contains the value, so
+ * `{ tags: ["a", "b"] }` requires both tags.
+ */
 export type MetadataFilter = Record<string, string | number | boolean | (string | number | boolean)[]>;
 
 export interface ListOptions extends SearchOptions {
+  /**
+   * Sorts by ID, or newest first by the last change or by creation. The default is `id`, or `updated` with `q` or
+   * `queue`.
+   */
   order?: "id" | "updated" | "created" | undefined;
+  /** Lists only conversations whose ID begins with this string. By default, any ID matches. */
   prefix?: string | undefined;
+  /** Lists only `active` or only `tombstoned` (deleted) conversations. By default, lists both. */
   status?: string | undefined;
+  /** Lists only conversations whose queued messages are in this state. By default, the queue does not matter. */
   queue?: QueueState | undefined;
+  /** Lists only conversations that have all of these metadata values. By default, metadata does not matter. */
   metadata?: MetadataFilter | undefined;
-  /** As `metadata`. In Python, only this name matches the elements of a list. */
+  /** Another name for `metadata`, which has the same meaning in the Python package. No filter by default. */
   metadata_contains?: MetadataFilter | undefined;
-  /** Leaves out the conversations that match any of these values. */
+  /** Leaves out the conversations that have any of these metadata values. By default, none are left out. */
   not_metadata?: MetadataFilter | undefined;
-  /** The most conversations to return. By default, all. */
+  /**
+   * The maximum number of conversations to return. The default is all for `conversations`, 100 for `conversationPage`,
+   * and 20 for `search`.
+   */
   limit?: number | undefined;
-  /** As `limit`. In Python, only this name limits the total. */
+  /**
+   * Another name for `limit`, which has the same meaning in the Python package. It takes precedence, and is unset by
+   * default.
+   */
   max_results?: number | undefined;
-  /** The `next_cursor` of a page. */
+  /**
+   * Continues after an earlier page: pass that page's `next_cursor`. By default, the listing starts at the beginning.
+   */
   cursor?: string | undefined;
 }
 
 export interface ConversationPage {
   conversations: ListedConversation[];
-  /** `null` on the last page. */
+  /** The `cursor` for the next page, or `null` on the last page. */
   next_cursor: string | null;
-  /** Some messages were not searched, because only the archive has them. */
+  /** Whether a search has skipped old messages that are stored only in the Postgres archive. */
   trimmed?: boolean;
 }
 
@@ -229,81 +337,150 @@ export interface EventPage<Event = LogEvent> extends Pick<ConversationPage, "tri
 }
 
 export interface ReadOptions {
+  /** `linearizable` (the default) reflects every acknowledged write. `local` needs no quorum, but may be stale. */
   consistency?: "linearizable" | "local" | undefined;
+  /**
+   * Waits up to five seconds until the node has this version of the conversation. By default, the read does not wait.
+   */
   min_version?: number | undefined;
 }
 
-/** A model's context, and what shares it with the messages. The window takes what is left. */
+/**
+ * Describes a model's context, and everything in it besides the messages. The window is fitted into the space that
+ * remains.
+ */
 export interface Room {
-  /** The model's context size. By default, the conversation's budget. */
+  /** The size of the model's context in tokens. The default is the conversation's `token_budget`. */
   context_tokens?: number | undefined;
-  /** What to leave for the output. By default a quarter of the context, at most 4,096. */
+  /** The tokens to keep free for the model's output. The default is a quarter of the context, and at most 4,096. */
   output_tokens?: number | undefined;
-  /** Selects the estimator, and the rules for reasoning and cache breakpoints. */
+  /**
+   * The model's name, which selects how tokens are counted and which of the provider's rules apply. By default, the
+   * server's estimator counts.
+   */
   model?: string | undefined;
-  /** Selects those rules for an alias: a family such as `claude` or `gemma`, or the name of the model behind it. */
+  /**
+   * For a `model` that is an alias: its family, such as `claude` or `gemma`, or the real model's name. By default, it
+   * is derived from `model`.
+   */
   family?: string | undefined;
-  /** What the model does with the unsigned reasoning of earlier turns, if its name does not tell. */
+  /**
+   * Whether the model reads the unsigned reasoning of earlier turns. With `dropped`, that reasoning takes no space in
+   * the window. By default, it is derived from `model`.
+   */
   old_reasoning?: "read" | "dropped" | undefined;
+  /** The system prompt, which `Chat.request` adds to the request. It is not stored. None by default. */
   instructions?: Instructions | undefined;
-  /** As your provider's SDK takes them, with JSON schemas. They are only counted, as are the following fields. */
+  /**
+   * The tool definitions, with JSON schemas. Their tokens are only counted, so pass them to your provider's SDK too.
+   * None by default.
+   */
   tools?: object | undefined;
+  /** The tool choice that you pass to the provider. It only affects the token count. None by default. */
   tool_choice?: string | object | undefined;
+  /**
+   * The JSON schema of structured output. Its tokens are only counted, so pass it to your provider's SDK too. None by
+   * default.
+   */
   output_schema?: object | undefined;
 }
 
 export interface WindowOptions extends ReadOptions, Room {
+  /** The window's maximum size in tokens, for this read only. The default is the conversation's `token_budget`. */
   budget_tokens?: number | undefined;
+  /** Reads the window as it was at this version. The default is the current version. */
   at_version?: number | undefined;
+  /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
+  /** Adds `left_out` and `notes` to a window, which say what was left out and why. The default is `false`. */
   explain?: boolean | undefined;
-  /** Placeholders name the recall tool. They also do if `tools` has it. */
+  /**
+   * Makes the placeholders of omitted content point the model to the recall tool. By default, they do so only if
+   * `tools` contains that tool.
+   */
   recall?: boolean | undefined;
-  /** Tools whose stored outputs the model may not read, with commas. The AI SDK adapter passes them itself. */
+  /**
+   * The comma-separated names of tools whose stored outputs the model must not read, because `toModelOutput` converts
+   * them. The AI SDK adapter sets this itself. None by default.
+   */
   converted?: string | undefined;
-  /** Stands in the receipt for instructions and tools that are not posted. With it, a `model` alone posts nothing. */
+  /**
+   * Identifies instructions and tools that you do not pass here, so that the server notices when they change. Pass any
+   * string that changes with them. If `model` is the only option of `Room` beside it, no space is reserved for output.
+   * None by default.
+   */
   preamble_id?: string | undefined;
-  /** @internal What the excerpts of other chats lack. It becomes a part of `preamble_id`. */
+  /** @internal A digest of the excerpts of other chats that are unavailable. It becomes a part of `preamble_id`. */
   lacks?: string | undefined;
-  /** After a rejection: the token for the next attempt. `complete` and `reply` pass it themselves. */
+  /**
+   * Reads a shorter or simpler request after the provider has rejected one. The value comes from the server's
+   * `recovery` route. `complete` and `reply` set it themselves. None by default.
+   */
   retry?: string;
-  /** You retry a rejected call, so the window may ignore the steps of the fallback. `complete` and `reply` set it. */
+  /**
+   * Lets the server leave out the active fallback steps, to test whether they are still needed. Set it only if you
+   * retry a rejected model call, as `complete` and `reply` do. The default is `false`.
+   */
   probe?: boolean;
-  /** You also report a `5xx` or a lost connection, so probes may come within an agent's turn. */
+  /**
+   * With `probe`: also allows that test between the model calls of one turn. Set it only if you also report a `5xx` or
+   * a lost connection to the server. The default is `false`.
+   */
   probe_in_turn?: boolean;
 }
 
 export interface RequestOptions extends WindowOptions {
+  /** The provider format of the request. The default is the handle's `format`. */
   format?: Format | undefined;
+  /**
+   * For `openai-chat`: sends one system message and then alternating roles, as some chat templates require. By default,
+   * only Gemma and Mistral get such requests.
+   */
   strict?: boolean | undefined;
+  /** Puts each speaker's `name` before the text, if the format has no field for it. The default is `false`. */
   names?: boolean | undefined;
-  /** The lifetime of Claude's cache. It also turns breakpoints on under any policy. */
+  /**
+   * Adds breakpoints for Claude's prompt cache, with this lifetime. By default, only the policy `auto` adds
+   * breakpoints, which last five minutes.
+   */
   cache_ttl?: "5m" | "1h" | undefined;
 }
 
 /** How a chat page reads messages. */
 export interface ShowOptions {
-  /** Adds `versions` to the events that have alternatives. */
+  /** Adds `versions` to each event that has alternatives, such as a regenerated reply. The default is `false`. */
   versions?: boolean | undefined;
-  /** Reads the branch through this seq. Its events that are not in the transcript have `taken_back`. */
+  /**
+   * Reads the branch that contains the event with this seq. Its events outside the current transcript are marked
+   * `taken_back`. By default, no branch is selected.
+   */
   branch?: number | undefined;
-  /** `link` replaces files by URLs that need no header, and expire. */
+  /**
+   * `inline` (the default) returns files inside their messages. `link` returns expiring URLs instead, which work in an
+   * `<img>`.
+   */
   media?: "inline" | "link" | undefined;
 }
 
 export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
+  /** Returns the oldest (`asc`) or the newest (`desc`) events first. The default is `asc`, or `desc` with `q`. */
   order?: "asc" | "desc" | undefined;
-  /** The most events to return. By default, all. */
+  /** The maximum number of events to return. The default is all, or 20 for `search`. */
   limit?: number | undefined;
-  /** Begins after this seq. */
+  /**
+   * Continues past the event with this seq, in the chosen order. By default, the read starts at the first event in that
+   * order.
+   */
   cursor?: number | undefined;
-  /** Begins after the message with this ID. */
+  /** Like `cursor`, but names the event by its message ID. Unset by default. */
   after?: string | undefined;
-  /** Only the message with this ID. */
+  /** Returns only the message with this ID. By default, any message matches. */
   id?: string | undefined;
+  /** Whether to return events that were rewound. The default is `true`. */
   include_taken_back?: boolean | undefined;
-  /** With `cursor`: waits this many seconds for an event. */
+  /** With `cursor`: waits up to this many seconds for an event if there is none yet, at most 60. The default is 0. */
   wait?: number | undefined;
+  /** Returns each event's `message` as it was appended in this format. By default, events have their stored form. */
   format?: Format | undefined;
 }
 
@@ -312,36 +489,79 @@ export interface FormattedEvent<Message = any> extends Omit<
   LogEvent,
   "id" | "role" | "parts" | "metadata" | "token_count"
 > {
+  /** The message as it was appended. */
   message: Message;
-  /** The patched keys, and metadata that the format has no field for. */
+  /**
+   * The metadata that `message` does not show: keys that `patchEvent` has set, and keys for which the format has no
+   * field.
+   */
   metadata?: Metadata;
-  /** `null` if the message is not valid in that format, and keeps its stored form. */
+  /** `null` if the message is not valid in the requested format. `message` then contains the stored form. */
   format?: Format | null;
 }
 
 export interface AppendOptions {
-  /** Random by default. Store your own with a job that can run again after a crash. */
+  /**
+   * Makes a repetition of the call change nothing. Pass your own key if a job can run again after a crash. The default
+   * is a random key, which covers the client's own retries.
+   */
   idempotency_key?: string | undefined;
+  /**
+   * The provider format of the messages. With a format, a message whose ID is already stored is not appended again. The
+   * default is the handle's `format`.
+   */
   format?: Format | undefined;
+  /**
+   * Creates the conversation with these settings if it does not exist. A handle passes its own settings by default.
+   * Without a handle, a missing conversation throws `not_found`.
+   */
   create?: Settings | undefined;
-  /** Merged into the conversation's metadata. */
+  /**
+   * Keys to merge into the conversation's metadata, atomically with the write. `null` removes a key. None by default.
+   */
   metadata?: Metadata | undefined;
-  /** Rewinds the events after this seq in the same step. */
+  /** Rewinds all events after this seq, atomically with the append. By default, nothing is rewound. */
   rewind_to?: number | undefined;
-  /** Rewinds a message with the same ID and other content, and everything after it. */
+  /**
+   * If a message has the ID of a stored one but other content, first rewinds the stored message and all later ones. The
+   * default is `false`.
+   */
   replace?: boolean | undefined;
+  /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
+  /**
+   * What a user message or a rewind does while a reply is open: throw `replying` (`reject`, the default), `stop` the
+   * reply first, or `proceed` alongside it.
+   */
   if_replying?: IfReplying | undefined;
+  /**
+   * The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. By default, the handle's `model`
+   * selects it, or else the server.
+   */
   estimator?: string | undefined;
+  /**
+   * For copying a log: appends every message without deduplication, and records its ID even without `format`. The
+   * default is `false`.
+   */
   keep_ids?: boolean | undefined;
+  /** Deletes the conversation after the append, which makes it read-only. The default is `false`. */
   close?: boolean | undefined;
-  /** Keeps the messages in the window until they are rewound or redacted. */
+  /** Keeps the messages in every window, until they are rewound or redacted. The default is `false`. */
   pin?: boolean | undefined;
-  /** The provider's usage for the model call that wrote the messages. The policy `auto` corrects its estimates with it. */
+  /**
+   * The provider's `usage` for the model call that wrote the messages. The policy `auto` corrects its token estimates
+   * with it. None by default.
+   */
   usage?: object | null | undefined;
-  /** That of the window for that call. A `Chat` passes the one of its last `request`. */
+  /**
+   * The `receipt` of the window that the model replied to, which records what it was sent. By default, a handle passes
+   * the receipt of its last `request`.
+   */
   receipt?: string | undefined;
-  /** Ends the wait during an outage. A request that is under way may still be applied. */
+  /**
+   * Stops the retries, and rejects the call, when it is aborted. A request that was already sent may still be applied.
+   * None by default.
+   */
   signal?: AbortSignal | null | undefined;
 }
 
@@ -349,63 +569,103 @@ export interface SyncOptions extends Pick<
   AppendOptions,
   "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"
 > {
-  /** Allows an edit or a regenerate. Otherwise, a list that differs from the log is rejected with `moved_on`. */
+  /**
+   * Rewinds the stored messages that the list has dropped or changed, as after an edit or a regenerate. By default,
+   * such a list throws `moved_on`.
+   */
   rewind?: boolean | undefined;
-  /** For a list that rewrites old messages: whitespace, the query of a file's URL and tool results may differ. */
+  /**
+   * Compares less strictly, for a client that rewrites old messages: whitespace, the query in a file's URL and tool
+   * results may differ. The default is `false`.
+   */
   loose?: boolean | undefined;
-  /** The version at which the list was last in step. */
+  /**
+   * The `version` that the last sync of this list returned. Changes that others have made since then are kept. By
+   * default, a handle tracks it.
+   */
   base_version?: number | undefined;
-  /** The `fingerprint` that came with `base_version`. It tells whether a restore has lost that history. */
+  /**
+   * The `fingerprint` that was returned with `base_version`. It lets the server detect that a restore has lost that
+   * version. By default, a handle tracks it.
+   */
   base_fingerprint?: string | undefined;
-  /** Adds `fingerprint` to the result. */
+  /**
+   * Adds `fingerprint` to the result, for the next `base_fingerprint`. Off by default, unless a handle tracks the base.
+   */
   fingerprint?: boolean | undefined;
-  /** The length that the list had at `base_version`. */
+  /**
+   * The length that the list had at `base_version`. The server needs it only if the conversation was erased since.
+   * Unset by default.
+   */
   base_count?: number | undefined;
-  /** The list has only the messages that are new since `base_version`. */
+  /** Declares that the list contains only the messages that are new since `base_version`. The default is `false`. */
   partial?: boolean | undefined;
-  /** Ends the wait during an outage. A request that is under way may still be applied. */
+  /**
+   * Stops the retries, and rejects the call, when it is aborted. A request that was already sent may still be applied.
+   * None by default.
+   */
   signal?: AbortSignal | null | undefined;
 }
 
+/** What a sync has changed. */
 export interface Synced {
-  /** Begin the reply with this as `if_version`. */
+  /**
+   * The version after the sync. Pass it as `if_version` when you begin the reply, so that a duplicate request starts no
+   * second one.
+   */
   version: number;
   fingerprint?: string;
   /** The seqs of the new events. */
   appended: number[];
+  /** The range of events that the sync has rewound, if any. */
   rewound?: SeqRange;
-  /** The event of the last message that was sent. */
+  /** The seq of the list's last message. Absent if that message is not in the transcript. */
   seq?: number;
-  /** The positions in the list of messages that stay out, such as redacted, rewound or erased ones. */
+  /**
+   * The positions in the list of messages that were not stored again, for example because they had been redacted or
+   * rewound.
+   */
   skipped: number[];
-  /** How many messages others have appended that the list lacks. */
+  /** How many messages others have appended that are missing from the list. */
   unseen: number;
+  /** Whether this call has created the conversation. */
   created?: boolean;
+  /** Whether an earlier request had already made this change. */
   deduped?: boolean;
 }
 
-/** One message has `seq` and `token_estimate`; a list has `first_seq` and `last_seq`. */
+/**
+ * Where the appended messages are in the log. For one message, the result has `seq` and `token_estimate`. For a list,
+ * it has `first_seq` and `last_seq`.
+ */
 export interface Appended {
   seq: number;
+  /** The conversation's version. */
   version: number;
   token_estimate: number;
   first_seq?: number;
   last_seq?: number;
   seqs?: number[];
+  /** Whether this call has created the conversation. */
   created?: boolean;
+  /** Whether an earlier request had already made this change. */
   deduped?: boolean;
 }
 
-/** The messages wait until no reply is open and no tool call awaits its result. */
+/** The options of an append that waits for the current turn to end. */
 export interface QueueOptions extends Omit<AppendOptions, "if_replying" | "rewind_to" | "replace" | "close"> {
+  /** Queues the messages on the server until no reply is open, and no tool call awaits its result. */
   if_replying: "queue";
 }
 
 export interface Queued {
-  /** The number with which to withdraw the messages. */
+  /** The number to pass to `withdraw`, which removes these messages from the queue. */
   queued: number;
+  /** The conversation's version. */
   version: number;
+  /** What the queued messages wait for. Absent if nothing is queued or due. */
   queue?: QueueState;
+  /** Whether an earlier request had already made this change. */
   deduped?: boolean;
 }
 
@@ -414,14 +674,21 @@ export type QueuedMessage = Pick<LogEvent, "role" | "parts" | "metadata" | "toke
 };
 
 export interface RewindOptions {
-  /** That of the events in the result. By default, they have their stored form. */
+  /** The format in which the result returns the rewound events. The default is their stored form. */
   format?: Format | undefined;
+  /**
+   * Makes a repetition of the call change nothing. Pass your own key if a job can run again after a crash. The default
+   * is a random key, which covers the client's own retries.
+   */
   idempotency_key?: string | undefined;
+  /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
+  /** What to do if a reply is open: throw `replying` (`reject`, the default), or `stop` the reply first. */
   if_replying?: "reject" | "stop" | undefined;
 }
 
 export interface Rewound {
+  /** The conversation's version. */
   version: number;
   events: LogEvent[];
 }
@@ -429,29 +696,42 @@ export interface Rewound {
 export type SwitchOptions = Omit<RewindOptions, "idempotency_key" | "format">;
 
 export interface Switched {
+  /** The conversation's version. */
   version: number;
-  /** Where the named event is in the transcript now. */
+  /** The seq of the named event in the new transcript. It is a new seq if the switch has copied the event. */
   seq: number;
   /** `false` if the branch was the transcript already. */
   changed: boolean;
 }
 
 export interface EditOptions extends Omit<RewindOptions, "if_replying"> {
-  /** With `proceed`, an open reply goes on. */
+  /**
+   * What to do if a reply is open: throw `replying` (`reject`, the default), `stop` the reply first, or `proceed` and
+   * leave it open.
+   */
   if_replying?: IfReplying | undefined;
+  /** The provider format of the new message. The default is the handle's `format`. */
   format?: Format | undefined;
+  /**
+   * The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. By default, the handle's `model`
+   * selects it, or else the server.
+   */
   estimator?: string | undefined;
 }
 
-/** `seq` is that of the new message. `changed` is `false` if it had this content already. */
+/** The result of an edit. */
 export interface Edited {
+  /** The conversation's version. */
   version: number;
+  /** The seq of the new message. */
   seq: number;
+  /** `false` if the message already had this content. */
   changed: boolean;
 }
 
 /** A message's metadata after a patch. */
 export interface Patched {
+  /** The conversation's version. */
   version: number;
   seq: number;
   metadata: Metadata;
@@ -459,17 +739,24 @@ export interface Patched {
 
 /** The server's plan for the next summary. */
 export interface Plan {
+  /** The seq of the first event to summarise. */
   from_seq: number;
+  /** The seq of the last event to summarise. */
   to_seq: number;
+  /** The version of the conversation for which the plan was made. */
   read_version: number;
+  /** The maximum length of the summary in tokens. */
   max_tokens: number;
+  /** The messages and earlier summaries of the range, as plain text. */
   transcript: string;
 }
 
+/** How a reply has ended. */
 export interface Outcome {
   status: "completed" | "stopped" | "failed" | "abandoned" | "too_large";
-  /** The events that the reply became. */
+  /** The seqs of the events that store the reply. Empty if it left no message. */
   seqs: number[];
+  /** The conversation's version. */
   version: number;
   /** Why the model's output ended, such as `stop`, `tool_calls` or `length`. */
   finish_reason?: string;
@@ -478,21 +765,33 @@ export interface Outcome {
   usage?: { input_tokens?: number; output_tokens?: number; [field: string]: unknown };
   sources?: { url?: string; title?: string; [field: string]: unknown }[];
   error?: { message: string; type?: string; code?: string | number };
+  /** What the queued messages wait for. Absent if nothing is queued or due. */
   queue?: QueueState;
-  /** If queued messages have joined the transcript: the `if_version` of the reply to them. */
+  /**
+   * Present if queued messages have joined the transcript. Pass it as `if_version` when you begin the reply to them.
+   */
   due_version?: number;
 }
 
 export interface FollowOptions extends Pick<ShowOptions, "media"> {
-  /** Adds the frames `replies`, `chunks` and `reply_ended`. */
+  /**
+   * Also follows replies while they are written, with the frames `replies`, `chunks` and `reply_ended`. The default is
+   * `false`.
+   */
   replies?: boolean | undefined;
-  /** An edit, a switch or a sync that appends copies sends one `rewrite` frame, without the messages. */
+  /**
+   * Reports an edit or a switch as one `rewrite` frame, instead of a rewind and a frame for each copied message. The
+   * default is `false`.
+   */
   rewrites?: boolean | undefined;
-  /** The `history` of the frame that `cursor` is from. After a restore, the first frame is then a `reset`. */
+  /**
+   * The `history` of the frame whose version you pass as the cursor. If the cluster was restored from a backup since,
+   * the first frame is then a `reset`. Not checked by default.
+   */
   history?: string | undefined;
-  /** Gets `false` after each attempt to connect that has failed, and `true` after one that has succeeded. */
+  /** Called with `false` after each failed attempt to connect, and with `true` once connected. None by default. */
   onConnection?: ((isConnected: boolean) => void) | undefined;
-  /** Ends the iteration. */
+  /** Ends the iteration when it is aborted. None by default. */
   signal?: AbortSignal | undefined;
 }
 
@@ -501,7 +800,10 @@ export interface SeqRange {
   to_seq: number;
 }
 
-/** To resume after a frame, pass its `version` as the cursor, and its `history`. Servers up to 0.6.0 name none. */
+/**
+ * One change of a conversation. To resume after a frame, pass its `version` as the cursor, together with its `history`.
+ * Servers up to 0.6.0 send no `history`.
+ */
 export type Frame = Change & { history?: string };
 
 type Change =

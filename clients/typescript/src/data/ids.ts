@@ -1,6 +1,8 @@
 // Turns the application's IDs into text. A missing value must not become an ID that all users share.
 
-/** Other keys of a database, such as an `ObjectId`, work too. */
+/**
+ * A conversation's ID, which is converted to a string. Other database keys, such as an `ObjectId`, work too at runtime.
+ */
 export type Id = string | number | bigint;
 
 export function conversationId(id: unknown): string {

@@ -7,14 +7,20 @@ import type { Conversation, Metadata, Settings } from "../types.js";
 import { Http, isRefused, path, Refused } from "./transport.js";
 
 export interface OwnerOptions {
-  /** Metadata that a new conversation gets. One that exists without these values throws `not_owner`. */
+  /**
+   * Metadata that names the owner, such as `{ user: "42" }`. A new conversation is created with it. If an existing
+   * conversation has other values, every call throws `not_owner`. Not checked by default.
+   */
   owned_by?: Metadata;
   /**
-   * Lets the model recall the other chats that have this metadata, such as `{ user: "42" }`. It implies `owned_by`.
-   * `null` turns recall off, and needs an `owned_by` beside it that names the user.
+   * Lets the model search the other chats that have this metadata, such as `{ user: "42" }`. The same values are also
+   * checked like `owned_by`. `null` turns this recall off, and then requires `owned_by`. Off by default.
    */
   others?: Metadata | null;
-  /** Excludes chats from `others`, as `{ temporary: true }` does. A list excludes each of its values. */
+  /**
+   * Excludes the chats with this metadata from `others`, such as `{ temporary: true }`. A list excludes each of its
+   * values. By default, none are excluded.
+   */
   others_except?: Metadata;
 }
 

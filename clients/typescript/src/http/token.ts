@@ -4,23 +4,46 @@ import { conversationId, Id } from "../data/ids.js";
 import { base64 } from "../data/json.js";
 
 export interface TokenOptions {
-  /** `text` by default. */
+  /**
+   * What the browser sees. `text` (the default) shows the text and files of the user and the assistant. `messages` adds
+   * tool calls, results and reasoning. `all` shows everything, including system messages.
+   */
   see?: "text" | "messages" | "all" | undefined;
-  /** The keys of the conversation's metadata that the browser may read. With `text`, also the patched keys of messages. */
+  /**
+   * The keys of the conversation's metadata that the browser may read and filter by. With `see: "text"`, it also lists
+   * the visible keys that `patchEvent` has set on messages. None by default.
+   */
   metadata?: string[] | undefined;
-  /** Whether the browser may stop replies. */
+  /** Whether the browser may stop replies. The default is `false`. */
   stop?: boolean | undefined;
-  /** The token's lifetime: 600 by default, at most 3,600. */
+  /** The token's lifetime in seconds, at most 3,600. The default is 600. */
   seconds?: number | undefined;
-  /** How long a stream may stay open, if that is longer than `seconds`. */
+  /**
+   * For how many seconds from now the token's streams may stay open, at most 3,600. By default, they end when the token
+   * expires.
+   */
   follow_seconds?: number | undefined;
-  /** Makes a share token, which can only read and search the events of the transcript at this version. */
+  /**
+   * Makes a share token, which can only read and search the transcript as it was at this version. By default, a token
+   * sees later changes too.
+   */
   at_version?: number | undefined;
-  /** That of `at_version`. Without it, a restore or an import can make the token show other messages. */
+  /**
+   * The value that `Chat.fingerprint` returned with `at_version`. Without it, which is the default, a restore or an
+   * import can make a share token show other messages.
+   */
   fingerprint?: string | undefined;
 }
 
-export type Scope = { conversation: Id } | { prefix: string };
+export type Scope =
+  | {
+      /** The ID of the one conversation that the token may read. */
+      conversation: Id;
+    }
+  | {
+      /** Lets the token read and list all conversations whose IDs begin with this. It must end in `/`. */
+      prefix: string;
+    };
 
 export const TOKEN_OPTIONS = [
   "conversation",

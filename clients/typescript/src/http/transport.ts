@@ -38,7 +38,10 @@ export const OUTLASTS_OUTAGE: Patience = { totalMs: 60_000 };
 /** A key, a token, or a function that fetches a new token whenever the last one has expired. */
 export type Credential = string | (() => string | Promise<string>);
 
-/** An error response. `code` is for programs, and `details` has the other fields of the body. */
+/**
+ * Thrown when the server rejects a request. Test `code`, such as `not_found`. `details` contains the other fields of
+ * the error response.
+ */
 export class Refused extends Error {
   override readonly name = "Refused";
   /** All fields of the response. */

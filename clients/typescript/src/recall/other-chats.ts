@@ -38,11 +38,14 @@ export const OTHERS_DEFINITION: ToolDefinition = {
 };
 
 export interface RecallOthersOptions {
-  /** The most that the excerpts of one result may have: 2,000 by default. */
+  /** The maximum tokens of the excerpts that one call of the tool returns. The default is 2,000. */
   max_tokens?: number | undefined;
 }
 
-/** A message that an excerpt is from. Show it to the user, but never store it: an erasure would not reach the copy. */
+/**
+ * The message that an excerpt of another chat quotes. Show it to the user, but do not store it, since erasing that chat
+ * would not remove your copy.
+ */
 export interface ExcerptSource {
   conversation: string;
   seq: number;

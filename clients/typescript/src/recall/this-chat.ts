@@ -28,9 +28,12 @@ export const RECALL_DEFINITION: ToolDefinition = {
 };
 
 export interface RecallOptions {
-  /** The most that one result may have: 2,000 by default. */
+  /** The maximum tokens that one call of the tool returns. The default is 2,000. */
   max_tokens?: number | undefined;
-  /** The tools whose stored outputs the model may not read, because `toModelOutput` converts them. */
+  /**
+   * The names of tools whose stored outputs the model must not read, because `toModelOutput` converts them. None by
+   * default.
+   */
   converted?: readonly string[] | undefined;
 }
 
