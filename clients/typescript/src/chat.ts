@@ -252,9 +252,9 @@ export class Chat {
    */
   async request<F extends Format = Format>(options: RequestOptions = {}): Promise<ModelRequest<F>> {
     const query = this.receipts.retry;
-    const { request, receipt, given } = await this.repeatableRequest(options, query);
+    const { request, receipt, given, probe } = await this.repeatableRequest(options, query);
     this.receipts.add(receipt);
-    this.receipts.repeatable = query && { query, given };
+    this.receipts.repeatable = query && { query, given, probe };
     return request;
   }
 
@@ -338,7 +338,10 @@ export class Chat {
     this.calls.runsTools = areRunnable(tools);
     const retry = this.calls.runsTools ? undefined : query;
     let read = await this.requestWithReceipt({ ...options, ...retry });
-    const skipping = await announceProbe(this.caller, read, retry);
+    // A reply may read its request twice. The server would take a second announcement for a probe that has failed.
+    const { repeatable } = this.receipts;
+    const isAnnounced = repeatable?.probe && repeatable.query === retry;
+    const skipping = isAnnounced ? undefined : await announceProbe(this.caller, read, retry);
     if (skipping) read = await this.requestWithReceipt({ ...options, ...skipping });
     return { ...read, given: watched(read.request, tools) };
   }
@@ -702,7 +705,10 @@ export class Chat {
     return this.client.http.json("GET", path(this.id, "/fingerprint"));
   }
 
-  /** Changes settings, and merges `metadata`. With `touch: false`, the conversation keeps its position in lists. */
+  /**
+   * Changes settings, and merges `metadata`. Creates a missing conversation, unless it was just erased or `touch` is
+   * `false`. In those cases, it throws `not_found`.
+   */
   async update({
     metadata,
     touch,
@@ -715,10 +721,25 @@ export class Chat {
     touch?: boolean;
   }): Promise<Conversation> {
     // `PUT` alone would create an erased conversation again.
-    const current = metadata
-      ? await this.client.patchMetadata(this.id, metadata, { touch }).then(() => this.get())
-      : await this.get();
+    const patch = async () => {
+      if (metadata) await this.client.patchMetadata(this.id, metadata, { touch });
+      return this.get();
+    };
+    const current = await patch().catch(async (error) => {
+      if (touch === false || !isRefused(error, "not_found")) throw error;
+      await this.createEmpty();
+      return patch();
+    });
     return Object.keys(settings).length === 0 ? current : this.client.put(this.id, settings);
+  }
+
+  /** Creates the conversation, unless it was just erased or another writer was first. */
+  private async createEmpty(): Promise<void> {
+    try {
+      await this.client.sync(this.id, [], { format: "openai-chat", create: this.create });
+    } catch (error) {
+      if (!isRefused(error, "erased", "moved_on")) throw error;
+    }
   }
 
   /** Permanently erases the content of one message, named by its seq or its ID. A placeholder keeps its position. */

@@ -313,7 +313,7 @@ export class Reply<T> implements AsyncIterable<T> {
         }
         const chunk = this.mayQuote ? withoutQuotes(step.value) : step.value;
         // Encoded immediately, since some SDKs change a chunk after yielding it.
-        this.add(encode(chunk), chunk);
+        this.add(encode(this.format === "openai-responses" ? withoutInstructions(chunk) : chunk), chunk);
       }
       if (!this.signal.aborted) this.modelEnd = { failed: false };
     } catch (error) {
@@ -416,4 +416,9 @@ export class Reply<T> implements AsyncIterable<T> {
 
 function describe(error: unknown): string {
   return (error instanceof Error ? error.message : String(error)).slice(0, ERROR_CHARACTERS_MAX);
+}
+
+/** Removes the instructions that OpenAI's Responses API echoes. They may contain notes that no erasure would reach here. */
+function withoutInstructions(chunk: any): unknown {
+  return chunk?.response?.instructions ? { ...chunk, response: { ...chunk.response, instructions: null } } : chunk;
 }

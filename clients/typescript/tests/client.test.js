@@ -348,3 +348,10 @@ test("lists and errors have the names that mean the same in Python", async () =>
   );
   await assert.rejects(fp.get("unknown"), ({ body }) => body.error === "not_found" && typeof body.message === "string");
 });
+
+test("an update creates a missing conversation with the handle's settings, unless it must not touch it", async () => {
+  const chat = fp.conversation(crypto.randomUUID(), { owned_by: { user: "ann" }, token_budget: 900 });
+  await assert.rejects(chat.update({ metadata: { title: "Late" }, touch: false }), { code: "not_found" });
+  const { metadata, token_budget } = await chat.update({ metadata: { title: "New" } });
+  assert.deepEqual([metadata, token_budget], [{ user: "ann", title: "New" }, 900]);
+});

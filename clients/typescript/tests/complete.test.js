@@ -190,3 +190,22 @@ test("only a read whose call can be retried allows probes, also within a turn", 
   await chat.complete(() => ({ choices: [{ message: assistant("Yes") }] }));
   assert.deepEqual([reads, warn.mock.calls], [[null, ["probe=true", "probe_in_turn=true"]], []]);
 });
+
+test("a reply that reads its request twice still sends its probe", async (t) => {
+  t.mock.method(console, "warn", () => {});
+  const chat = await begun({ format: "openai-chat" });
+  const isWhole = (request) => JSON.stringify(request).includes("Yes. Yes.");
+  const tooLarge = Object.assign(new Error("E17"), { status: 413 });
+  await chat.append([assistant("Yes. ".repeat(200)), user("Three")]);
+  await chat.complete((request) =>
+    isWhole(request) ? Promise.reject(tooLarge) : { choices: [{ message: assistant("Yes") }] },
+  );
+  await chat.append(user("Four"));
+  const requests = [];
+  async function* readTwice() {
+    requests.push(await chat.request(), await chat.request());
+    yield "Yes";
+  }
+  await (await chat.reply(readTwice, { format: "text" })).wait();
+  assert.deepEqual(requests.map(isWhole), [true, true]);
+});

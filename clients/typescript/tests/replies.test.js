@@ -192,3 +192,16 @@ test("`batch_ms` saves requests, and delays no end", async (t) => {
   await reply.wait();
   assert.deepEqual([writes, textOf((await chat.messages())[1])], [2, "0123456789"]);
 });
+
+test("the instructions that a stream of the Responses API echoes reach the caller, but are not stored", async () => {
+  const chat = fp.conversation(crypto.randomUUID(), { format: "openai-responses" });
+  await chat.append(user("Hello"));
+  const response = { id: "resp_1", instructions: "Allergic to nuts", output: [] };
+  const chunks = ["response.created", "response.completed"].map((type) => ({ type, response }));
+  const reply = await chat.reply(ReadableStream.from(structuredClone(chunks)));
+  assert.deepEqual(await all(reply), chunks);
+  const url = `${fp.url}/v1/conversations/${chat.id}/replies/${reply.id}/stream`;
+  const stored = await (await fetch(url, { headers: { authorization: `Bearer ${KEY}` } })).text();
+  assert.match(stored, /resp_1/);
+  assert.doesNotMatch(stored, /nuts/);
+});

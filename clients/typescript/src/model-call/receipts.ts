@@ -13,12 +13,12 @@ export function changed(receipt = ""): string {
 }
 
 export class Receipts {
-  /** That of the last request. */
+  /** The receipt of the last request. */
   newest?: string;
   /** What requests add to their query while a reply's call can be repeated. */
   retry?: RetryQuery;
   /** The last request, if it was read with that query. */
-  repeatable?: { query: RetryQuery; given: GivenRequest };
+  repeatable?: { query: RetryQuery; given: GivenRequest; probe?: boolean };
   /** The requests since the last write, and how many of them still lack their reply. */
   private waiting = { receipt: CHANGED, count: 0 };
   private hasWritten = false;
