@@ -168,7 +168,7 @@ class AsyncConversation(Generic[Request]):
         appended = await self._client.append(self.id, events, **options)
         if "queued" not in appended:
             requests.stored(stamped)
-        self._check_settings(appended)
+        await self._check_settings(appended)
         return appended
 
     async def sync(
@@ -215,7 +215,7 @@ class AsyncConversation(Generic[Request]):
             positions = history.not_skipped(base)
             options = whole
             response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
-        self._check_settings(response)
+        await self._check_settings(response)
         skipped = [len(history.instructions) + positions[at] for at in response["skipped"]]
         removed = [positions[at] for at in response["skipped"]]
         # Each message adds one version, so a surplus may be a rewind or an erasure.
@@ -235,7 +235,7 @@ class AsyncConversation(Generic[Request]):
                 return [positions[at] for at in compared["skipped"]]
         return []
 
-    def _check_settings(self, written: Mapping[str, object]) -> None:
+    async def _check_settings(self, written: Mapping[str, object]) -> None:
         """Warns if the conversation was created with other settings than this handle's, which then have no effect."""
         checked = self._client._checked
         key = encode([self.id, self._settings])
@@ -244,12 +244,9 @@ class AsyncConversation(Generic[Request]):
         if len(checked) == CHECKED_MAX:
             checked.clear()
         checked.add(key)
-        if not written.get("created"):
-            # No model call waits for a warning, and the write must not fail if Python can start no further thread.
-            with suppress(RuntimeError):
-                contextvars.Context().run(self._http.runtime.spawn, self._compare_settings())
-
-    async def _compare_settings(self) -> None:
+        if written.get("created"):
+            return
+        # One attempt is enough for a warning. A background task could outlive its event loop, and leak its socket.
         with suppress(Refused, Unreachable), Outage(is_ending=True).shared():
             # Each read states the context size, so a budget that only defaults to it may differ.
             given = {n: value for n, value in self._settings.items() if n != "token_budget" or n in self._options}
@@ -275,6 +272,7 @@ class AsyncConversation(Generic[Request]):
         requests.add(window)
         if requests is not self._own_requests:
             requests.given = GivenRequest(request)
+            requests.has_announced_probe = bool(window.get("probe"))
         return request
 
     @overload
@@ -316,6 +314,7 @@ class AsyncConversation(Generic[Request]):
             while True:
                 try:
                     request, window = await self._request(instructions, options, recovery.query)
+                    self._requests.has_announced_probe = False
                     receipt = receipt_of(window)
                     given = GivenRequest(request)
                     with excerpts.bypassing(True):
@@ -363,7 +362,7 @@ class AsyncConversation(Generic[Request]):
             if any(preamble):
                 query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         window, content, *_ = await self._window(call, query | retry)
-        if skipping := await announce_probe(self, window, retry):
+        if not self._requests.has_announced_probe and (skipping := await announce_probe(self, window, retry)):
             retry = skipping
             window, content, *_ = await self._window(call, query | retry)
         find = excerpts.in_request if excerpts.may_have_reference(content) else excerpts.nowhere

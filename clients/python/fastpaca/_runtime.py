@@ -28,8 +28,8 @@ Work = Coroutine[Any, Any, T]
 OnEnd = Callable[[bool], None]
 # How soon a waiting thread notices that an event loop has stopped.
 LOOP_CHECK_SECONDS = 0.1
-# Long enough for a user to type the next message, and below the 60 seconds after which most balancers close.
-KEEP_ALIVE_SECONDS = 50
+# A network can drop idle connections without a reset, and each one would then cost a request its whole timeout.
+KEEP_ALIVE_SECONDS = 5
 IDLE_CONNECTIONS_MAX = 32
 
 log = logging.getLogger("fastpaca")

@@ -243,6 +243,22 @@ def test_no_worker_repeats_a_probe_that_has_got_no_verdict(fastpaca, proxied, pr
         assert sum("/recovery" in request for request in requests) == 2 * len(rejections)
 
 
+@pytest.mark.parametrize("uses_complete", [False, True])
+def test_a_reply_that_first_logs_its_request_still_sends_the_probe(fastpaca, uses_complete):
+    def stream():
+        chat.request()
+        if uses_complete:
+            chat.complete(call)
+        else:
+            call(chat.request("Be brief."))
+        return []
+
+    chat = with_due_probe(fastpaca)
+    call = model(RESPONSES["anthropic"])
+    chat.reply(stream, format="text").wait()
+    assert ["Long." in str(request) for request in call.requests] == [True]
+
+
 def test_a_probe_whose_announcement_is_rejected_is_sent_at_most_twice(proxied, proxy):
     chat = with_due_probe(proxied)
     rejected = b'HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n{"error": "invalid_request", "message": ""}'

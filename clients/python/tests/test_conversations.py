@@ -1,3 +1,4 @@
+import asyncio
 import base64
 import logging
 import subprocess
@@ -20,6 +21,16 @@ def test_settings_apply_at_creation_only(fp):
     assert chat.get()["token_budget"] == 500
     chat.update(token_budget=700, metadata={"title": "Stock"})
     assert (chat.get()["token_budget"], chat.get()["metadata"]) == (700, {"user": "7", "title": "Stock"})
+
+
+def test_a_job_is_warned_of_ignored_settings_and_leaves_no_task_in_its_loop(fastpaca, async_fastpaca, caplog):
+    async def job():
+        await async_fastpaca.conversation("chat", expires_in_seconds=3600).append(user("Hello"))
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    fastpaca.put("chat")
+    asyncio.run(job())
+    assert "expires_in_seconds" in caplog.text
 
 
 def test_an_sdk_object_comes_back_in_the_next_request(fp):

@@ -7,6 +7,7 @@ import pickle
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -35,6 +36,14 @@ def test_idle_connections_that_a_proxy_has_dropped_cost_no_attempt(proxied, prox
         list(threads.map(proxied.put, ["chat"] * count))
     proxy.fault = lambda request: b"" if threading.current_thread() in dropped else None
     assert proxied.append("chat", user("Hello"))["seq"] == 1
+
+
+def test_a_connection_is_not_reused_after_a_pause_in_which_the_network_may_drop_it(proxied, proxy, monkeypatch):
+    proxied.put("chat")
+    monotonic = time.monotonic
+    monkeypatch.setattr(time, "monotonic", lambda: monotonic() + 6)
+    proxied.get("chat")
+    assert len(proxy.links) == 2
 
 
 def test_a_program_for_the_released_client_survives_a_lossy_network(fastpaca, proxy):

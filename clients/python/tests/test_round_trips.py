@@ -1,6 +1,7 @@
 """The requests of a turn with one tool. Each further one delays every turn, so adding it must be a decision."""
 
 import threading
+from unittest.mock import AsyncMock
 
 import pytest
 import remembering_apps
@@ -44,7 +45,7 @@ def test_a_turn_sends_no_further_request(fastpaca, monkeypatch, kind):
     exchange = Http.exchange
     monkeypatch.setattr(Http, "exchange", noting)
     monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
-    monkeypatch.setattr(AsyncConversation, "_check_settings", lambda *_: None)
+    monkeypatch.setattr(AsyncConversation, "_check_settings", AsyncMock())
     with remembering_apps.provider() as model:
         first, owned = worker(metadata={"user": "ana"}), worker(owned_by={"user": "ana"})
         turn(first)

@@ -58,6 +58,8 @@ class Requests:
         # While a reply's call can be repeated: what reads add to their query, and the request that was read last.
         self.retry: Json = {}
         self.given: GivenRequest | None = None
+        # A reply's function may read its request twice. A second announcement would mean that the probe has failed.
+        self.has_announced_probe = False
         # The task or thread that has read a request, until it has a response or has given up.
         self._caller: object = None
 
