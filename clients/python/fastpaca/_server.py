@@ -151,7 +151,9 @@ class Server:
                 time.sleep(0.02)
         if any("is in use by another process" in line for line in self._last_lines):
             raise InUse(
-                f"Another process has {self._data} open, and only one can embed a server there. With several workers, "
+                f"Another process has {self._data} open, and only one can embed a server there. "
+                "A reloader, as in uvicorn.run(reload=True), imports your module in two processes: call embedded() "
+                "in the application's lifespan or at its first use, instead of at import. With several workers, "
                 f"run `FASTPACA_DATA_DIR={self._data} fastpaca serve` once, and connect each worker with Fastpaca(url)."
             )
         raise RuntimeError("\n".join(["The embedded server did not start:", *self._last_lines]))

@@ -33,11 +33,11 @@ def test_a_path_keeps_its_conversations(tmp_path, monkeypatch, proxy):
         assert len(again.conversation("chat").messages()) == 1
 
 
-def test_a_second_worker_is_told_to_run_a_server(tmp_path, monkeypatch):
+def test_a_second_process_is_told_the_remedies_for_a_reloader_and_for_workers(tmp_path, monkeypatch):
     with Fastpaca.embedded(tmp_path), monkeypatch.context() as other_process:
         other_process.setattr("fastpaca._server.running", {})
         other_process.setattr("fastpaca._server.IN_USE_SECONDS_MAX", 0)
-        with pytest.raises(RuntimeError, match=r"several workers.*fastpaca serve"):
+        with pytest.raises(RuntimeError, match=r"reloader.*lifespan.*several workers.*fastpaca serve"):
             Fastpaca.embedded(tmp_path)
 
 
