@@ -19,6 +19,7 @@ from ._data.ids import Id, conversation_id
 from ._data.messages import annotated, as_list, is_note, messages_of, start_of_last_response, with_window
 from ._endpoints import Endpoints
 from ._http import ATTEMPTS_MAX, Http, Refused, Unreachable, log, path, present
+from ._http.errors import ignoring
 from ._http.outage import Outage
 from ._http.owner import OwnedHttp, with_owner
 from ._http.pages import full_page
@@ -662,10 +663,25 @@ class AsyncConversation(Generic[Request]):
     async def update(
         self, /, *, metadata: Mapping[str, Any] | None = None, touch: bool = True, **settings: Unpack[Limits]
     ) -> None:
-        """Changes settings, and merges keys into the metadata, where `None` removes one.
+        """Changes the conversation's settings or metadata. Like `append`, it creates a missing conversation.
 
-        With `touch=False`, new metadata does not move the conversation in the list of recent ones.
+        Args:
+            metadata: Keys to merge into the conversation's metadata. The value `None` removes a key.
+            touch: Pass `False` for a label such as a title or a read mark. The metadata then does not move the
+                conversation to the top of the recent ones, and a missing conversation raises `Refused`.
         """
+        try:
+            await self._update(metadata, touch, settings)
+        except Refused as rejection:
+            is_missing = rejection.code in ("not_found", "precondition_failed")
+            if not (is_missing and touch):
+                raise
+            # An empty sync creates the conversation, unless it was just erased or another writer was first.
+            with ignoring("erased", "moved_on"):
+                await self._client.sync(self.id, [], format="openai-chat", create=self._settings)
+            await self._update(metadata, touch, settings)
+
+    async def _update(self, metadata: Mapping[str, Any] | None, touch: bool, settings: Limits) -> None:
         if settings:
             # Without the condition, this would bring an erased conversation back.
             await self._http.exchange("PUT", path(self.id), dict(settings), {}, {"if-match": "*"})

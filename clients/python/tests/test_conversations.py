@@ -23,6 +23,21 @@ def test_settings_apply_at_creation_only(fp):
     assert (chat.get()["token_budget"], chat.get()["metadata"]) == (700, {"user": "7", "title": "Stock"})
 
 
+@pytest.mark.parametrize("option", ["metadata", "owned_by"])
+@pytest.mark.parametrize("settings", [{}, {"trigger_ratio": 0.5}])
+def test_an_update_creates_a_new_conversation_but_not_an_erased_one(fastpaca, option, settings):
+    chat = fastpaca.conversation("chat", context_tokens=9_000, **{option: {"user": "7"}})
+    with pytest.raises(Refused, match="404 not_found"):
+        chat.update(metadata={"title": "Late"}, touch=False)
+    chat.update(metadata={"title": "Stock"}, **settings)
+    expected = {"token_budget": 9_000, "metadata": {"user": "7", "title": "Stock"}, **settings}
+    assert expected.items() <= chat.get().items()
+    chat.erase()
+    with pytest.raises(Refused, match="404 not_found"):
+        chat.update(metadata={"title": "Late"})
+    assert list(fastpaca.conversations()) == []
+
+
 def test_a_job_is_warned_of_ignored_settings_and_leaves_no_task_in_its_loop(fastpaca, async_fastpaca, caplog):
     async def job():
         await async_fastpaca.conversation("chat", expires_in_seconds=3600).append(user("Hello"))
