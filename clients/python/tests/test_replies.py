@@ -213,3 +213,14 @@ def test_a_function_that_geminis_sdk_runs_is_stored_with_its_result(fastpaca):
     chunks = [Response(call["parts"][0]), Response({"text": "Seven."}, [question, call, result])]
     assert list(chat.reply(chunks)) == chunks
     assert chat.messages() == [question, call, result, {"role": "model", "parts": [{"text": "Seven."}]}]
+
+
+@pytest.mark.parametrize("convert", [dict, openai.types.responses.ResponseCompletedEvent.construct])
+def test_the_instructions_that_a_stream_repeats_reach_only_the_caller(fastpaca, convert):
+    *chunks, completed = responses_chunks()
+    completed["response"]["instructions"] = "Ana eats no meat."
+    chat = fastpaca.conversation("chat", "openai-responses")
+    chat.append(user("What shall I cook?"))
+    assert "no meat" in str(list(chat.reply([*chunks, convert(**completed)], id="r1")))
+    stored = httpx2.get(f"{fastpaca.url}/v1/conversations/chat/replies/r1/stream", headers=fastpaca.headers).text
+    assert "response.completed" in stored and "no meat" not in stored

@@ -73,7 +73,17 @@ def encode_chunk(chunk: Any, format: str) -> bytes | None:
         return None
     if format == "openai-chat" and kind is not None and not hasattr(chunk, "choices"):
         return encode(chunk.chunk) if kind == "chunk" else None
-    return encode(plain(chunk, HELPER_FIELDS) if format != "json" and hasattr(chunk, "model_dump") else chunk)
+    if format != "json" and hasattr(chunk, "model_dump"):
+        chunk = plain(chunk, HELPER_FIELDS)
+    return encode(without_instructions(chunk) if format == "openai-responses" else chunk)
+
+
+def without_instructions(chunk: Any) -> Any:
+    """Removes the instructions that a stream of OpenAI Responses repeats. They may contain notes about the user."""
+    response = chunk.get("response") if isinstance(chunk, Mapping) else None
+    if isinstance(response, Mapping) and response.get("instructions"):
+        return {**chunk, "response": {**response, "instructions": None}}
+    return chunk
 
 
 class AutomaticCalls(Generic[T]):
