@@ -14,7 +14,18 @@ from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, Refused, Unreachable
 from ._http.transport import SILENCE_MAX, pause
 from ._reply import AsyncReply
-from ._types import Appended, Base, Format, FoundConversations, FoundEvents, Json, Outcome, Settings, Synced
+from ._types import (
+    Appended,
+    Base,
+    ConversationPage,
+    Format,
+    FoundConversations,
+    FoundEvents,
+    Json,
+    Outcome,
+    Settings,
+    Synced,
+)
 
 __all__ = [
     "ATTEMPTS_MAX",
@@ -25,6 +36,7 @@ __all__ = [
     "AsyncReply",
     "Base",
     "Conversation",
+    "ConversationPage",
     "Fastpaca",
     "Format",
     "FoundConversations",

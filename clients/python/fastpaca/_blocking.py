@@ -198,6 +198,8 @@ class Fastpaca(Client):
         return Conversation(self._inner.conversation(id, format, summarise, **options))
 
     conversations = iterating(AsyncFastpaca.conversations)
+    conversation_page = blocking(AsyncFastpaca.conversation_page)
+    watch_conversations = iterating(AsyncFastpaca.watch_conversations)
     search = blocking(AsyncFastpaca.search)
     put = blocking(AsyncFastpaca.put)
     create = blocking(AsyncFastpaca.create)

@@ -22,16 +22,19 @@ from ._http import ATTEMPTS_MAX, Http, Refused, links, path, patient, present, t
 from ._http.errors import ignoring
 from ._http.pages import PAGE_MAX, full_page, list_query
 from ._http.transport import Received, node_urls, pause
+from ._http.watch import changed_pages
 from ._model_call import budget
 from ._reply import IDLE_SECONDS, RESTART_SECONDS
 from ._runtime import Runtime, Tasks
 from ._types import (
     Appended,
     BatchOptions,
+    ConversationPage,
     EventsQuery,
     FollowQuery,
     FoundConversations,
     Json,
+    ListFilters,
     ListQuery,
     ModelCall,
     PutOptions,
@@ -221,6 +224,35 @@ class Endpoints(Client):
             if page["next_cursor"] is None:
                 return
             query["cursor"] = page["next_cursor"]
+
+    async def conversation_page(self, /, **options: Unpack[ListQuery]) -> ConversationPage:
+        """Returns one page of the conversations that match the filters, with 20 conversations unless you set `limit`.
+
+        For the next page, pass the same filters, and the result's `next_cursor` as `cursor`.
+        """
+        page = await full_page(self._http, "/v1/conversations", "conversations", list_query(options))
+        return {"conversations": page["conversations"], "next_cursor": page["next_cursor"]}
+
+    async def watch_conversations(
+        self, /, *, wait: int = 55, **filters: Unpack[ListFilters]
+    ) -> AsyncGenerator[ConversationPage, None]:
+        """Yields the first page of a listing now, and again whenever that page changes, as a sidebar needs.
+
+        Filter by a metadata key that the server indexes (`FASTPACA_INDEXED_METADATA`), or by `queue`. After the first
+        page, the watch outlasts outages. A server before release 0.8.0 is polled every five seconds.
+
+        Args:
+            wait: How many seconds each request waits for a change, from 1 to 60. Keep it below your proxy's timeout.
+
+        Example:
+            for page in fp.watch_conversations(metadata={"user": "42"}, limit=30):
+                show(page["conversations"])
+        """
+        if not 1 <= wait <= 60:
+            raise ValueError(f"`wait` must be from 1 to 60 seconds, not {wait!r}")
+        async with aclosing(changed_pages(self._http, {"order": "updated"} | list_query(filters), wait)) as pages:
+            async for page in pages:
+                yield page
 
     async def search(self, /, q: str, **options: Unpack[ListQuery]) -> FoundConversations:
         """The newest `limit` conversations, or 20, that match `q` and the filters. Each has a `hit`."""

@@ -203,16 +203,19 @@ class FollowQuery(TypedDict, total=False):
     media: Media | None
 
 
-class ListQuery(Freshness, total=False):
+class ListFilters(Freshness, total=False):
     order: Literal["id", "updated", "created"]
     prefix: str | None
     status: Literal["active", "tombstoned"] | None
     queue: QueueState | None
     limit: int | None
-    cursor: str | None
     metadata: Mapping[str, Any] | None
     not_metadata: Mapping[str, Any] | None
     metadata_contains: Mapping[str, Collection[Any]] | None
+
+
+class ListQuery(ListFilters, total=False):
+    cursor: str | None
     q_in: Literal["text", "all"]
     q_versions: Literal["current", "all"]
 
@@ -236,11 +239,14 @@ class SharedOptions(SharedVersion, total=False):
     see: Literal["text", "messages", "all"]
 
 
-class FoundConversations(TypedDict):
-    """`next_cursor` is `None` if there are no more. `trimmed` says that archived messages were not searched."""
-
+class ConversationPage(TypedDict):
     conversations: list[Json]
     next_cursor: str | None
+
+
+class FoundConversations(ConversationPage):
+    """`next_cursor` is `None` if there are no more. `trimmed` says that archived messages were not searched."""
+
     has_more: bool
     trimmed: bool
 

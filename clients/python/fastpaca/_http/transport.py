@@ -45,6 +45,7 @@ class Received(NamedTuple):
     body: Json
     content: bytes
     media_type: str
+    etag: str | None
     was_resent: bool
 
 
@@ -181,7 +182,8 @@ class Http:
                 self._learn(url, conversation, response.headers)
                 received, media_type = await self._file(response)
                 fields = {} if is_file else self._confirmed(method, path, response, received)
-                return Received(fields, received, media_type, attempt > 1 or "resent" in response.request.extensions)
+                was_resent = attempt > 1 or "resent" in response.request.extensions
+                return Received(fields, received, media_type, response.headers.get("etag"), was_resent)
             except (Refused, httpx2.TransportError) as error:
                 await self._await_retry(error, url, conversation, attempt, retries)
             attempt += 1

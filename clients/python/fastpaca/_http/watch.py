@@ -1,0 +1,59 @@
+"""Watches the first page of a listing, with long polls. A server that cannot wait is polled slowly instead."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncGenerator
+from http import HTTPStatus
+
+from .._data.formats import encode
+from .._types import ConversationPage, Json
+from .errors import Refused, Unreachable
+from .transport import Http, Received
+
+# The shortest time between the starts of two requests, for a list that changes constantly.
+BUSY_SECONDS = 0.5
+# The time between two requests if the server does not wait, as with release 0.7.0 or during an outage.
+POLL_SECONDS = 5
+
+
+async def changed_pages(http: Http, query: Json, wait: int) -> AsyncGenerator[ConversationPage, None]:
+    """Yields the page now, and again whenever it differs. After the first page, only a permanent error is raised."""
+    etag: str | None = None
+    last_content: bytes | None = None
+    while True:
+        began = time.monotonic()
+        interval: float = min(wait, POLL_SECONDS)
+        try:
+            response = await read_if_changed(http, query, etag, wait)
+        except (Refused, Unreachable) as error:
+            is_permanent = isinstance(error, Refused) and not error.is_transient()
+            if is_permanent or last_content is None:
+                raise
+            http.warn_once("watch", f"A watched list could not be read, and is being retried: {error}")
+            # Read without waiting next. That also succeeds if the node has reached its limit of long polls.
+            response = etag = None
+        if response is not None:
+            etag = response.etag
+            if etag:
+                interval = BUSY_SECONDS
+            conversations = response.body["conversations"]
+            cursor = response.body["next_cursor"]
+            # The cursor is not compared, because a token receives another one with each read.
+            content = encode([conversations, cursor is None])
+            if content != last_content:
+                last_content = content
+                yield {"conversations": conversations, "next_cursor": cursor}
+        await http.runtime.sleep(max(0, began + interval - time.monotonic()))
+
+
+async def read_if_changed(http: Http, query: Json, etag: str | None, wait: int) -> Received | None:
+    """Returns `None` if the page still has this `etag` after `wait` seconds. Without an `etag`, reads at once."""
+    if etag is None:
+        return await http.exchange("GET", "/v1/conversations", None, query)
+    try:
+        return await http.exchange("GET", "/v1/conversations", None, query | {"wait": wait}, {"if-none-match": etag})
+    except Refused as rejection:
+        if rejection.status != HTTPStatus.NOT_MODIFIED:
+            raise
+        return None

@@ -1,0 +1,74 @@
+"""The option `time_zone` of a handle."""
+
+import re
+from datetime import datetime, timezone
+
+import pytest
+from fastpaca._data import times
+from support import assistant, user
+
+LINE = r"\[Sent \w+ \d{4}-\d\d-\d\d \d\d:\d\d \+05:30\]\n"
+
+
+@pytest.mark.parametrize("zone", ["Berlin", "Europe", "", "../UTC", 1])
+def test_an_unknown_zone_is_rejected_with_the_handle(fastpaca, zone):
+    with pytest.raises(ValueError, match=r"time_zone.*Europe/Berlin"):
+        fastpaca.conversation("chat", time_zone=zone)
+
+
+def test_only_the_model_reads_the_time_of_a_user_message(fp):
+    messages = [
+        user("Tomorrow?"),
+        assistant([{"type": "tool_use", "id": "t", "name": "trains", "input": {}}]),
+        user([{"type": "tool_result", "tool_use_id": "t", "content": "None"}]),
+    ]
+    chat = fp.conversation("chat", "anthropic", time_zone="Asia/Calcutta")
+    assert chat.append(messages[0])["seq"] == 1
+    chat.append(messages[1:])
+    first, *rest = chat.request()["messages"]
+    assert re.fullmatch(LINE + r"Tomorrow\?", first["content"]) and rest == messages[1:]
+    assert chat.messages() == messages and messages[0] == user("Tomorrow?")
+    assert ["created_at" in event for event in chat.events()] == [True, False, False]
+
+
+def test_a_sync_dates_only_its_new_last_message(fastpaca):
+    messages = [user("Old"), assistant("Yes"), user("New")]
+    fastpaca.conversation("chat", "openai-chat", time_zone="Asia/Kolkata").sync(messages)
+    abroad = fastpaca.conversation("chat", "openai-chat", time_zone="Asia/Tokyo")
+    assert abroad.sync(messages)["appended"] == []
+    abroad.sync([*messages, assistant("Yes"), user("Newer")])
+    assert [event.get("created_at", "")[-6:] for event in abroad.events()] == ["", "", "+05:30", "", "+09:00"]
+
+
+@pytest.mark.parametrize(
+    ("created_at", "expected"),
+    [
+        (datetime(2027, 3, 28, 0, 59, tzinfo=timezone.utc), "Sunday 2027-03-28 01:59 +01:00"),
+        (datetime(2027, 3, 28, 1, 0, tzinfo=timezone.utc), "Sunday 2027-03-28 03:00 +02:00"),
+        ("2027-03-26T23:59:59.9999-03:30", "Friday 2027-03-26 23:59 -03:30"),
+        ("2027-03-26 10:00:00+01", "Friday 2027-03-26 10:00 +01:00"),
+        ("2027-03-26T10:00+0100[Europe/Berlin]", "Friday 2027-03-26 10:00 +01:00"),
+        ("2027-03-26T10:00:00Z", "Friday 2027-03-26 10:00 +00:00"),
+        ("2027-03-26", "Friday 2027-03-26 00:00 +00:00"),
+        (1873180801, "Friday 2029-05-11 08:00 +00:00"),
+        (1873180801250, "Friday 2029-05-11 08:00 +00:00"),
+    ],
+)
+def test_adapters_write_the_same_line_as_the_server(fastpaca, created_at, expected):
+    chat = fastpaca.conversation("chat", "openai-chat", time_zone="Europe/Berlin")
+    chat.append(user("Hello") | {"created_at": created_at})
+    assert times.line_of(chat.window()["messages"][0]) == f"[Sent {expected}]"
+    assert chat.request()["messages"] == [user(f"[Sent {expected}]\nHello")]
+
+
+@pytest.mark.parametrize("zone", [None, "Asia/Kolkata"])
+def test_a_summary_is_asked_for_dates_only_if_it_reads_times(fastpaca, zone):
+    def summarise(prompt):
+        prompts.append(prompt)
+        return "Trains."
+
+    prompts = []
+    chat = fastpaca.conversation("chat", "openai-chat", summarise, token_budget=1_000, time_zone=zone)
+    chat.append([user("Can I travel? " * 20), assistant("Yes.")] * 12)
+    chat.summarise()
+    assert ('"tomorrow"' in prompts[0]) == (zone is not None)
