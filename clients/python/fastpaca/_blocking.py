@@ -66,12 +66,15 @@ class Reply:
 
     @property
     def waiting(self) -> int:
-        """How many messages were queued at the last write or heartbeat."""
+        """How many messages are queued behind this reply. The number is refreshed about once a second."""
         return self._inner.waiting
 
 
 class Conversation(Generic[Request]):
-    """Create one with `Fastpaca.conversation`. It holds no messages, so it is cheap to create for each request."""
+    """A handle for one conversation, which `Fastpaca.conversation` returns.
+
+    It holds no messages, so you can create one for each request that your application serves.
+    """
 
     def __init__(self, inner: AsyncConversation[Request]) -> None:
         self._inner = inner
@@ -114,9 +117,15 @@ class Conversation(Generic[Request]):
     erase = blocking(AsyncConversation.erase)
 
     def request(self, /, instructions: str | Sequence[Any] | None = None, **options: Unpack[RequestOptions]) -> Request:
-        """The keyword arguments for the next model call. Pass your system prompt as `instructions`.
+        """Returns the keyword arguments for your SDK's next model call: the system prompt, and the messages that fit.
 
-        `tools`, `tool_choice` and `output_schema` are only counted, so pass them to the model too.
+        Args:
+            instructions: Your system prompt, as a string or the provider's blocks. It is not stored. Defaults to the
+                leading system messages of this handle's last `sync`.
+
+        Raises:
+            Refused: With the code `over_budget` if the newest or pinned messages do not fit, `awaiting_results` if a
+                tool call has no result yet, or `nothing_to_answer` if the model has nothing to reply to.
         """
         return finish(self._inner.request(instructions, **options))
 
@@ -127,20 +136,41 @@ class Conversation(Generic[Request]):
         instructions: str | Sequence[Any] | None = None,
         **options: Unpack[RequestOptions],
     ) -> T:
-        """Passes the next `request` to `call`, appends the model's response that it returns, and returns that.
+        """Calls your model with the next request, appends its response, and returns that response.
 
-        If the provider rejects the request, `call` gets shorter or plainer ones. So it must do nothing but call the
-        model. If none succeeds, the provider's first error is raised.
+        If the provider rejects the request, `call` runs again with shorter or simpler requests. If none succeeds, the
+        provider's first error is raised.
+
+        Args:
+            call: Receives the result of `request`, and returns the SDK's whole response. Since it may be repeated, it
+                must only call the model once, and run no tools.
+            instructions: Your system prompt, as a string or the provider's blocks. It is not stored. Defaults to the
+                leading system messages of this handle's last `sync`.
+
+        Raises:
+            Refused: With the codes of `request` and `append`.
+            TypeError: If `call` returns a stream. Use `reply` for streams.
+
+        Example:
+            response = chat.complete(
+                lambda request: openai.chat.completions.create(model=MODEL, **request),
+                instructions="Be brief.",
+            )
         """
         return finish(self._inner.complete(call, instructions, **options))
 
     def fork(self, id: Id, at_seq: int | None = None) -> Conversation[Request]:
-        """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
+        """Copies this conversation, with its settings and metadata, and returns a handle for the independent copy.
+
+        Args:
+            id: The ID of the new conversation.
+            at_seq: The seq of the last event to copy. By default, all events are copied.
+        """
         return Conversation(finish(self._inner.fork(id, at_seq)))
 
 
 class Fastpaca(Client):
-    """A client that threads can share. Failed requests are retried where that can help, and then raise `Refused`."""
+    """A blocking, thread-safe client. It retries transient failures, and then raises `Refused` or `Unreachable`."""
 
     _runtime = Threads
 
@@ -188,12 +218,17 @@ class Fastpaca(Client):
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
     ) -> Conversation[Any]:
-        """A handle for one conversation. Sends nothing: the first append creates it, with the given settings.
+        """Returns a handle for one conversation, without sending a request.
 
-        With `context_tokens`, the whole request fits that size, and the policy defaults to `auto`.
-        With `owned_by`, a new conversation gets this metadata, and one that lacks it raises `not_owner`.
-        `others` is the metadata of the chats that `recall_others` searches. It implies `owned_by`.
-        `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
+        The first `append`, `sync` or `update` creates the conversation with the given settings and metadata. An
+        existing conversation keeps its own until you `update` them.
+
+        Args:
+            id: The conversation's ID, which you choose: a string, a number or a UUID.
+            format: The provider API whose messages you append and whose requests you read. By default, the server
+                detects the format of each message, and each `request` must name one.
+            summarise: A function that passes a prompt to your model and returns the text. It runs in the background to
+                summarise old turns when the window fills up. By default, no summaries are written.
         """
         return Conversation(self._inner.conversation(id, format, summarise, **options))
 

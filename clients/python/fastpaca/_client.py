@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class AsyncFastpaca(Endpoints):
-    """A client for asyncio. Failed requests are retried where that can help, and then raise `Refused`."""
+    """A client for asyncio. It retries transient failures, and then raises `Refused` or `Unreachable`."""
 
     @overload
     def conversation(
@@ -55,12 +55,17 @@ class AsyncFastpaca(Endpoints):
         summarise: Summarise | None = None,
         **options: Unpack[ConversationOptions],
     ) -> AsyncConversation[Any]:
-        """A handle for one conversation. Sends nothing: the first append creates it, with the given settings.
+        """Returns a handle for one conversation, without sending a request.
 
-        With `context_tokens`, the whole request fits that size, and the policy defaults to `auto`.
-        With `owned_by`, a new conversation gets this metadata, and one that lacks it raises `not_owner`.
-        `others` is the metadata of the chats that `recall_others` searches. It implies `owned_by`.
-        `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
+        The first `append`, `sync` or `update` creates the conversation with the given settings and metadata. An
+        existing conversation keeps its own until you `update` them.
+
+        Args:
+            id: The conversation's ID, which you choose: a string, a number or a UUID.
+            format: The provider API whose messages you append and whose requests you read. By default, the server
+                detects the format of each message, and each `request` must name one.
+            summarise: A function that passes a prompt to your model and returns the text. It runs in the background to
+                summarise old turns when the window fills up. By default, no summaries are written.
         """
         return AsyncConversation(self, id, format, summarise, options)
 

@@ -81,12 +81,12 @@ else:
 
 T = TypeVar("T")
 
-# Bounds the memory that remembers which conversations have the settings that the code gives.
+# How many conversations a client remembers as having had their settings compared.
 CHECKED_MAX = 10_000
 STOP_POLL_SECONDS = 0.1
 
-# Passes a prompt to a model, and returns its text.
 Summarise = Callable[[str], str | Awaitable[str]]
+"""A function that passes a prompt to your model, and returns the text of its reply."""
 
 PROMPT = """\
 Summarise the conversation below for an assistant that will continue it without seeing the original. Keep the user's \
@@ -102,7 +102,10 @@ DATES = ' Replace relative times such as "tomorrow" with dates, using the [Sent 
 
 
 class AsyncConversation(Generic[Request]):
-    """Create one with `AsyncFastpaca.conversation`. It holds no messages, so it is cheap to create for each request."""
+    """A handle for one conversation, which `AsyncFastpaca.conversation` returns.
+
+    It holds no messages, so you can create one for each request that your application serves.
+    """
 
     def __init__(
         self,
@@ -136,26 +139,35 @@ class AsyncConversation(Generic[Request]):
         self._call = self._limits
         self._count_for(None)
         self._own_requests = Requests()
-        # Of the last `sync`.
+        # The base and the leading system messages of the last `sync`.
         self._base: Base | None = None
         self._instructions: Instructions = ""
 
     @property
     def _requests(self) -> Requests:
-        """The code that produces a reply has its own, whichever handle it uses."""
+        """The record of requests for the running code. Inside a reply, all handles share the reply's record."""
         reply = _reply.current.get()
         is_inside = reply is not None and reply._chat.id == self.id and not reply._has_ended
         return (reply and is_inside and reply._requests) or self._own_requests
 
     def _count_for(self, model: str | None) -> None:
-        """Has new messages counted for this model, unless the handle was given one."""
+        """Selects the token estimator for new messages. The handle's own `model` takes precedence."""
         self._estimator = budget.estimator_for(self._limits.get("model") or model)
 
     async def append(self, *messages: Any, **options: Unpack[AppendOptions]) -> Appended:
-        """Appends dictionaries or SDK objects, atomically and exactly once. Creates the conversation if necessary.
+        """Appends messages, atomically and exactly once, and creates the conversation if necessary.
 
-        `pin=True` keeps the messages in every window. `usage` is the provider's usage object for the model call that
-        produced them. Other `options` are the request's fields, such as `idempotency_key` or `rewind_to`.
+        Args:
+            messages: Dictionaries or your SDK's objects, as separate arguments or as one list.
+
+        Raises:
+            Refused: With the code `replying` for a user message while a reply is streaming, `conflict` if `if_version`
+                is outdated, `event_id_taken` if a stored message has the same ID but other content, or `erased` within
+                ten minutes of the conversation's erasure.
+            Unreachable: If no node responded. The messages may be stored, so retry with the same `idempotency_key`.
+
+        Example:
+            chat.append({"role": "user", "content": "Is A-19 in stock?"})
         """
         events = messages[0] if len(messages) == 1 else list(messages)
         events = annotated(events, options.pop("pin", False), options.pop("usage", None))
@@ -175,11 +187,23 @@ class AsyncConversation(Generic[Request]):
     async def sync(
         self, messages: Sequence[Any], /, base: Base | None = None, **options: Unpack[SyncOptions]
     ) -> Synced:
-        """Makes the transcript end with your list of messages. Its leading system messages go to `request`.
+        """Compares your own list of messages with the stored transcript, and appends the new ones.
 
-        Raises `moved_on` if the list has dropped or changed a stored message, unless you pass `rewind=True`. If you
-        keep the list between requests, keep the result's `base` with it: then only new messages are sent, and what
-        was rewound or erased meanwhile does not return. This handle keeps it while the list only grows.
+        Args:
+            messages: The whole chat. Leading system messages are not stored, but become the default `instructions` of
+                this handle's `request` and `complete`.
+            base: The `base` that the previous sync of this list returned. With it, only new messages are sent, and
+                messages that were rewound or erased meanwhile are not stored again. By default, the handle uses the
+                base of its own last sync if the list has only grown.
+
+        Raises:
+            Refused: With the code `moved_on` if the list has dropped or changed a stored message, unless you pass
+                `rewind=True`. It also has the codes of `append`.
+            ValueError: If neither the handle nor the call names a format.
+
+        Example:
+            messages.append({"role": "user", "content": "And B-7?"})
+            base = chat.sync(messages, base)["base"]
         """
         history = History.of(messages)
         is_plain = base is None and not options.get("rewind") and options.get("base_version") is None
@@ -219,16 +243,16 @@ class AsyncConversation(Generic[Request]):
         await self._check_settings(response)
         skipped = [len(history.instructions) + positions[at] for at in response["skipped"]]
         removed = [positions[at] for at in response["skipped"]]
-        # Each message adds one version, so a surplus may be a rewind or an erasure.
+        # Each message adds one version. If the version has grown by more, somebody may have rewound or erased messages.
         before = response["version"] - len(positions) - response["unseen"]
         if base and options.get("partial") and before != base["version"]:
             removed += await self._removed_since(history, base, options["format"])
         return {**response, "skipped": skipped, "base": history.base_after(base, removed, response)}
 
     async def _removed_since(self, history: History, base: Base, format: Format | None) -> list[int]:
-        """The positions of messages that were in step at `base` and are gone. A later edit must not send them."""
+        """Returns the positions of messages that were rewound or erased since `base`. A later sync must omit them."""
         if positions := history.in_step(base):
-            # The condition keeps this comparison from writing.
+            # This sync only compares: `if_version=0` makes the server reject any change.
             options: SyncOptions = {"base_version": base["version"], "base_count": len(positions), "if_version": 0}
             with suppress(Refused):
                 messages = [history.messages[at] for at in positions]
@@ -256,7 +280,7 @@ class AsyncConversation(Generic[Request]):
                 self._http.warn_once(names, f"{self.id!r} exists with another {names} than was given. {advice}")
 
     async def note(self, /, name: str, data: Any, **options: Unpack[AppendOptions]) -> Appended:
-        """Appends data that no model sees, such as a handover, as a part of type `data-NAME`."""
+        """Appends data that no model sees, such as a handover to a colleague. It is stored as a part `data-NAME`."""
         event = {"role": "assistant", "parts": [{"type": f"data-{name}", "data": data}]}
         options["format"] = None
         return await self.append(event, **options)
@@ -264,9 +288,15 @@ class AsyncConversation(Generic[Request]):
     async def request(
         self, /, instructions: str | Sequence[Any] | None = None, **options: Unpack[RequestOptions]
     ) -> Request:
-        """The keyword arguments for the next model call. Pass your system prompt as `instructions`.
+        """Returns the keyword arguments for your SDK's next model call: the system prompt, and the messages that fit.
 
-        `tools`, `tool_choice` and `output_schema` are only counted, so pass them to the model too.
+        Args:
+            instructions: Your system prompt, as a string or the provider's blocks. It is not stored. Defaults to the
+                leading system messages of this handle's last `sync`.
+
+        Raises:
+            Refused: With the code `over_budget` if the newest or pinned messages do not fit, `awaiting_results` if a
+                tool call has no result yet, or `nothing_to_answer` if the model has nothing to reply to.
         """
         requests = self._requests
         request, window = await self._request(instructions, options, requests.retry)
@@ -299,10 +329,26 @@ class AsyncConversation(Generic[Request]):
         instructions: str | Sequence[Any] | None = None,
         **options: Unpack[RequestOptions],
     ) -> Any:
-        """Passes the next `request` to `call`, appends the model's response that it returns, and returns that.
+        """Calls your model with the next request, appends its response, and returns that response.
 
-        If the provider rejects the request, `call` gets shorter or plainer ones. So it must do nothing but call the
-        model once, and run no tools. If none succeeds, the provider's first error is raised.
+        If the provider rejects the request, `call` runs again with shorter or simpler requests. If none succeeds, the
+        provider's first error is raised.
+
+        Args:
+            call: Receives the result of `request`, and returns the SDK's whole response. Since it may be repeated, it
+                must only call the model once, and run no tools.
+            instructions: Your system prompt, as a string or the provider's blocks. It is not stored. Defaults to the
+                leading system messages of this handle's last `sync`.
+
+        Raises:
+            Refused: With the codes of `request` and `append`.
+            TypeError: If `call` returns a stream. Use `reply` for streams.
+
+        Example:
+            response = chat.complete(
+                lambda request: openai.chat.completions.create(model=MODEL, **request),
+                instructions="Be brief.",
+            )
         """
         format = self._format_of(options)
         recovery = Recovery(self)
@@ -345,19 +391,20 @@ class AsyncConversation(Generic[Request]):
     async def _request(
         self, instructions: str | Sequence[Any] | None, options: RequestOptions, retry: Json
     ) -> tuple[Request, Json]:
-        """Also returns the window."""
+        """Returns the arguments for the SDK, and the window that they were made from. `retry` extends the query."""
         format = self._format_of(options)
         if not instructions:
             # The blocks of a sync have the handle's format.
             instructions = self._instructions if format == self.format else text_of(self._instructions)
         given = instructions if isinstance(instructions, str) else as_blocks(instructions, format)
         call, query = budget.split(options)
-        # Instructions alone describe no call: `token_budget` then covers only the messages.
+        # Without the model's limits or tools, the instructions are not counted: `token_budget` covers only messages.
         is_described = bool(self._limits or call)
         if given:
             if is_described:
                 call["instructions"] = given
-            # Reasoning is bound to the text, and to whether that is a block of its own or joined with the summaries.
+            # Claude rejects old reasoning if the system prompt has changed. So `preamble_id` covers the instructions,
+            # and whether they are a block of their own or are joined with the summaries.
             is_block = not isinstance(given, str) or bool(query.get("cache_ttl") or self._cache_ttl)
             preamble = ["" if is_described else text_of(given), is_block, query.get("preamble_id")]
             if any(preamble):
@@ -377,7 +424,10 @@ class AsyncConversation(Generic[Request]):
         return cast(Request, sdk_arguments(window["request"], format)), window
 
     async def window(self, /, **options: Unpack[WindowOptions]) -> Json:
-        """The stored messages that fit the budget. Starts a summary in the background if one is due."""
+        """Returns the stored messages that fit the token budget, with their counts. To call a model, use `request`.
+
+        If a summary is due and the handle has `summarise`, this starts that summary in the background.
+        """
         return (await self._window(*budget.split(options))).body
 
     async def _window(self, call: ModelCall, query: Json, *, may_summarise: bool = True) -> Received:
@@ -414,27 +464,42 @@ class AsyncConversation(Generic[Request]):
 
         # A cancelled reader must not cancel the future.
         job.set_running_or_notify_cancel()
-        # In the caller's context, a framework would take the summary for output of the current run.
+        # Use an empty context, or a framework would treat the summary as output of the current run.
         contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background(call), on_end=end)
         if client._waits_for_summaries.is_set():
             await self._http.runtime.wait(job)
 
     async def report_overflow(self, error: object = None) -> bool:
-        """Passes on the provider's error for this handle's last request, as an exception, a text or JSON.
+        """Reports that the provider has rejected this handle's last request, so that the next one can be shorter.
 
-        Returns true if it says that the request was too long. Then call the model again, with a new `request()`.
-        If you know that it was too long, in words that the server does not know, pass no error.
+        Returns `True` if the request was too long. Then call the model again with a new `request()`. `complete` and
+        `reply` do all of this for you.
+
+        Args:
+            error: The provider's error, as an exception, a string or JSON. Omit it if you know that the request was too
+                long, but the server does not recognise the error's wording.
         """
         requests = self._requests
         requests.close()
         return await report_overflow(self, requests.newest, error)
 
     def recall_tool(self, format: Format | None = None) -> Any:
-        """The definition of the tool `recall_conversation`, for your list of tools. `recall` runs its calls."""
+        """Returns the definition of the tool `recall_conversation`, with which the model looks up omitted messages.
+
+        Add it to your list of tools, and run its calls with `recall`.
+
+        Args:
+            format: The provider format of the definition. Defaults to the handle's format.
+        """
         return this_chat.definition(format or self.format, this_chat.TOOL)
 
     async def recall(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
-        """The result of a call of the recall tool, given its arguments as an object or as JSON."""
+        """Runs a call of the tool `recall_conversation`, and returns the text to append as its result.
+
+        Args:
+            arguments: The model's arguments, as a dictionary or a JSON string.
+            max_tokens: The maximum size of the result, from 200 to 100,000 tokens. Defaults to 2,000.
+        """
         try:
             query = this_chat.query_of(arguments)
         except ValueError as error:
@@ -442,19 +507,41 @@ class AsyncConversation(Generic[Request]):
         return str((await self._http.json("GET", path(self.id, "recall"), **query, max_tokens=max_tokens))["text"])
 
     def recall_others_tool(self, format: Format | None = None) -> Any:
-        """The definition of the tool `recall_other_chats`, for your list of tools. `recall_others` runs its calls."""
+        """Returns the definition of the tool `recall_other_chats`, which searches the user's other chats.
+
+        Add it to your list of tools, and run its calls with `recall_others`. The handle needs the option `others`.
+
+        Args:
+            format: The provider format of the definition. Defaults to the handle's format.
+        """
         return this_chat.definition(format or self.format, other_chats.TOOL)
 
     async def recall_others(self, arguments: Mapping[str, Any] | str | None, *, max_tokens: int | None = None) -> str:
-        """The result of a call of that tool. Append it unchanged: it is a reference, which each `request` expands."""
+        """Runs a call of the tool `recall_other_chats`, and returns the text to append, unchanged, as its result.
+
+        That text is only a reference to the hits. Each `request` replaces it with their excerpts, so this conversation
+        stores no copy of another chat.
+
+        Args:
+            arguments: The model's arguments, as a dictionary or a JSON string.
+            max_tokens: The maximum size of the excerpts, from 200 to 20,000 tokens. Defaults to 2,000.
+        """
         return await excerpts.search(self._others, arguments, max_tokens)
 
     async def sources(self, result: str) -> list[Json]:
-        """The `conversation` and `seq` of each excerpt of such a result that is still available. Do not store them."""
+        """Returns the `conversation` and `seq` of each message that a result of `recall_others` refers to.
+
+        Messages that are no longer available are left out. Do not store the list, since no erasure would reach it.
+        """
         return await excerpts.sources(self._others, result)
 
     async def messages(self, *, media: Media | None = None) -> list[Json]:
-        """The whole transcript in the conversation's format, without notes and rewound or redacted messages."""
+        """Returns the whole transcript in the handle's format, without notes and rewound or redacted messages.
+
+        Args:
+            media: `"link"` replaces files with links, which `download` and `file_url` accept. By default, messages
+                contain the files' data.
+        """
         return await self._messages(1, None, media)
 
     async def _messages(self, from_seq: int, to_seq: int | None, media: Media | None = None) -> list[Json]:
@@ -462,7 +549,7 @@ class AsyncConversation(Generic[Request]):
         events = [event async for event in read if not is_note(event.get("message", event))]
         if self.format is None or not any("format" in event for event in events):
             return [event.get("message", event) if self.format else event for event in events]
-        # Some were appended in another format. A translation has its files inline.
+        # The server translates messages of other formats. A translation always has its files inline.
         query = {"format": self.format, "from_seq": from_seq, "to_seq": events[-1]["seq"]}
         request = (await self._http.json("GET", path(self.id, "transcript"), **query))["request"]
         return messages_of(request)
@@ -470,7 +557,12 @@ class AsyncConversation(Generic[Request]):
     async def events(
         self, /, from_seq: int = 1, to_seq: int | None = None, **query: Unpack[EventsQuery]
     ) -> AsyncGenerator[Json, None]:
-        """The log, with everything that was ever appended. It is empty before the first append."""
+        """Yields the events of the log, including notes and rewound messages. A missing conversation yields nothing.
+
+        Args:
+            from_seq: The seq of the first event to read. `-N` reads the last N events.
+            to_seq: The seq of the last event to read. Defaults to the end of the log.
+        """
         is_empty = True
         try:
             async for event in self._client.events(self.id, from_seq, to_seq, **query):
@@ -481,13 +573,22 @@ class AsyncConversation(Generic[Request]):
                 raise
 
     async def search(self, /, q: str, **query: Unpack[SearchQuery]) -> FoundEvents:
-        """The newest `limit` messages, or 20, that have every term of `q`. Each has a `hit`."""
+        """Returns the newest messages that contain every term of `q`. Each has a `hit` that shows the match."""
         return cast(FoundEvents, await full_page(self._http, path(self.id, "events"), "events", {**query, "q": q}))
 
     async def follow(
         self, /, cursor: int | None = None, *, pings: bool = True, **query: Unpack[FollowQuery]
     ) -> AsyncGenerator[Json, None]:
-        """The frames after the version `cursor`, or from now. Pass `replies=True` to include streaming replies."""
+        """Yields a frame for each change to the conversation, such as a new message, until it is deleted or erased.
+
+        After a lost connection, it reconnects without missing a frame.
+
+        Args:
+            cursor: The `version` of the last frame that you have processed. `0` replays everything. By default, only
+                future changes are yielded.
+            pings: Whether an idle or broken stream yields `ping` frames. They let a route that relays the stream notice
+                that its browser has gone.
+        """
         async with aclosing(self._client.follow(self.id, cursor, pings=pings, **query)) as frames:
             async for frame in frames:
                 yield frame
@@ -501,11 +602,28 @@ class AsyncConversation(Generic[Request]):
         format: Format | Literal["text", "json"] | None = None,
         **options: Unpack[ReplyOptions],
     ) -> AsyncReply:
-        """Begins a reply, and writes a provider's stream to it in the background. The server appends the message.
+        """Stores a model's stream in the background, so that any process can follow or stop it.
 
-        `stream` may be a function that opens the stream. It is called once the reply has begun, so no user message
-        can slip in after it has read the window, and again if the provider rejects that request, as `complete`
-        does. `options` are fields such as `metadata` or `if_replying`.
+        Returns once the reply has begun. When the stream ends, the server appends the assembled message. An error of
+        the provider is raised when you iterate over the reply or `wait` for it.
+
+        Args:
+            stream: The provider's stream, or preferably a function that reads `request()` and opens the stream. The
+                function runs after the reply has begun, so its request misses no user message. It runs again if the
+                provider rejects the request, as in `complete`.
+            id: The reply's ID, by which you can stop it or take it over. Defaults to a random ID.
+            format: The format of the stream's chunks: a provider's, `"text"` for strings, or `"json"` for chunks that
+                are relayed but become no message. Defaults to the handle's format, or else to `"text"`.
+
+        Raises:
+            Refused: With the code `replying` if another reply is open, `exists` if a reply with this `id` has already
+                begun, or `conflict` if `if_version` is outdated.
+
+        Example:
+            create = openai.chat.completions.create
+            reply = chat.reply(lambda: create(model=MODEL, stream=True, **chat.request()))
+            for chunk in reply:
+                print(chunk)
         """
         options.setdefault("estimator", self._estimator)
         reply = AsyncReply(self, id or str(uuid.uuid4()), format or self.format or "text", options)
@@ -515,9 +633,12 @@ class AsyncConversation(Generic[Request]):
         return reply
 
     async def stop(self, reply: str | None = None, *, wait_seconds: float = 0) -> list[Outcome]:
-        """Stops one reply, or all open ones, whichever process writes them. Returns their outcomes.
+        """Stops streaming replies, whichever process writes them, and returns their outcomes. Their text is kept.
 
-        If no reply is open, waits `wait_seconds` for one to begin. A browser's stop can overtake its own request.
+        Args:
+            reply: The ID of the reply to stop. By default, all open replies are stopped.
+            wait_seconds: If no reply is open, how long to wait for one to begin. A browser's request to stop can arrive
+                before the request that begins the reply.
         """
         replies = [{"id": reply}] if reply else await self._open_replies(wait_seconds)
         stops = [path(self.id, "replies", each["id"], "stop") for each in replies]
@@ -538,18 +659,26 @@ class AsyncConversation(Generic[Request]):
             await self._http.runtime.sleep(STOP_POLL_SECONDS)
 
     async def queued(self) -> list[Json]:
-        """The messages that wait after an append with `if_replying="queue"`, in the form of events, oldest first."""
+        """Returns the messages that were appended with `if_replying="queue"` and are still waiting, oldest first."""
         return cast(list[Json], (await self._http.json("GET", path(self.id, "queue"), format=self.format))["messages"])
 
     async def withdraw(self, queued: int) -> None:
-        """Removes the queued messages with this number. Raises `joined` if they are in the transcript already."""
+        """Removes messages from the queue, given the number `queued` that their append returned.
+
+        Raises:
+            Refused: With the code `joined` if the messages are already in the transcript.
+        """
         await self._http.json("DELETE", path(self.id, "queue", queued))
 
     async def take_queued(self, *, interrupt: bool = False) -> list[int]:
-        """Lets the queued messages join the transcript now, and returns the seqs that await a reply.
+        """Moves the queued messages into the transcript now, and returns the seqs of those that need a reply.
 
-        The code that produces a reply calls it between two rounds, once it has appended them: the reply's output so
-        far is discarded. `interrupt=True` gives up the tool calls that await a result.
+        Call it between two model calls of a reply, so that the user can steer a running agent. First append the
+        finished tool calls and results, because the reply's streamed output so far is discarded.
+
+        Args:
+            interrupt: Abandons tool calls that have no result yet, as after a crash. By default, such a call raises
+                `Refused` with the code `awaiting_results`.
         """
         seqs: list[int] = []
 
@@ -564,9 +693,10 @@ class AsyncConversation(Generic[Request]):
         return seqs
 
     async def summarise(self, /, **call: Unpack[ModelCall]) -> int:
-        """Writes the summaries that are due, and returns their number. Call it if background work is impossible.
+        """Writes the summaries that are due, and returns their number. Call it where background work is impossible.
 
-        They are planned for the model call that you describe, or else for that of this handle's last window.
+        The options describe the model call that the summarised conversation must fit. They default to those of this
+        handle's last request or window.
         """
         return await self._write_summaries(self._limits | call if call else self._call)
 
@@ -578,7 +708,7 @@ class AsyncConversation(Generic[Request]):
         done = None
         query: Json = {}
         if call:
-            # These decide what takes room, so the plan needs them as the window does.
+            # The model's rules decide which reasoning takes room, so the plan must use the same ones as the window.
             call = cast(ModelCall, present(family=self._family, old_reasoning=self._old_reasoning) | call)
         while plan := (await self._client._read_for_call(self.id, "compaction", call, query)).body:
             if (plan["from_seq"], plan["to_seq"]) == done:
@@ -611,39 +741,58 @@ class AsyncConversation(Generic[Request]):
                 log.exception("Could not summarise %r. The next window tries again.", self.id)
 
     async def rewind(self, /, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
-        """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
+        """Takes every event after `to_seq` out of the transcript, or the newest N for `-N`. They stay in the log."""
         options.setdefault("format", self.format)
         self._requests.close()
         return await self._client.rewind(self.id, to_seq, **options)
 
     async def switch(self, /, to_seq: int, **options: Unpack[SwitchOptions]) -> Json:
-        """Makes the branch through this event the transcript. `events(versions=True)` lists the alternatives."""
-        # Otherwise a list of the old branch would be continued on the new one.
+        """Switches the transcript to the branch that contains the event `to_seq`, such as an earlier reply.
+
+        `events(versions=True)` lists the alternatives of each message.
+        """
+        # Forget the last sync, or the next one would continue a list of the old branch on the new branch.
         self._base = None
         self._requests.close()
         return await self._http.json("POST", path(self.id, "switch"), present(to_seq=to_seq, **options))
 
     async def edit(self, /, event: int | str, message: Any, **options: Unpack[EditOptions]) -> Json:
-        """Replaces one message, given its seq or its ID. The later ones stay, under new seqs."""
+        """Replaces one message, given its seq or its ID. The messages after it are kept, but receive new seqs."""
         self._base = None
         self._requests.close()
         defaults = present(format=self.format, estimator=self._estimator, idempotency_key=str(uuid.uuid4()))
         return await self._event_request("PUT", event, body=defaults | present(event=message, **options))
 
     async def remove(self, /, event: int | str, *, if_version: int | None = None) -> Json:
-        """Takes one message out of the transcript, given its seq or its ID. A call and its results go together."""
+        """Takes one message out of the transcript. A tool call and its results are removed together.
+
+        The message stays in the log. To delete its content, use `redact`.
+
+        Args:
+            event: The message's seq or ID.
+            if_version: Removes the message only if the conversation is still at this version. By default, the version
+                is not checked.
+        """
         seq = event if isinstance(event, int) else (await self._event_request("GET", event))["seq"]
         self._base = None
         body = present(from_seq=seq, to_seq=seq, replacement=[], whole_rounds=True, if_version=if_version)
         return await self._http.json("POST", path(self.id, "compact"), body)
 
     async def continue_shared(self, /, source: Id, **claims: Unpack[SharedOptions]) -> Json:
-        """Creates this conversation from the messages of `source` that a share token with these claims shows."""
+        """Creates this conversation as a guest's copy of the shared conversation `source`.
+
+        Pass the options of the share token, so that the copy contains exactly the messages that the guest could read.
+        """
         fork_of = {"id": conversation_id(source), **claims}
         return await self._http.json("PUT", path(self.id), {**self._settings, "fork_of": fork_of})
 
     async def fork(self, id: Id, at_seq: int | None = None) -> AsyncConversation[Request]:
-        """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
+        """Copies this conversation, with its settings and metadata, and returns a handle for the independent copy.
+
+        Args:
+            id: The ID of the new conversation.
+            at_seq: The seq of the last event to copy. By default, all events are copied.
+        """
         fork = AsyncConversation[Request](self._root, id, self.format, self._summarise, self._options)
         if self._owned:
             await self._owned.check()
@@ -652,11 +801,11 @@ class AsyncConversation(Generic[Request]):
         return fork
 
     async def get(self) -> Json:
-        """The conversation's settings, metadata and state."""
+        """Returns the conversation's settings, metadata and state, such as its `version`, without its messages."""
         return await self._client.get(self.id)
 
     async def fingerprint(self) -> SharedVersion:
-        """The arguments of `token` that share the conversation as it is now. Store them with the link."""
+        """Identifies the conversation as it is now, for a share link. Store the result, and pass it to `token`."""
         claims = await self._http.json("GET", path(self.id, "fingerprint"))
         return {"at_version": claims["at_version"], "fingerprint": claims["fingerprint"]}
 
@@ -693,14 +842,16 @@ class AsyncConversation(Generic[Request]):
         return await self._event_request("PATCH", event, "metadata", body={"metadata": keys})
 
     async def redact(self, event: int | str) -> Json:
-        """Redacts one message, given its seq or its ID."""
+        """Permanently deletes the content of one message, given its seq or its ID, and leaves a placeholder."""
         self._client._cache.forget(self.id)
         return await self._event_request("DELETE", event)
 
     async def sent(self, reply: int | str, *, step: Literal["first", "last"] | None = None) -> Json:
-        """Which messages a reply's model was sent, and why not the others. Name the reply by its seq or its ID.
+        """Reports which messages the model received when it wrote a reply, and why the others were left out.
 
-        `step` chooses among the steps of an AI SDK reply. By default, it is the first.
+        Args:
+            reply: The seq or the ID of the reply's message.
+            step: For an AI SDK reply with several model calls: which call to report. Defaults to the first.
         """
         sent = await self._event_request("GET", reply, "sent", step=step)
         while (cursor := sent.pop("next_cursor")) is not None:
@@ -713,7 +864,7 @@ class AsyncConversation(Generic[Request]):
     async def _event_request(
         self, method: str, event: int | str, *rest: str, body: Json | None = None, **query: Any
     ) -> Json:
-        """In a path, the server takes digits for a seq, so such an ID goes into the query."""
+        """Sends a request about one event. An ID that a path would misread, such as `"42"`, goes into the query."""
         if isinstance(event, str) and (event.isdigit() or event in ("by-id", ".", "..")):
             return await self._http.json(method, path(self.id, "events", "by-id", *rest), body, id=event, **query)
         return await self._http.json(method, path(self.id, "events", event, *rest), body, **query)
@@ -723,11 +874,11 @@ class AsyncConversation(Generic[Request]):
         await self._client.delete(self.id)
 
     async def erase(self) -> Json:
-        """Erases the conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
+        """Permanently deletes the conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
         return await self._client.erase(self.id)
 
     def token(self, user: str, **claims: Unpack[TokenOptions]) -> str:
-        """Signs a token that lets a browser read this conversation. See `Fastpaca.token` for `claims`."""
+        """Signs a token that lets the browser of `user` read this conversation. The client needs a `key_name`."""
         if self._owned and not self._owned.is_checked:
             if not isinstance(self._http.runtime, Threads):
                 raise RuntimeError("token() cannot wait for the check of `owned_by`: first await the handle's get()")
@@ -743,7 +894,10 @@ def summary_prompt(plan: Json) -> str:
 
 
 def differences(given: Mapping[str, Any], actual: Json) -> str:
-    """The names of the settings that a conversation does not have as given. Its metadata may have changed since."""
+    """Names the given settings that the conversation does not have.
+
+    Only the keys of the metadata are compared, since values such as a title change over time.
+    """
     compared = [name for name in ("token_budget", "trigger_ratio", "policy", "expires_in_seconds") if name in given]
     given = {**given, "policy": budget.policy_of(given)}
     names = [name for name in compared if not includes(actual.get(name), given[name])]

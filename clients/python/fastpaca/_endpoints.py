@@ -53,7 +53,7 @@ OMITTED: Any = object()
 
 
 class Client:
-    """What `Fastpaca` and `AsyncFastpaca` do without waiting."""
+    """The state and the synchronous methods that `Fastpaca` and `AsyncFastpaca` share."""
 
     _http: Http
     _runtime: Callable[[bool], Runtime]
@@ -68,17 +68,21 @@ class Client:
         trust_env: bool = True,
         cache_bytes: int = CACHE_BYTES,
     ) -> None:
-        """`url` and `key` default to `FASTPACA_URL` and `FASTPACA_API_KEY`.
+        """Creates a client, which connects at its first request.
 
-        `url` may be several nodes, as a list or with commas. The client goes on to the next if one fails.
-        `timeout` is how many seconds each attempt of a request waits for the server.
-
-        To sign tokens, pass a named key's secret as `key` and its name as `key_name`. With `trust_env=False`, the
-        environment's proxies are ignored. `cache_bytes` bounds the memory in which adapters keep recent windows.
+        Args:
+            url: The server's URL, or those of several nodes, as a list or separated by commas. If a node fails, the
+                client tries the next. Defaults to `FASTPACA_URL`, or else to `http://localhost:4000`.
+            key: The API key. Defaults to `FASTPACA_API_KEY`.
+            timeout: How many seconds each attempt of a request waits for the server.
+            key_name: The name of `key` in the server's keys file. Only `token` needs it.
+            trust_env: Whether to use the proxies and certificates of the environment, such as `HTTPS_PROXY`.
+            cache_bytes: How much memory adapters may use for recent windows, so that they download only new messages.
+                Defaults to 128 MiB.
         """
         url = url or os.environ.get("FASTPACA_URL") or "http://localhost:4000"
         if key is None:
-            # The server reads the same variable, as a list.
+            # The server reads this variable too, and accepts several keys with commas.
             key = os.environ.get("FASTPACA_API_KEY", "").split(",")[0].strip()
         self.key = key or None
         self.key_name = key_name
@@ -94,10 +98,14 @@ class Client:
 
     @classmethod
     def embedded(cls: type[Self], path: str | os.PathLike[str] | None = None, **settings: object) -> Self:
-        """Starts a server on loopback, with its data in `path`, or in a folder that is removed at the end.
+        """Starts a local server as a child process, and returns a client for it.
 
-        `settings` are the server's, such as `indexed_metadata="user"`. The server stops with its last client or with
-        this process. Opening a path again connects to the server that is already running.
+        The server stops with its last client or with this process. If this process has the path open already, the
+        client connects to the running server. No other process can open the path meanwhile.
+
+        Args:
+            path: The folder for the data. Defaults to a temporary folder, which is removed when the server stops.
+            settings: The server's settings, in lower case and without `FASTPACA_`, such as `indexed_metadata="user"`.
         """
         server = _server.open(path, settings)
         client = cls(server.url, server.key, key_name=_server.KEY_NAME, trust_env=False)
@@ -106,7 +114,7 @@ class Client:
         return client
 
     def __getstate__(self) -> Json:
-        """Process pools and job queues pickle their arguments. A copy has its own connections."""
+        """Lets process pools and job queues pickle a client. The copy opens its own connections."""
         arguments: Json = {"key": self.key or "", "key_name": self.key_name, "trust_env": self._http.trust_env}
         arguments["cache_bytes"] = self._cache.bytes_max
         return {"url": self._http.urls, "timeout": self.timeout, "headers": self.headers, **arguments}
@@ -118,7 +126,7 @@ class Client:
 
     @property
     def url(self) -> str:
-        """The node in use."""
+        """The URL of the node that the client currently prefers."""
         return self._http.urls[0]
 
     @url.setter
@@ -127,6 +135,7 @@ class Client:
 
     @property
     def timeout(self) -> float:
+        """How many seconds each attempt of a request waits for the server."""
         return self._http.timeout
 
     @timeout.setter
@@ -135,7 +144,7 @@ class Client:
 
     @property
     def headers(self) -> dict[str, str]:
-        """Sent with every request."""
+        """The HTTP headers that are sent with every request. You can add your own."""
         return self._http.headers
 
     @headers.setter
@@ -156,10 +165,26 @@ class Client:
         at_version: int | None = OMITTED,
         fingerprint: str | None = OMITTED,
     ) -> str:
-        """Signs a token that lets a browser read one conversation, or all with a prefix. Sends nothing.
+        """Signs a token with which a browser can read conversations directly. This sends no request.
 
-        With `at_version`, it is a share token, which reads only the transcript as it stood at that version.
-        Without the `fingerprint` of that version, a restore or an import can make it show other messages.
+        Args:
+            user: The user who receives the token. The server applies its limits to each user.
+            conversation: The one conversation that the token may read. Pass either this or `prefix`.
+            prefix: Lets the token list and read all conversations whose ID begins with this string, which must end in
+                `/`.
+            see: What the token's holder may read. `"text"`, the default, is the text and files of the user and the
+                assistant. `"messages"` adds tool calls, results and reasoning. `"all"` adds system messages, summaries
+                and settings.
+            metadata: The keys of the conversation's metadata that the holder may read, such as `["title"]`. None by
+                default.
+            stop: Whether the holder may stop replies. Defaults to `False`.
+            seconds: How long the token is valid, at most 3,600 seconds. Defaults to 600.
+            follow_seconds: How many seconds from now the holder's open streams end, at most 3,600. Defaults to
+                `seconds`.
+            at_version: Makes a share token, which shows only the transcript as it was at this version. Take the value
+                from the handle's `fingerprint()`. By default, the token also shows later messages.
+            fingerprint: For a share token: the digest that the handle's `fingerprint()` returned with `at_version`.
+                Without it, a restore or an import can make the token show other messages.
         """
         if not (self.key and self.key_name):
             raise ValueError("tokens are signed with a named key: pass its secret as `key`, and its `key_name`")
@@ -188,11 +213,11 @@ class Client:
         return tokens.sign(claims, self.key_name, self.key)
 
     def file_url(self, link: str) -> str:
-        """The absolute URL of a link from `media="link"`. Any other URL, such as a `data:` URL, stays as it is."""
+        """Returns the absolute URL of a file's link from `media="link"`. Any other URL is returned unchanged."""
         return self.url + link if link.startswith("/v1/") else link
 
     def _twin(self, kind: type[Self], http: Http) -> Self:
-        """A client that shares all other state with this one."""
+        """Returns a client of the class `kind` that sends through `http`, and shares all other state with this one."""
         client = object.__new__(kind)
         vars(client).update(vars(self), _http=http)
         return client
@@ -206,9 +231,11 @@ class Endpoints(Client):
     async def conversations(
         self, /, *, q: str | None = None, max_results: int | None = None, **options: Unpack[ListQuery]
     ) -> AsyncGenerator[Json, None]:
-        """The conversations that match the filters, such as `metadata`. `order="updated"` starts with the newest.
+        """Yields every conversation that matches the filters. For one page with a cursor, use `conversation_page`.
 
-        `max_results` limits their number, and `limit` only that of one request.
+        Args:
+            q: Yields only conversations that contain all of these search terms. By default, nothing is searched.
+            max_results: Stops after this many conversations. By default, there is no limit.
         """
         query = list_query(options)
         left = sys.maxsize if max_results is None else max_results
@@ -255,23 +282,26 @@ class Endpoints(Client):
                 yield page
 
     async def search(self, /, q: str, **options: Unpack[ListQuery]) -> FoundConversations:
-        """The newest `limit` conversations, or 20, that match `q` and the filters. Each has a `hit`."""
+        """Returns one page of the conversations that match the search terms `q` and the filters, newest first.
+
+        Each conversation has a `hit` that shows the match.
+        """
         query = list_query(options) | {"q": q}
         return cast(FoundConversations, await full_page(self._http, "/v1/conversations", "conversations", query))
 
     async def put(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
-        """Creates a conversation, or changes its settings."""
+        """Creates a conversation, or changes its settings. `metadata` replaces all of its existing metadata."""
         return await self._http.json("PUT", path(conversation), dict(settings))
 
     async def create(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
-        """Creates a conversation unless it exists, and returns it either way. So only one user becomes its owner."""
+        """Creates a conversation and returns it. If it exists already, returns it unchanged, with its own metadata."""
         with ignoring("precondition_failed"):
             response = await self._http.exchange("PUT", path(conversation), dict(settings), {}, {"if-none-match": "*"})
             return response.body
         return await self.get(conversation)
 
     async def get(self, conversation: Id) -> Json:
-        """A conversation's settings, metadata and state."""
+        """Returns a conversation's settings, metadata and state, such as its `version`, without its messages."""
         return await self._http.json("GET", path(conversation))
 
     async def append(
@@ -283,10 +313,14 @@ class Endpoints(Client):
         if_version: int | None = None,
         **options: Unpack[BatchOptions],
     ) -> Appended:
-        """Appends a message, or a list of them, exactly once. `options` are the request's other fields.
+        """Appends messages, atomically and exactly once. Unlike a handle, it needs `create` for a new conversation.
 
-        If your job can run again after a crash, pass its ID as `idempotency_key`. `pin=True` keeps the messages in
-        every window. `usage` is the provider's usage object for the model call that produced them.
+        Args:
+            event: One message, or a list of messages.
+            idempotency_key: Identifies this write, so that repeating it changes nothing. If your job can run again
+                after a crash, pass the job's ID. Defaults to a random key, which covers the client's own retries.
+            if_version: Appends only if the conversation is still at this version, and otherwise raises `Refused` with
+                the code `conflict`. By default, the version is not checked.
         """
         event = annotated(event, options.pop("pin", False), options.pop("usage", None))
         body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), if_version=if_version, **options)
@@ -294,12 +328,15 @@ class Endpoints(Client):
         return cast(Appended, await self._write(conversation, "events", body))
 
     async def sync(self, /, conversation: Id, messages: Sequence[Any], **options: Unpack[SyncOptions]) -> SyncResponse:
-        """Makes the transcript end with these messages. A conversation's `sync` sends only what is new."""
+        """Compares a list of messages with the stored transcript, and appends the new ones.
+
+        This uploads the whole list. A handle's `sync` uploads only the new messages.
+        """
         body = {"idempotency_key": str(uuid.uuid4())} | present(messages=list(messages), **options)
         return cast(SyncResponse, await self._write(conversation, "sync", body))
 
     async def _write(self, conversation: Id, action: str, body: Json) -> Json:
-        """A write that may create the conversation. A new result waits out an outage, since its tool has run."""
+        """Sends a write. One with a tool's result is retried for longer, so that the tool need not run again."""
         new = [body.get("event"), *body.get("events", ()), *body.get("messages", ())[-1:]]
         with patient(IDLE_SECONDS + RESTART_SECONDS if any(map(has_result, new)) else 0):
             return await self._http.json("POST", path(conversation, action), body)
@@ -307,7 +344,12 @@ class Endpoints(Client):
     async def events(
         self, /, conversation: Id, from_seq: int = 1, to_seq: int | None = None, **options: Unpack[EventsQuery]
     ) -> AsyncGenerator[Json, None]:
-        """The log from one seq to another, read page by page."""
+        """Yields the events of a conversation's log, including notes and rewound messages.
+
+        Args:
+            from_seq: The seq of the first event to read. `-N` reads the last N events.
+            to_seq: The seq of the last event to read. Defaults to the end of the log.
+        """
         query: Json = {**options, "from_seq": None if from_seq == 1 else from_seq, "to_seq": to_seq}
         while True:
             page = await self._http.json("GET", path(conversation, "events"), **query)
@@ -320,13 +362,13 @@ class Endpoints(Client):
             query |= {"cursor": page["next_cursor"], start: None, "after": None}
 
     async def download(self, link: str) -> bytes:
-        """The file of a link from `media="link"`, or of its `file_url`."""
+        """Returns the content of a file, given its link from a read with `media="link"`, or its `file_url`."""
         return (await links.download(self._http, link))[0]
 
     async def window(self, /, conversation: Id, **options: Unpack[WindowOptions]) -> Json:
-        """The messages that fit the budget. With `format`, its `request` is the next request for that provider.
+        """Returns the messages that fit the token budget. With `format`, the result has them as a `request`.
 
-        Options that describe the model call, such as `context_tokens` and `tools`, make the whole call fit.
+        Pass `context_tokens`, `instructions` and `tools` to make the whole model call fit, not only its messages.
         """
         return (await self._read_for_call(conversation, "window", *budget.split(options))).body
 
@@ -343,10 +385,13 @@ class Endpoints(Client):
     async def compact(
         self, conversation: Id, summarise: Callable[[list[Json]], str | Awaitable[str]], keep: int = 20
     ) -> None:
-        """Replaces all but the newest `keep` events with a summary, if the window needs compaction.
+        """Replaces the older events in the window with a summary, if the window `needs_compaction`.
 
-        `summarise` receives the current summaries and the events after them. To let the server choose the range,
-        use `conversation(id, summarise=...)` instead.
+        New programs should use `conversation(id, summarise=...)`, which lets the server choose the range.
+
+        Args:
+            summarise: Receives the current summaries and the events after them, and returns the new summary.
+            keep: How many of the newest events are not summarised.
         """
         for attempt in range(1, ATTEMPTS_MAX + 1):
             window = await self.window(conversation)
@@ -372,7 +417,7 @@ class Endpoints(Client):
                     raise
 
     async def rewind(self, /, conversation: Id, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
-        """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
+        """Takes every event after `to_seq` out of the transcript, or the newest N for `-N`. They stay in the log."""
         body = {"to_seq": to_seq, "idempotency_key": str(uuid.uuid4())} | present(**options)
         return await self._http.json("POST", path(conversation, "rewind"), body)
 
@@ -381,18 +426,22 @@ class Endpoints(Client):
         await self._http.json("DELETE", path(conversation))
 
     async def erase(self, conversation: Id) -> Json:
-        """Erases a conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
+        """Permanently deletes a conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
         self._cache.forget(conversation_id(conversation))
         return await self._http.json("DELETE", path(conversation), erase=True)
 
     async def follow(
         self, /, conversation: Id, cursor: int | None = None, *, pings: bool = False, **query: Unpack[FollowQuery]
     ) -> AsyncGenerator[Json, None]:
-        """The frames after the version `cursor`, or from now, until the conversation is deleted or erased.
+        """Yields a frame for each change to a conversation, such as a new message, until it is deleted or erased.
 
-        Reconnects without losing a frame. With `pings`, an idle or broken stream yields `ping` frames, so that a
-        relay can notice that its own reader has gone. With the `history` of the frame that `cursor` is from, the
-        first frame after a restore is a `reset`.
+        After a lost connection, it reconnects without missing a frame.
+
+        Args:
+            cursor: The `version` of the last frame that you have processed. `0` replays everything. By default, only
+                future changes are yielded.
+            pings: Whether an idle or broken stream yields `ping` frames. They let a route that relays the stream notice
+                that its browser has gone.
         """
         failures = 0
         history = query.pop("history", None)
@@ -414,7 +463,7 @@ class Endpoints(Client):
                         is_waiting = False
                         cursor = frame["version"]
                         history = frame.get("history", history)
-                        # The server names its history in a ping of its own, unless it begins with a reset.
+                        # A ping with `history` only names the history at the start of a connection, so hide it.
                         is_wanted = frame["type"] != "ping" or (pings and "history" not in frame)
                         if is_wanted and is_news(frame, delivered):
                             yield frame | present(history=history)
@@ -439,7 +488,7 @@ class Endpoints(Client):
             await self._http.runtime.sleep(pause(failures))
 
     def _is_not_restored(self, history: str | None, error: Exception) -> bool:
-        """Whether a conversation is missing because its history was replaced. A restore may still bring it back."""
+        """Whether a conversation is missing from a cluster that is being restored, and so may still appear."""
         is_missing = isinstance(error, Refused) and error.code == "not_found"
         return is_missing and bool(history) and self._http.history not in (None, history)
 
@@ -451,7 +500,10 @@ class Endpoints(Client):
 
 
 def is_news(frame: Json, delivered: dict[str, int]) -> bool:
-    """Each connection sends a reply's chunks from the start. Removes those that `delivered` counts, and updates it."""
+    """Removes the chunks that were already yielded from a frame, and returns whether anything is left to yield.
+
+    Each new connection repeats a reply's chunks from the start. `delivered` counts the yielded chunks of each reply.
+    """
     if frame["type"] == "reset":
         delivered.clear()
     if frame["type"] == "replies":

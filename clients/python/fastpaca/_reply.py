@@ -55,9 +55,9 @@ class Parent(Handle, Protocol):
 @dataclass
 class Chunk:
     value: Any
-    # `None` if only the caller gets it.
+    # What the server stores, or `None` for a chunk that is only yielded to the caller.
     json: bytes | None
-    # False if only the server gets it.
+    # False for a chunk that is only sent to the server, such as a receipt.
     is_shown: bool = True
 
 
@@ -86,16 +86,19 @@ class AsyncReply:
         self._is_read = self._has_ended = False
         self._outcome: Json = {}
         self._error: BaseException | None = None
-        # What the stream's code has read, unless that code stores its messages itself, and the last receipt sent.
+        # The requests that the stream's function has read. `None` if that function stores its messages itself.
         self._requests: Requests | None = None
+        # The last receipt that was queued for the server.
         self._receipt: Receipt | None = None
         self._has_output = False
         self._automatic = AutomaticCalls[Chunk]()
         # The length of the queue at a search of other chats, until a request has expanded its result.
         self._searched_at: int | None = None
-        # For agents: the text since their last message, what of that message is still to arrive, and the messages
-        # to end with.
-        self._text = self._late_text = ""
+        # The text that an agent has streamed since its last stored message.
+        self._text = ""
+        # The end of that stored message, if the agent's stream has yet to deliver it.
+        self._late_text = ""
+        # The agent's last messages, which are stored in place of the streamed text.
         self._final: list[Json] = []
         self._final_format: str | None = "ai-sdk"
         self._when_stored: Callable[[Json], object] | None = None
@@ -119,11 +122,11 @@ class AsyncReply:
 
     @property
     def waiting(self) -> int:
-        """How many messages were queued at the last write or heartbeat."""
+        """How many messages are queued behind this reply. The number is refreshed about once a second."""
         return self._waiting
 
     async def wait(self) -> Outcome:
-        """Returns the outcome, with `status` and `messages`. If the provider's stream raised an error, so does this."""
+        """Waits until the reply has ended, and returns its outcome. Raises the error of a stream that has failed."""
         await self._wait()
         if "messages" not in self._outcome:
             seqs = self._outcome.get("seqs")
@@ -157,7 +160,7 @@ class AsyncReply:
             raise self._error
 
     def _step(self, take: Callable[[], Awaitable[object]]) -> Future[None]:
-        """Queues a step. It may be called from any thread."""
+        """Queues `take` to run once all earlier chunks are stored. Any thread may call this."""
         step = Step(take)
         self._queue.append(step)
         self._changed.notify()
@@ -203,14 +206,17 @@ class AsyncReply:
         return not self._has_ended
 
     def _holds(self, chunk: Chunk) -> bool:
-        """Keeps back the calls that Gemini's SDK makes automatically, and stores each with its result."""
+        """Returns whether a chunk is held back, because Gemini's SDK may be about to run its function call.
+
+        Once the result arrives, the call and the result are stored together.
+        """
         if messages := self._automatic.finished_round(chunk.value):
             self._queue += [Chunk(held.value, None) for held in self._automatic.release()]
             self._step(lambda: self._store(messages))
         return not self._has_ended and self._automatic.hold(chunk.value, chunk)
 
     def _note_text(self, text: str) -> bool:
-        """Returns whether it belongs to a message that an agent has stored already."""
+        """Records streamed text, and returns whether it belongs to a message that the agent has already stored."""
         is_late = text != "" and self._late_text.startswith(text)
         self._late_text = self._late_text[len(text) :] if is_late or not text else ""
         self._text += "" if is_late else text
@@ -251,7 +257,7 @@ class AsyncReply:
                 requests.close()
                 receipt = None if self._has_ended else requests.newest
                 should_retry = await recovery.should_retry(error, receipt, requests.given)
-            # Another attempt must read a new request, and repeat no output or write. Either has replaced the query.
+            # A retry must read a new request, and repeat no output or write. Both of those replace `requests.retry`.
             if not (should_retry and callable(stream) and requests.count > 0 and requests.retry is query):
                 raise recovery.error
         await recovery.succeeded(requests.newest)
@@ -273,7 +279,7 @@ class AsyncReply:
             cancel_reading()
             self._changed.notify()
         if self._error is not None and self._writer is not None:
-            # The caller may never ask.
+            # Log the error, because the caller may never wait for the reply.
             shown = summary(self._error) if self._chat._others.may_be_quoted else self._error
             log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, shown)
 
@@ -284,13 +290,13 @@ class AsyncReply:
             if isinstance(error, Unreachable) or self._writer is None:
                 raise
             if not has_ended(error):
-                # The server would keep the reply open, and reject every user message meanwhile.
+                # Go on to end the reply. Otherwise it would stay open, and block every user message.
                 self._error = error
         if self._writer is not None and not self._outcome:
             self._outcome = await self._end()
 
     async def _send(self) -> None:
-        """Takes the queue until the stream has ended."""
+        """Sends the queued chunks and runs the queued steps, in order, until the stream has ended."""
 
         def next_step() -> Step | None:
             return next((item for item in self._queue[self._taken :] if isinstance(item, Step)), None)
@@ -332,7 +338,7 @@ class AsyncReply:
                 step.done.set_result(None)
 
     async def _send_chunks(self, items: list[Chunk | Step]) -> int:
-        """Sends one batch from the start of `items`, and returns how many it has taken. None is a heartbeat."""
+        """Sends one batch from the start of `items`, and returns its length. An empty batch is a heartbeat."""
         chunks: list[bytes] = []
         size = count = 0
         for item in items:
@@ -349,7 +355,10 @@ class AsyncReply:
         return count
 
     async def _request(self, method: str, action: str | None, body: Json | bytes | None, **query: Any) -> Json:
-        """Retries for as long as the server would wait, and leaves a silent node in time to try another."""
+        """Sends a request of the writer, and retries it for as long as the server would keep the reply open.
+
+        Each attempt has a short timeout, which leaves time to try another node.
+        """
         idle = self._options.get("idle_seconds") or IDLE_SECONDS
         url = self._path(action) if action else self._path()
         timeout = min(self._http.timeout, idle / 3)
@@ -369,7 +378,7 @@ class AsyncReply:
 
     async def _restart(self) -> None:
         """Discards the unfinished output, for readers and for the message. Fails if the reply has ended."""
-        # The version rules out a new reply: that would begin if this one was forgotten, or its conversation erased.
+        # If the server no longer knows this reply, the request would begin a new one. An impossible version stops that.
         begun = await self._request("PUT", None, {"format": self._format, "restart": True, "if_version": 2**53 - 1})
         self._writer = begun["writer"]
         self._next = begun["next"]
@@ -402,7 +411,7 @@ class AsyncReply:
                     self._when_stored(outcome)
                 return outcome
             except Refused as rejection:
-                # The text is better than nothing.
+                # The final messages were rejected, so end the reply with its streamed text instead.
                 self._error = self._error or rejection
                 end["failed"] = True
         return await self._request("POST", "end", end, writer=self._writer)

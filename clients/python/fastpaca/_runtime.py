@@ -37,12 +37,12 @@ log = logging.getLogger("fastpaca")
 
 @functools.cache
 def certificates(trust_env: bool) -> ssl.SSLContext:
-    """Loading them takes longer than many requests."""
+    """Loads the trusted certificates once, because that takes longer than many requests."""
     return httpx2.create_ssl_context(trust_env=trust_env)
 
 
 class LazyCertificates:
-    """For a client of `http://`, which needs them only after a redirect, or for another of its URLs."""
+    """An SSL context that loads its certificates at first use. A client of `http://` rarely needs them."""
 
     def __init__(self, trust_env: bool) -> None:
         self._trust_env = trust_env
@@ -72,7 +72,7 @@ def finish(work: Work[T]) -> T:
 
 
 async def resolved(value: T | Awaitable[T]) -> T:
-    """The result of a function of the application, which may be asynchronous."""
+    """Awaits a value if necessary, since the application's functions may be blocking or asynchronous."""
     return cast(T, await value if inspect.isawaitable(value) else value)
 
 
@@ -121,7 +121,10 @@ class Threads:
         return future.result()
 
     def spawn(self, work: Work[None], *, awaited: bool = True, on_end: OnEnd | None = None) -> Callable[[], object]:
-        """Starts background work, which `close` waits for if `awaited`. The result cancels it, where possible."""
+        """Starts background work, and returns a function that cancels it. Only a task, not a thread, can be cancelled.
+
+        If `awaited` is true, `close` waits for the work.
+        """
 
         def run() -> None:
             try:
@@ -183,6 +186,8 @@ class ThreadSignal:
 
 
 class Tasks:
+    """The runtime for asyncio. `Threads` documents the methods."""
+
     def __init__(self, trust_env: bool) -> None:
         self._trust_env = trust_env
         # Connections belong to one event loop, but a client may outlive many calls of `asyncio.run`.
@@ -262,7 +267,7 @@ class Tasks:
             await pool.aclose()
 
     def close_from_thread(self) -> None:
-        """Closes in each running event loop that has work. Waiting in the loop's own thread would never end."""
+        """Runs `close` in each event loop that has background work, except the caller's own, which would deadlock."""
         for loop in {job.get_loop() for job, awaited in self._jobs.copy().items() if awaited}:
             if loop is running_loop():
                 log.warning("close() cannot wait for replies in its own event loop. Use asyncio.to_thread(fp.close).")
@@ -284,7 +289,7 @@ class TaskSignal:
         self._waiters: set[asyncio.Future[None]] = set()
 
     def notify(self) -> None:
-        """May be called from any thread."""
+        """Wakes all waiters. Any thread may call this."""
         for waiter in self._waiters.copy():
             with suppress(RuntimeError):  # Its loop was closed.
                 waiter.get_loop().call_soon_threadsafe(waiter.cancel)

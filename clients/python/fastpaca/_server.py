@@ -166,7 +166,7 @@ def setting(value: object) -> str:
 
 
 def program() -> str:
-    """The wheel's own server, which is not on `PATH` unless its environment is activated, or else that on `PATH`."""
+    """Returns the path of the server: the wheel's own, which may not be on `PATH`, or else the one on `PATH`."""
     # The wheel may be published under another name, so its pytest plugin identifies it.
     for plugin in importlib.metadata.entry_points(group="pytest11", name="fastpaca"):
         for file in (plugin.dist and plugin.dist.files) or []:
@@ -187,7 +187,7 @@ def stop_all() -> None:
 
 
 def disown_all() -> None:
-    """A forked child may use the servers, but must neither stop them nor keep them alive."""
+    """Releases the servers in a forked child, which may use them, but must neither stop them nor keep them alive."""
     while running:
         _, server = running.popitem()
         assert server.process.stdin

@@ -345,19 +345,17 @@ class WindowOptions(WindowQuery, ModelCall, total=False):
     pass
 
 
-class MessageView(TypedDict, total=False):
-    """How a read returns messages."""
-
-    format: Format | None
-    """Returns each event's `message` as this provider's SDK sent it. Messages of other formats are not translated. By
-    default, events have the server's stored form, with `role` and `parts`."""
-
+class MediaOption(TypedDict, total=False):
     media: Media | None
     """`"link"` replaces the files in messages with links, which `download` and `file_url` accept. Defaults to
     `"inline"`, which returns the files' data."""
 
 
-class PageQuery(Freshness, MessageView, total=False):
+class PageQuery(Freshness, MediaOption, total=False):
+    format: Format | None
+    """Returns each event's `message` as this provider's SDK sent it. Messages of other formats are not translated. By
+    default, events have the server's stored form, with `role` and `parts`."""
+
     order: Literal["asc", "desc"]
     """`"asc"` begins with the oldest event, and `"desc"` with the newest. Defaults to `"asc"`, and in a search to
     `"desc"`."""
@@ -410,7 +408,10 @@ class SearchQuery(PageQuery, SearchScope, total=False):
     pass
 
 
-class FollowQuery(MessageView, total=False):
+class FollowQuery(MediaOption, total=False):
+    format: Format | None
+    """Has no effect: frames always contain events in the server's stored form, with `role` and `parts`."""
+
     history: str | None
     """The field `history` of the frame that `cursor` came from. If the cluster has been restored since, the first frame
     is a `reset`, which tells you to reload. By default, the cursor is assumed to be valid."""

@@ -45,7 +45,7 @@ def async_fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> Asy
 
 @pytest.fixture
 def _fastpaca_erased(fastpaca_server: Fastpaca) -> Iterator[set[str]]:
-    """The IDs that the current test has erased. Erases all others after it."""
+    """Collects the IDs that the current test erases, and erases all remaining conversations after the test."""
     yield set()
     for conversation in list(fastpaca_server.conversations()):
         fastpaca_server.erase(conversation["id"])

@@ -37,7 +37,7 @@ set_slot = object.__setattr__
 
 @dataclass(eq=False)
 class Origin:
-    """The response that has brought some messages. What is known of it saves a look at each of them."""
+    """Describes the response in which some cached messages arrived, so that they need not be inspected one by one."""
 
     size: int
     may_have_reference: bool
@@ -55,7 +55,7 @@ class Message(dict[str, Any]):
 
 
 def derived(message: Json, make: Callable[..., T], *arguments: Hashable) -> T:
-    """`make(message, *arguments)`, which runs only once for a message of the cache."""
+    """Returns `make(message, *arguments)`, and remembers the result if the message is cached."""
     if type(message) is not Message:
         return make(message, *arguments)
     key = (make, *arguments) if arguments else make
@@ -66,7 +66,7 @@ def derived(message: Json, make: Callable[..., T], *arguments: Hashable) -> T:
 
 
 def clone(value: T) -> T:
-    """Like `deepcopy`, and several times as fast. A framework and its hooks may change the messages that they get."""
+    """Copies a value like `deepcopy`, but faster. Frameworks receive copies, since their hooks may change messages."""
     given: Any = value
     new: Any
     kind: Any = type(given)
@@ -114,7 +114,7 @@ class Entry:
     read_for: ReadFor | None = None
     # The version at which a run has left the conversation with a finished turn.
     finished_at: int | None = None
-    # Identifies the messages that its framework had then.
+    # Identifies the messages that the run's framework had at `finished_at`.
     finished_with: Hashable = None
     size: int = 0
     used_at: float = 0
@@ -124,7 +124,7 @@ class Entry:
         return {message.origin for message in self.messages}
 
     def completed(self, window: Json, origin: Origin) -> list[Message]:
-        """The messages of a window that was read with this entry's `delta`."""
+        """Returns all messages of a window that was read with `delta`, by filling in its ranges from this entry."""
         messages: list[Message] = []
         for sent in window["messages"]:
             if isinstance(sent, list):
@@ -135,7 +135,7 @@ class Entry:
 
 
 class Cache:
-    """Threads may share it. The entries that were used longest ago go first."""
+    """A thread-safe cache with one entry for each conversation. It evicts the least recently used entries."""
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max

@@ -36,7 +36,7 @@ def encode(value: Any) -> bytes:
 
 
 def well_formed(text: str) -> str:
-    """For JSON in ASCII. The server rejects half a character, such as an undecodable byte of a file's name."""
+    """Replaces lone surrogates in ASCII JSON, which the server rejects. An undecodable file name can contain one."""
     return ESCAPE.sub(lambda escape: "\\ufffd" if escape[1] else escape[0], text) if "\\ud" in text else text
 
 
@@ -45,7 +45,7 @@ def plain(value: Any, exclude: set[str] | None = None) -> Any:
     if hasattr(value, "model_dump"):
         # The SDKs name the fields that they add to what the provider sent.
         exclude = exclude or getattr(value, "__api_exclude__", None)
-        # An SDK's defaults are what the provider did not send. Those of the application's own models are data.
+        # Omit an SDK object's unset fields, which the provider never sent. Keep the defaults of other Pydantic models.
         is_sdks = hasattr(value, "to_dict") or any(
             c.__module__.split(".")[0] in SDK_PACKAGES for c in type(value).__mro__
         )
@@ -67,7 +67,7 @@ def plain(value: Any, exclude: set[str] | None = None) -> Any:
 
 
 def encode_chunk(chunk: Any, format: str) -> bytes | None:
-    """The chunk as the provider sent it, or `None` if the SDK made it up."""
+    """Returns the JSON to store for a chunk, or `None` for an event that only the SDK's helper has added."""
     kind = getattr(chunk, "type", None)
     if format == "anthropic" and kind in ANTHROPIC_HELPER_EVENTS:
         return None
@@ -87,7 +87,7 @@ def without_instructions(chunk: Any) -> Any:
 
 
 class AutomaticCalls(Generic[T]):
-    """Gemini's SDK calls functions automatically. Their results appear only in the history of later chunks."""
+    """Pairs the function calls that Gemini's SDK runs itself with their results, which appear in later chunks."""
 
     def __init__(self) -> None:
         self._held: list[T] = []
@@ -126,7 +126,10 @@ def sdk_arguments(request: Json, format: Format) -> Json:
 
 
 def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
-    """The messages of a model's whole response, and its usage unless they have it. A blocked prompt has none."""
+    """Returns the messages of a model's response, and its usage if the messages do not contain that.
+
+    A response to a blocked prompt has no messages.
+    """
     usage = field(response, "usage", "usage_metadata", "usageMetadata")
     if format == "anthropic" and field(response, "content") is not None:
         return [response], None
@@ -153,7 +156,7 @@ def field(value: Any, *names: str) -> Any:
 
 
 def decode_bytes(value: Any) -> None:
-    """boto3 encodes binary fields itself. The arguments and results of tools are the application's own JSON."""
+    """Decodes Bedrock's base64 fields in place, since boto3 expects bytes. Skips the JSON of tool calls and results."""
     if isinstance(value, list):
         for item in value:
             decode_bytes(item)

@@ -31,7 +31,7 @@ class History:
         return cls(messages[start:], messages[:start], digests)
 
     def unchanged(self, base: Base) -> int:
-        """How many of its first messages are those of `base`."""
+        """Returns how many messages at the start of the list are the same as at `base`."""
         pairs = zip(self.digests, base["digests"].split(), strict=False)
         same = [own == known.lstrip(SKIPPED) for own, known in pairs]
         return [*same, False].index(False)
@@ -80,7 +80,10 @@ class History:
         return {"version": synced["version"], "fingerprint": synced.get("fingerprint"), "digests": " ".join(marked)}
 
     def _skipped(self, base: Base) -> set[int]:
-        """The messages that the server left out before. Without an ID, only the position identifies one."""
+        """Returns the positions of the messages that the server left out of earlier syncs.
+
+        A message without an ID is recognised only while it and all messages before it are unchanged.
+        """
         known = base["digests"].split()
         unchanged = self.unchanged(base)
         gone = {digest[1:] for digest in known if digest[0] == SKIPPED}

@@ -7,7 +7,7 @@ import math
 from typing import Any
 from uuid import UUID
 
-# Other keys of a database, such as an `ObjectId`, work too.
+# Other database keys, such as an `ObjectId`, work too.
 Id = str | int | UUID
 
 
@@ -36,7 +36,7 @@ def id_prefix(value: object) -> str:
 
 
 def is_missing(value: object) -> bool:
-    """Also true for a function that was not called, and for a result that was not awaited."""
+    """Whether a value cannot be meant as an ID: `None`, a boolean, NaN, an uncalled function or an unawaited result."""
     if type(value) is str:
         return False
     is_pending = inspect.isroutine(value) or inspect.isawaitable(value)

@@ -20,7 +20,10 @@ APPLICATIONS_ITEMS = (
 
 
 def annotated(given: Any, pin: bool, usage: Any) -> Any:
-    """A message or a list, with the pin on each, and the usage on the first message of the last response."""
+    """Applies the options `pin` and `usage` to a message or a list.
+
+    Every message is pinned. The usage goes on the first message of the model's last response.
+    """
     if not pin and usage is None:
         return given
     messages = as_list(given)
@@ -64,7 +67,7 @@ def is_models(message: Json) -> bool:
 
 
 def is_marker(message: Json) -> bool:
-    """Whether the window has made this message up, to show where others are missing."""
+    """Whether a message is the placeholder that the server inserts where a window omits messages."""
     return "to_seq" in message and bool(message["metadata"].get("window", {}).get("omitted"))
 
 

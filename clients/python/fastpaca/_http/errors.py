@@ -10,12 +10,19 @@ from .._types import Json
 
 
 class Refused(Exception):
-    """An error response. `code` is for programs, and `body` has all its fields."""
+    """The server has responded with an error. Check `code`, such as `"not_found"`, to tell errors apart."""
 
     # Pickles name this module, and the workers of a job queue may run another release.
     __module__ = "fastpaca._http"
 
     def __init__(self, status: int, body: Json, retry_after: float = 0) -> None:
+        """The arguments are also available as attributes.
+
+        Args:
+            status: The HTTP status.
+            body: The response's JSON, with `error`, `message` and any details.
+            retry_after: How many seconds the server asks you to wait before a retry, or 0 if it did not say.
+        """
         super().__init__(f"{status} {body.get('error')}: {body.get('message')}")
         self.status = status
         self.body = body
@@ -32,7 +39,7 @@ class Refused(Exception):
         return {name: value for name, value in self.body.items() if name not in ("error", "message")}
 
     def is_transient(self) -> bool:
-        """Whether the same request may succeed later. 502 and 504 come from proxies."""
+        """Whether the same request may succeed later, as after a rate limit or an outage."""
         return self.status in (429, 502, 503, 504)
 
     def may_pass(self) -> bool:
@@ -41,7 +48,7 @@ class Refused(Exception):
 
 
 class Unreachable(ConnectionError):
-    """No response arrived. A write may have been applied."""
+    """No node has responded, despite retries. If the request was a write, it may still have been applied."""
 
     __module__ = "fastpaca._http"
 

@@ -18,7 +18,10 @@ class Leaders:
         self._avoid_until: dict[str, float] = {}
 
     def choose(self, urls: Sequence[str], conversation: str) -> str:
-        """The URL of the leader. If none is known to be, one that has not responded yet, or else the first."""
+        """Returns the URL of the conversation's leader, if that is known.
+
+        If only the leader's label is known, tries a URL whose node has not been identified. Defaults to the first URL.
+        """
         leader = self._leader_of.get(conversation)
         if leader is None:
             return urls[0]

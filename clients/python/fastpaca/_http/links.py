@@ -21,7 +21,7 @@ FOREIGN = "a link to a file of another conversation needs its signature: send th
 
 
 async def download(http: Http, link: str, *, by_signature: bool = False) -> tuple[bytes, str]:
-    """The file and its media type. Only the link's path counts, so the key is never sent to another host."""
+    """Returns a file and its media type. The link's host is ignored, so the key is never sent to another server."""
     if not (found := LINK.fullmatch(link)):
         raise ValueError(f"{link!r:.80} is not a link to a file in Fastpaca")
     # A key outlasts the link's signature.
@@ -36,9 +36,10 @@ def is_foreign(url: str, conversation: str) -> bool:
 
 
 async def linked_file(http: Http, conversation: str, url: str) -> tuple[bytes, str] | None:
-    """`None` for any other URL, and for a file that is gone: a history may still have a redacted message.
+    """Downloads the file behind a link. Returns `None` for any other URL, and if the file's message is gone.
 
-    The URL may come from a user, who must not read other conversations with the application's key.
+    The URL may come from a user. So a file of another conversation needs the link's signature, and is never read with
+    only the application's key.
     """
     found = LINK.fullmatch(url)
     by_signature = is_foreign(url, conversation)

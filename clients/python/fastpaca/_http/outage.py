@@ -15,16 +15,17 @@ from dataclasses import dataclass
 from .._runtime import setting
 
 ATTEMPTS_MAX = 6
+"""How often a request is tried at each node, if it fails with a transient error."""
 # How long an attempt waits for a silent server after the results' deadline.
 LAST_ATTEMPT_SECONDS = 1
 
 
 @dataclass
 class Outage:
-    """What the requests of one run know together. A write that succeeds ends the outage."""
+    """The retry state that all requests of one run share. A successful write resets it."""
 
     is_ending: bool = False
-    # Set by the first result that cannot be stored. Times are those of `time.monotonic()`.
+    # When to stop retrying results, by `time.monotonic()`. The first result that cannot be stored sets it.
     deadline: float | None = None
     ended_at: float = 0
 
@@ -35,7 +36,7 @@ class Outage:
 
     @contextmanager
     def shared(self) -> Iterator[None]:
-        """The requests inside are the run's."""
+        """Returns a context in which all requests share this state."""
         with setting(current, self), setting(result_wait, None), noting_cancellation():
             yield
 
@@ -46,7 +47,7 @@ result_wait: ContextVar[tuple[float, float] | None] = ContextVar("fastpaca_resul
 
 
 def saving_results(seconds: float) -> AbstractContextManager[None]:
-    """The requests inside store work that must not be done twice, so they outlast an outage of this length."""
+    """Returns a context whose requests are retried for this long, because they store work that must not run twice."""
     return setting(result_wait, result_wait.get() or (time.monotonic(), seconds))
 
 
@@ -62,7 +63,7 @@ def noting_cancellation() -> Iterator[None]:
 
 
 class Retries:
-    """Those of one request. With `patience`, it is retried for that many seconds, and otherwise a few times."""
+    """The retry state of one request. It is retried for `patience` seconds, or a few times if that is 0."""
 
     def __init__(self, patience: float) -> None:
         self._outage = current.get() or Outage()
@@ -78,7 +79,7 @@ class Retries:
         return self._until is not None
 
     def timeout(self, seconds: float) -> float:
-        """That of the next attempt. A silent server must not cost each remaining write its whole timeout."""
+        """Caps the next attempt's timeout at the deadline, so that a silent server delays a run only once."""
         deadline = self._outage.deadline or ((self._has_failed or self._outage.is_ending) and self._until)
         return min(seconds, max(deadline - time.monotonic(), LAST_ATTEMPT_SECONDS)) if deadline else seconds
 
@@ -86,7 +87,7 @@ class Retries:
         self._outage.end()
 
     def gives_up(self, rounds: int) -> bool:
-        """After a failed attempt. `rounds` is how often each node was tried."""
+        """Records a failed attempt, and returns whether to stop. `rounds` is how often each node has been tried."""
         outage = self._outage
         if rounds == 0:
             return False

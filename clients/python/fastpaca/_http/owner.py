@@ -18,7 +18,7 @@ from .transport import Http, Received, path
 
 
 def owner_of(given: object) -> Json:
-    """The option as JSON. An empty value would match the conversations of everybody who lacks one."""
+    """Validates `owned_by`, and returns it as JSON. An empty value is rejected, since many users could share it."""
     if not isinstance(given, Mapping) or is_empty(given):
         raise ValueError("`owned_by` needs metadata without missing or empty values, such as {'user': '42'}")
     owner: Json = json.loads(encode(given))
@@ -62,7 +62,10 @@ class OwnedHttp:
         return getattr(object.__getattribute__(self, "_http"), name)
 
     async def check(self, create: Mapping[str, Any] | None = None) -> None:
-        """Raises `not_owner`. A missing conversation is created with the settings `create`, or raises `not_found`."""
+        """Raises `not_owner` unless the conversation has the owner's metadata.
+
+        A missing conversation is created with the settings `create`. Without them, it raises `not_found`.
+        """
         if self.is_checked:
             return
         try:
@@ -78,7 +81,10 @@ class OwnedHttp:
         self.checked.add(self._key)
 
     async def _create(self, settings: Mapping[str, Any]) -> None:
-        """Creates it empty, as another user may be first. A `PUT` would also bring back one that was just erased."""
+        """Creates the conversation without messages, because another user may win the race for its ID.
+
+        This uses a sync, since a `PUT` would also recreate a conversation that was just erased.
+        """
         body = {"format": "openai-chat", "messages": [], "create": with_owner(settings, self.owner)}
         # The empty list is outdated if another writer has stored a message since the check.
         with ignoring("moved_on"):

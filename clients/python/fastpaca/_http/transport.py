@@ -25,17 +25,17 @@ from .errors import Refused, Unreachable
 from .leaders import Leaders
 from .outage import Retries
 
-# The server pings every 30 seconds, so a stream that is silent for longer is broken.
 SILENCE_MAX = 75
+"""After this many silent seconds, `follow` reconnects. The server pings every 30 seconds."""
 # With several nodes, one that accepts no connection within this time is skipped.
 CONNECT_SECONDS = 3
-# So is one that does not respond within this time, unless all others have failed. A large body gets more time.
+# A node that does not respond within this time is skipped, unless all others have failed. A large body gets more time.
 FAILOVER_SECONDS = 10
 PING_SECONDS = 5
 BYTES_PER_SECOND = 1_000_000
 # Bounds the memory that remembers which warnings were logged.
 WARNINGS_MAX = 100
-# The response to a write has one of these numbers, unless `is_confirmed` says otherwise.
+# Most responses to a write have one of these numeric fields, which shows that they are Fastpaca's.
 CONFIRMATIONS = ("version", "next", "erasure")
 
 
@@ -51,11 +51,11 @@ class Received(NamedTuple):
 
 @dataclass
 class Probe:
-    """Has requests ask whether a reply is open, which saves the heartbeat that would tell."""
+    """Makes ordinary requests ask whether a reply is still open, so that noticing a stop needs no extra request."""
 
     path: str
     reply: str | None
-    # According to the last response.
+    # Whether the last response reported the reply as open.
     is_open: bool = False
 
 
@@ -69,12 +69,12 @@ def probe_header(path: str) -> dict[str, str]:
 
 
 def patient(seconds: float) -> AbstractContextManager[None]:
-    """Each request inside is retried for at least this long."""
+    """Returns a context in which each request is retried for at least this many seconds."""
     return setting(least_patience, max(seconds, least_patience.get()))
 
 
 def pause(attempt: int) -> float:
-    """Seconds before the next attempt: exponential backoff with jitter, up to 5 seconds."""
+    """Returns how many seconds to wait after this failed attempt: exponential backoff with jitter, up to 5 seconds."""
     return min(5, 0.1 * 2.0 ** min(attempt, 6)) * random.uniform(0.5, 1)
 
 
@@ -87,7 +87,7 @@ def path(conversation: Id, *rest: str | int) -> str:
 
 
 def query_string(query: Json) -> str:
-    """A list repeats its parameter. Passing `params` to httpx2 instead would cost a tenth of a request's CPU."""
+    """Encodes a query, in which a list repeats its parameter. httpx2's encoder would add a tenth to a request's CPU."""
     pairs = [
         (name, str(value).lower() if isinstance(value, bool) else value)
         for name, values in present(**query).items()
@@ -98,7 +98,7 @@ def query_string(query: Json) -> str:
 
 @functools.lru_cache
 def parsed_url(url: str) -> httpx2.URL:
-    """The writes of a turn have the same URL, and parsing it is a tenth of a request's CPU."""
+    """Parses a URL once, since the writes of a turn share one, and parsing takes a tenth of a request's CPU."""
     return httpx2.URL(url)
 
 
@@ -148,7 +148,7 @@ class Http:
         self._warned: set[str] = set()
 
     async def json(self, method: str, path: str, body: Json | bytes | None = None, **query: Any) -> Json:
-        """The response's body, which is empty for `204`."""
+        """Sends a request, and returns the response's body, which is empty for `204`."""
         return (await self.exchange(method, path, body, query)).body
 
     async def exchange(
@@ -163,7 +163,7 @@ class Http:
         patience: float = 0,
         is_file: bool = False,
     ) -> Received:
-        """Retries for at least `patience` seconds."""
+        """Sends a request, and retries transient failures at each node, for at least `patience` seconds."""
         content = encode(body) if isinstance(body, dict) else body
         headers = {"content-type": "application/json", **(headers or {})}
         timeout = timeout or self.timeout
@@ -195,7 +195,7 @@ class Http:
             asking.is_open = headers.get("fastpaca-reply-status") == "open"
 
     async def _await_retry(self, error: Exception, url: str, conversation: str, attempt: int, retries: Retries) -> None:
-        """Raises if no attempt follows this failed one."""
+        """Waits until the next attempt is due. Raises if the error is permanent, or the retries are used up."""
         if isinstance(error, Refused) and not error.is_transient():
             raise error
         # Each round tries every node once.
@@ -287,7 +287,10 @@ class Http:
         return response
 
     async def _send(self, request: httpx2.Request) -> httpx2.Response:
-        """A proxy may have dropped all idle connections, and resets each at its next use. That costs no attempt."""
+        """Sends a request, and resends it at once if a reused connection turns out to be closed.
+
+        A proxy may have dropped all idle connections, which would otherwise use up the request's attempts.
+        """
         deadline = time.monotonic() + CONNECT_SECONDS
         for _ in range(IDLE_CONNECTIONS_MAX):
             steps: list[str] = []
@@ -323,7 +326,7 @@ class Http:
         return f"{without_password(url)} {what}{self._proxy(url)}"
 
     def _proxy(self, url: str) -> str:
-        """The end of an error message: empty, unless the environment has a proxy for this URL."""
+        """Returns advice to add to an error message if the request went through a proxy, and otherwise `""`."""
         target = urlsplit(without_password(url))
         proxies = getproxies() if self.trust_env else {}
         proxy = proxies.get(target.scheme) or proxies.get("all")

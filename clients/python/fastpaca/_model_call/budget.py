@@ -31,13 +31,13 @@ def split(options: Mapping[str, Any]) -> tuple[ModelCall, Json]:
 
 
 def default_settings(call: ModelCall) -> Settings:
-    """Those of a new conversation. Without a context size, the server's apply."""
+    """Returns the settings of a new conversation. Without a context size, the server's defaults apply."""
     context = call.get("context_tokens")
     return {"policy": {"strategy": "auto"}, "token_budget": context} if context else {}
 
 
 def estimator_for(model: str | None) -> str | None:
-    """`None` leaves it to the node, since an append with an unknown name is rejected."""
+    """Returns the estimator for Claude or Gemini. Others use the node's default, as unknown names are rejected."""
     found = FAMILY.search((model or "").lower())
     return found and f"{'anthropic' if found[1] == 'claude' else 'gemini'}:{found[0]}"
 

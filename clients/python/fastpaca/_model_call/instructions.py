@@ -8,14 +8,14 @@ from typing import Any
 from .._data.formats import plain
 from .._types import Format, Json
 
-# A text, or blocks in the shape of one format. Those of `ai-sdk` are system messages.
+# A string, or blocks in the shape of one format. In `ai-sdk`, each block is a system message.
 Instructions = str | list[Json]
 
 MARKS = {"cache_control", "cachePoint", "prompt_cache_breakpoint"}
 
 
 def of_messages(messages: Sequence[Json], format: Format | None) -> Instructions:
-    """Those of a list's leading system messages. They stay blocks only if they have a breakpoint."""
+    """Converts system messages to instructions: one string, or blocks if a cache breakpoint must be preserved."""
     blocks: list[Json] = []
     for message in messages:
         own = as_blocks(message.get("content") or message.get("parts") or "", None if format == "ai-sdk" else format)

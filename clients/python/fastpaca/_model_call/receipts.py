@@ -1,7 +1,7 @@
 """Records which request produced a reply.
 
 Each window has a receipt. Stored with the reply, it tells the server which reasoning a later request may still have,
-and what the reply's bill was for. A wrong receipt is worse than none, so `changed` takes its place in doubt.
+and which request was billed. A wrong receipt is worse than none, so an uncertain one is replaced with `changed`.
 """
 
 from __future__ import annotations
@@ -22,22 +22,26 @@ Receipt = Json
 
 
 def changed(receipt: Receipt) -> Receipt:
-    """Says that the model got something other than the window. The end of the receipt makes a fallback last."""
+    """Marks a receipt to say that the model may have received something other than the window.
+
+    The part after `~` is kept, because it keeps a successful fallback step in force.
+    """
     _, separator, attempt = receipt.get("receipt", "").partition("~")
     return receipt | {"receipt": f"changed{separator}{attempt}"}
 
 
 def receipt_of(window: Json) -> Receipt:
-    """The server reads `reserved_tokens` only if it cannot use the receipt."""
+    """Returns the keys to store with a window's reply. The server uses `reserved_tokens` if the receipt is unusable."""
     return present(receipt=window.get("receipt"), reserved_tokens=window.get("reserved_tokens"))
 
 
 def with_receipt(
     event: Json, receipt: Receipt | None, input_tokens: int | None, cached_tokens: int | None = None
 ) -> Json:
-    """Also adds the bill of a described call, unless it is 0: frameworks report that if the provider sent no usage.
+    """Adds the receipt to an event, and the billed tokens if the window was read for a whole model call.
 
-    Pass 0 also if the provider has run tools itself, because its usage is then the sum of several requests.
+    An `input_tokens` of 0 is ignored: frameworks report 0 if the provider sent no usage. Also pass 0 if the provider
+    has run tools itself, because its usage is then the sum of several requests.
     """
     if not receipt:
         return event
@@ -50,9 +54,9 @@ class Requests:
     """Pairs the requests that a handle or a reply has read with the responses that it stores."""
 
     def __init__(self) -> None:
-        # For the next response.
+        # The receipt to store with the next response.
         self.receipt: Receipt = {}
-        # That of the last read, which a report of a rejection names.
+        # The receipt of the last request that was read. A rejection is reported with it.
         self.newest: str | None = None
         self.count = 0
         # While a reply's call can be repeated: what reads add to their query, and the request that was read last.
@@ -73,11 +77,11 @@ class Requests:
         self.count = self.count + 1
 
     def close(self) -> None:
-        """Notes that the open request has been answered or abandoned."""
+        """Notes that the open request has received a response or was abandoned."""
         self._caller = None
 
     def hand_over(self) -> Requests:
-        """Gives the open request to a reply."""
+        """Moves the request that awaits a response into a new record, for the reply that will store the response."""
         taken = Requests()
         if self._caller is not None:
             taken.receipt = self.receipt

@@ -15,22 +15,22 @@ from .._recall.quotes import summary
 from .._types import Json, ModelCall
 from .tool_runs import GivenRequest
 
-# An error may quote the whole request. Its code often follows that.
+# A report keeps only the start and the end of an error, which may quote the whole request before its code.
 HEAD_CHARACTERS = 2_048
 TAIL_CHARACTERS = 512
 CAUSES_MAX = 8
 CHARACTERS_PER_TOKEN = 4
 # Every model accepts this much, so a rejection of less has another cause.
 SUMMARY_INPUT_MIN = 400
-# No plainer request helps against any other status.
+# The statuses for which a shorter or simpler request may succeed.
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
 # The base classes for a lost connection or a timeout in the SDKs and the HTTP libraries.
 UNCONNECTED = re.compile(
     r".*\.(API|Client)ConnectionError|httpx.*\.TransportError"
     r"|(requests|botocore)\.exceptions\.(ConnectionError|Timeout|HTTPClientError)"
 )
-# A lifted limit is not announced, and release 0.6.0 knows no announcement. Such a request stays due if it is cancelled,
-# or fails with an error that is not retried. Once may be a user's stop.
+# After this many probes without an outcome, `complete` stops asking for them. A single one may be a user's stop.
+# Announcements usually prevent such repeats, but not with release 0.6.0, or for a request that lifts a size limit.
 FAILED_PROBES_MAX = 2
 # The methods with which a response of httpx or requests reads its body.
 BODY_READERS = ("iter_raw", "aiter_raw", "generate")
@@ -64,7 +64,7 @@ class Recovery:
         self.was_probe = False
         self._first_rejection: Exception | None = None
         self._has_retried = False
-        # Of the last window that `retry` has read.
+        # The receipt of the last window that `retry` has read.
         self._receipt: str | None = None
 
     async def retry(
@@ -83,7 +83,10 @@ class Recovery:
         return window
 
     async def should_retry(self, error: Exception, receipt: str | None, given: GivenRequest | None = None) -> bool:
-        """Reports that the request with this `receipt` has failed, or that reading it with `self.query` has."""
+        """Reports a failure to the server, and returns whether to call the model again with a new window.
+
+        `error` is from the model call that sent `receipt`, or from reading the window for a retry.
+        """
         if given and is_from_other_service(error, given):
             self.error = error
             return False
@@ -154,14 +157,18 @@ def loggable(chat: Handle, error: BaseException) -> object:
 
 
 def first_query(chat: Handle) -> Json:
-    """What a read adds to its query if a rejection of its request will be retried."""
+    """Returns the parameters that allow a window to be a probe: a new trial of a request that was once rejected.
+
+    Only a caller that retries after a rejection may send them.
+    """
     return {"probe": True, "probe_in_turn": True} if chat._falls_back else {}
 
 
 async def announce_probe(chat: Handle, window: Json, query: Json) -> Json | None:
-    """Tells the server if the window that was read with this `query` is a probe, since the call may never return.
+    """Tells the server that a probe is about to be sent, since the worker may die before it can report the outcome.
 
-    Returns the query for another window if that has happened before.
+    If the probe was announced before, it has probably killed a worker. Then returns the query for a window that skips
+    the probe, and otherwise `None`.
     """
     if not (window.get("probe") and query.get("probe")):
         return None
@@ -177,7 +184,7 @@ def may_be_probe(receipt: str | None) -> bool:
 
 
 async def report_overflow(chat: Handle, receipt: str | None, error: object) -> bool:
-    """Whether the server has recorded an overflow. Without an `error`, it takes the caller's word."""
+    """Reports an error, and returns whether the server has recorded it as an overflow. `None` always counts as one."""
     described = {} if error is None else describe(error)
     if receipt is None or described is None:
         return False
@@ -201,7 +208,7 @@ def smaller_summary_input(error: Exception, plan: Json, query: Json) -> Json:
 
 
 def warn_of_limits(chat: Handle, overflow: Json) -> None:
-    """Overflows recur while the application states other limits than the provider's error has."""
+    """Warns if the provider's error names other limits than the application's options, since overflows would recur."""
     if 0 < (context := overflow.get("context_tokens", 0)) < (chat._call.get("context_tokens") or 0):
         chat._http.warn_once("context_tokens", f"The model accepts only {context} tokens. Lower `context_tokens`.")
     if (output := overflow.get("output_tokens", 0)) > (chat._call.get("output_tokens") or 0):
@@ -213,7 +220,7 @@ def is_exhausted(error: Exception) -> bool:
 
 
 def describe(error: object) -> Json | None:
-    """The `status` and `error` of a report. `None` for what is no rejection, such as a timeout."""
+    """Returns the `status` and `error` with which to report a rejection, or `None` for errors such as timeouts."""
     if not isinstance(error, BaseException):
         return {"error": shortened(error if isinstance(error, str) else encode(error).decode())}
     for cause in causes_of(error):
@@ -243,21 +250,21 @@ def is_unconnected(error: BaseException) -> bool:
 
 
 def has_response_begun(error: BaseException) -> bool:
-    """Whether httpx or requests may have read some of the body, which the function of `complete` may have shown."""
+    """Whether an error arose while httpx or requests read a body. The user may then have seen part of the reply."""
     frames = (frame for cause in causes_of(error) for frame, _ in traceback.walk_tb(cause.__traceback__))
     readers = (frame.f_locals.get("self") for frame in frames if frame.f_code.co_name in BODY_READERS)
     return any(getattr(each, "num_bytes_downloaded", hasattr(each, "iter_content")) for each in readers)
 
 
 def is_from_other_service(error: BaseException, given: GivenRequest) -> bool:
-    """Whether an HTTP library's error has a request that neither calls a model nor loads a file of the messages."""
+    """Whether an HTTP error came from an unrelated request: neither a model call nor a download of a message's file."""
     causes = causes_of(error)
     cause: Any = next(filter(status_of, causes), None)
     # An SDK may make up the request of its own errors.
     if cause and type(cause).__name__ not in ("HTTPStatusError", "HTTPError"):
         return False
     cause = cause or next((each for each in causes if type(each).__module__.startswith(("httpx", "requests"))), None)
-    # That of urllib has no request, and others raise for a body that they have not kept.
+    # urllib's error has no request, and other libraries raise if they have not kept the request's body.
     with suppress(Exception):
         request = cause.request
         if request.method != "POST":
@@ -268,7 +275,7 @@ def is_from_other_service(error: BaseException, given: GivenRequest) -> bool:
 
 
 def causes_of(error: BaseException) -> list[BaseException]:
-    """The errors that may be the provider's. A framework's exception may wrap that."""
+    """Returns an error and its causes, since a framework's exception may wrap the provider's."""
     causes = []
     cause: BaseException | None = error
     for _ in range(CAUSES_MAX):
@@ -286,13 +293,13 @@ def shortened(text: str) -> str:
 
 
 def codes_of(error: BaseException) -> str:
-    """The server recognises a refusal by these."""
+    """Formats an error's `code` and `type`, by which the server recognises a content filter's refusal."""
     codes = {name: code for name in ("code", "type") if isinstance(code := getattr(error, name, None), str)}
     return f" {encode({'error': codes}).decode()}" if codes else ""
 
 
 def status_of(error: BaseException) -> int | None:
-    """Where the SDKs of OpenAI, Anthropic, Google and AWS, and HTTP libraries, keep it."""
+    """Returns the HTTP status of an error from the SDKs of OpenAI, Anthropic, Google or AWS, or an HTTP library."""
     response: Any = getattr(error, "response", None)
     if isinstance(response, dict):
         found = [response.get("ResponseMetadata", {}).get("HTTPStatusCode")]

@@ -14,7 +14,7 @@ RESULT = re.compile(r"tool_call_id|tool_use_id|_call_output|functionResponse|fun
 
 
 class GivenRequest:
-    """A request as the function got it."""
+    """Remembers the request that was passed to the application's function, to detect what the function adds."""
 
     def __init__(self, request: Any) -> None:
         self._messages = messages_of(request)

@@ -34,7 +34,7 @@ CONTENTS = ("text", "content", "output", "response", "value", "json", "result")
 
 # Whether the code that is running would pass a tool's result straight to a model.
 bypasses_expansion: ContextVar[bool] = ContextVar("fastpaca_bypasses_expansion", default=False)
-# The reply whose stream that code produces.
+# The reply whose stream the running code produces. It warns if no expansion follows a search.
 observer: ContextVar[Observer | None] = ContextVar("fastpaca_observer", default=None)
 
 
@@ -45,7 +45,7 @@ class Observer(Protocol):
 
 
 class Place(NamedTuple):
-    """Where the content of a tool's result is, or that of a user message."""
+    """The location, `holder[key]`, of the content of a tool's result or of a user message."""
 
     holder: Any
     key: str | int
@@ -54,9 +54,10 @@ class Place(NamedTuple):
 
 
 class Expansion(Generic[T]):
-    """For one attempt at a model call. `has_records` says whether a step of the fallback is in force.
+    """Replaces references with excerpts, for one attempt at a model call.
 
-    `unavailable` collects the references whose expansion has failed, so that an outage costs a run one wait.
+    `has_records` says that the fallback may have turned tool results into text in user messages. `unavailable` collects
+    the references that could not be expanded, so that a run waits for an outage only once.
     """
 
     def __init__(
@@ -71,14 +72,17 @@ class Expansion(Generic[T]):
         self._references: list[str] = []
 
     async def needs_new_window(self, messages: T) -> bool:
-        """Whether a source has gone or returned. The next window then lacks the reasoning that was bound to it."""
+        """Reads the excerpts, and returns whether any has disappeared or returned since the window was read.
+
+        The window must then be read again, so that it omits reasoning that was based on other excerpts.
+        """
         before = self._others.lacks
         if self._others.scope:
             self._others.lacks = await self._read(self.references(messages))
         return self._others.lacks != before
 
     async def of(self, messages: T) -> T:
-        """What the model gets. It is a copy if it has excerpts."""
+        """Returns a copy of the messages with their references expanded, or the same messages if they have none."""
         if not (references := self.references(messages)):
             return messages
         if self._others.is_off:
@@ -113,7 +117,7 @@ class Expansion(Generic[T]):
         return self._references
 
     async def _read(self, references: list[str]) -> str | None:
-        """Returns which hits are missing."""
+        """Fetches the excerpts. Returns a value that identifies the missing hits, or `None` if none is missing."""
         if not references:
             return None
         # A new reference shows that the server responds again.
@@ -132,7 +136,7 @@ class Expansion(Generic[T]):
     def _expanded(self, text: str, is_result: bool) -> str:
         if is_result:
             return IN_RESULT.sub(lambda found: self._texts[found[0]], text)
-        # An excerpt must not end its record.
+        # Indent lines that begin with `[`, so that an excerpt cannot imitate the end of the tool result.
         return IN_RECORD.sub(lambda found: re.sub(r"(?<=[\n\r])\[", " [", self._texts[found[0]]), text)
 
     def _texts_in(self, places: Iterable[Place]) -> Iterator[Place]:
@@ -144,7 +148,7 @@ class Expansion(Generic[T]):
 
 
 def may_have_reference(response: bytes) -> bool:
-    """Saves the scan of most windows, since searching their JSON is far cheaper than visiting each message."""
+    """Whether a window's JSON may contain a reference. This check is far cheaper than visiting each message."""
     return b"excerpts of other chats, " in response
 
 
@@ -169,7 +173,7 @@ def is_misplaced(place: Place) -> bool:
 
 
 def texts_at(place: Place) -> Iterator[Place]:
-    """The texts of some content, which formats wrap in blocks. A user message may also hold other tools' results."""
+    """Yields the strings in some content. In a user message, it skips the blocks that hold tool results."""
     content = place.holder[place.key]
     if isinstance(content, str):
         yield place
@@ -182,7 +186,7 @@ def texts_at(place: Place) -> Iterator[Place]:
 
 
 def in_json(messages: list[Json]) -> Iterator[Place]:
-    """For the messages of any provider's format."""
+    """Yields the places that may contain a reference, in messages of any provider's format."""
     tools: dict[object, object] = {}
     for message in messages:
         key = "parts" if "parts" in message else "content"
@@ -220,7 +224,7 @@ def bypassing(bypasses: bool) -> AbstractContextManager[None]:
 
 
 async def search(others: Others, arguments: Mapping[str, Any] | str | None, max_tokens: int | None) -> str:
-    """Runs the tool, and notices if its reference cannot be expanded."""
+    """Runs the tool, and arranges a warning if its result would reach a model without being expanded."""
     result = await others.search(arguments, max_tokens)
     if IN_RESULT.match(result):
         if bypasses_expansion.get():

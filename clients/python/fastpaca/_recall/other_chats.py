@@ -1,4 +1,4 @@
-"""The option `others`: the chats that a model may search, and its tool for that. No argument can reach the scope.
+"""The option `others`: the chats that a model may search, and its tool for that. The model cannot widen the scope.
 
 The tool's result is only a reference, which `excerpts.py` expands for each model call.
 """
@@ -58,7 +58,7 @@ def elements(value: object) -> list[Any]:
 
 
 def exclusions(*given: Json) -> Json:
-    """For each key, all values that these `others_except` have. Each element of a list excludes chats on its own."""
+    """Merges several values of `others_except` into one list of excluded values for each key."""
     united: Json = {}
     for values in given:
         united |= {key: united.get(key, []) + elements(value) for key, value in values.items()}
@@ -70,7 +70,10 @@ def is_off(options: Mapping[str, Any]) -> bool:
 
 
 def required_owner(options: Mapping[str, Any]) -> Json:
-    """`owned_by`, with the values of `others`. So a wrong ID opens nobody's history."""
+    """Returns the metadata that the conversation must have: that of `owned_by` and of `others` together.
+
+    Including `others` keeps a wrong conversation ID from exposing another user's chats.
+    """
     if is_off(options) and "owned_by" not in options:
         # An adapter's `owned_by` is the same for all users, so it may name only their tenant.
         raise ValueError(
@@ -85,7 +88,7 @@ def required_owner(options: Mapping[str, Any]) -> Json:
 
 
 class Others:
-    """The other chats of one handle, and what its model calls have got from them."""
+    """Searches the other chats for one handle, and tracks whether their excerpts have reached a model."""
 
     def __init__(self, http: Http, id: str, options: Mapping[str, Any]) -> None:
         self.http = http
@@ -93,20 +96,20 @@ class Others:
         self.scope = {f"metadata.{key}": filter_text(value) for key, value in values_of(options, "others").items()}
         excluded = exclusions(values_of(options, "others_except"))
         self._excluded = {f"not.metadata.{key}": list(map(filter_text, values)) for key, values in excluded.items()}
-        # The application has said so, as opposed to leaving the option out.
+        # Whether the application has passed `others=None`, as opposed to omitting the option.
         self.is_off = is_off(options)
-        # Which hits the last expansion has lacked. Windows are read for that, as they are for their instructions.
+        # Identifies the hits that were missing from the last expansion. It is part of each window's `preamble_id`.
         self.lacks = "off" if self.is_off else None
-        # From then on, a provider's error may quote excerpts.
+        # Whether a request has contained excerpts, which a provider's error may then quote.
         self.has_expanded = False
 
     @property
     def may_be_quoted(self) -> bool:
-        """By a reply's error. Its request may be from another handle."""
+        """Whether a reply's error may quote excerpts. A scope suffices, since another handle may expand them."""
         return self.has_expanded or bool(self.scope)
 
     def can_search(self) -> bool:
-        """Warns if the application may have forgotten the option."""
+        """Whether the handle has `others`. Warns if the option was omitted rather than set to `None`."""
         if not (self.scope or self.is_off):
             remedy = "Pass others={'user': user_id}, or others=None beside `owned_by` if that is intended."
             self.http.warn_once("no_others", f"The model of {self.id!r} cannot search other chats. {remedy}")
@@ -144,7 +147,7 @@ class Others:
         self.http.warn_once("bypass", message)
 
     async def _ask(self, method: str, url: str, body: Json | None, query: Json, seconds: float) -> Json:
-        """Tries each node once, since the turn can go on without other chats."""
+        """Sends a request with the scope. It tries each node only once, since the turn can go on without excerpts."""
         timeout = min(self.http.timeout, seconds)
         with Outage(is_ending=True).shared():
             query = query | self._excluded | self.scope

@@ -14,7 +14,7 @@ OMITTED = "The message is omitted, since it may quote excerpts of other chats."
 
 
 def reduced(error: BaseException) -> Json:
-    """The error of a reply."""
+    """Returns the error to store with a failed reply: its type and code, without its message."""
     code = getattr(error, "code", None)
     return {"type": type(error).__name__, "message": OMITTED} | ({"code": code} if isinstance(code, str) else {})
 
@@ -24,7 +24,7 @@ def summary(error: BaseException) -> str:
 
 
 def reduced_chunk(chunk: bytes | None) -> bytes | None:
-    """For the chunks with which a provider reports an error inside its stream."""
+    """Removes the message from a chunk that reports a provider's error. Returns other chunks unchanged."""
     if not (chunk and chunk.startswith(b"{") and b'"error"' in chunk):
         return chunk
 
@@ -42,7 +42,7 @@ def reduced_chunk(chunk: bytes | None) -> bytes | None:
 
 
 def may_quote(error: BaseException, model_errors: Sequence[BaseException]) -> bool:
-    """Whether it is one of a model's errors, or was raised because of one."""
+    """Whether an error may quote the request, because it is a model's error or was caused by one."""
     chain = [error]
     for each in chain:
         chain += [cause for cause in (each.__cause__, each.__context__) if cause and cause not in chain]
@@ -51,13 +51,13 @@ def may_quote(error: BaseException, model_errors: Sequence[BaseException]) -> bo
 
 
 def is_from_chat_model(error: BaseException) -> bool:
-    """Nobody notes the errors of a model that a middleware calls in a thread of its own."""
+    """Whether a LangChain model raised an error. `model_errors` misses calls on a middleware's own threads."""
     modules = (frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__))
     return "langchain_core.language_models.chat_models" in modules
 
 
 def concealed(error: Exception) -> Exception:
-    """For a framework that stores an error's `repr` or `str`. The message moves to a note, which tracebacks show."""
+    """Hides an error's message from a framework that stores its `str` or `repr`. Tracebacks still show it as a note."""
     kind = type(error)
     message = str(error)
     text = summary(error)

@@ -28,7 +28,7 @@ QUERY_CHARACTERS_MAX = 1_000
 class Tool(NamedTuple):
     name: str
     description: str
-    # The type and the description of each.
+    # The JSON type and the description of each argument.
     arguments: Mapping[str, tuple[str, str]]
 
     def schema(self) -> Json:
