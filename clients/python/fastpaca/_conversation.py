@@ -147,8 +147,9 @@ class AsyncConversation(Generic[Request]):
     def _requests(self) -> Requests:
         """The record of requests for the running code. Inside a reply, all handles share the reply's record."""
         reply = _reply.current.get()
-        is_inside = reply is not None and reply._chat.id == self.id and not reply._has_ended
-        return (reply and is_inside and reply._requests) or self._own_requests
+        if reply is None or reply._chat.id != self.id or reply._has_ended:
+            return self._own_requests
+        return reply._requests or self._own_requests
 
     def _count_for(self, model: str | None) -> None:
         """Selects the token estimator for new messages. The handle's own `model` takes precedence."""
@@ -175,7 +176,9 @@ class AsyncConversation(Generic[Request]):
             dated = [times.timed(message, self._zone) for message in as_list(events)]
             events = dated if isinstance(events, list) else dated[0]
         requests = self._requests
-        if stamped := requests.stamped(as_list(events) if requests.receipt else []):
+        stamped: list[Json] = []
+        if requests.receipt:
+            stamped = requests.stamped(as_list(events))
             events = stamped if isinstance(events, list) else stamped[0]
         options = {"format": self.format, "create": self._settings, "estimator": self._estimator, **options}
         appended = await self._client.append(self.id, events, **options)
@@ -435,8 +438,8 @@ class AsyncConversation(Generic[Request]):
         self._count_for(call.get("model") or query.get("model"))
         query["family"] = query.get("family") or self._family
         query["old_reasoning"] = query.get("old_reasoning") or self._old_reasoning
-        if self._others.lacks:
-            preamble = [query.get("preamble_id"), self._others.lacks]
+        if self._others.missing_hits:
+            preamble = [query.get("preamble_id"), self._others.missing_hits]
             query["preamble_id"] = hashlib.blake2b(encode(preamble), digest_size=8).hexdigest()
         if query.get("format"):
             query["cache_ttl"] = query.get("cache_ttl") or self._cache_ttl
@@ -725,7 +728,7 @@ class AsyncConversation(Generic[Request]):
             body |= present(estimator=budget.estimator_for(call.get("model")))
             try:
                 await self._http.json("POST", path(self.id, "compact"), body)
-                written = written + 1
+                written += 1
                 done = (plan["from_seq"], plan["to_seq"])
             except Refused as rejection:
                 stale += 1
@@ -835,7 +838,9 @@ class AsyncConversation(Generic[Request]):
             # Without the condition, this would bring an erased conversation back.
             await self._http.exchange("PUT", path(self.id), dict(settings), {}, {"if-match": "*"})
         if metadata:
-            await self._http.json("PATCH", path(self.id, "metadata"), {"metadata": metadata}, touch=touch and None)
+            await self._http.json(
+                "PATCH", path(self.id, "metadata"), {"metadata": metadata}, touch=touch and None
+            )
 
     async def patch_event(self, event: int | str, keys: Mapping[str, Any]) -> Json:
         """Merges keys into the metadata of one message, given its seq or its ID. `None` removes a key."""

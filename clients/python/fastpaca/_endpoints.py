@@ -465,7 +465,7 @@ class Endpoints(Client):
                         history = frame.get("history", history)
                         # A ping with `history` only names the history at the start of a connection, so hide it.
                         is_wanted = frame["type"] != "ping" or (pings and "history" not in frame)
-                        if is_wanted and is_news(frame, delivered):
+                        if is_wanted and drop_repeated_chunks(frame, delivered):
                             yield frame | present(history=history)
                         # An `erased` frame with a `seq` redacts one message.
                         if frame["type"] == "tombstoned" or (frame["type"] == "erased" and "seq" not in frame):
@@ -499,7 +499,7 @@ class Endpoints(Client):
             await self._http.runtime.call(self._server.release, self._http)
 
 
-def is_news(frame: Json, delivered: dict[str, int]) -> bool:
+def drop_repeated_chunks(frame: Json, delivered: dict[str, int]) -> bool:
     """Removes the chunks that were already yielded from a frame, and returns whether anything is left to yield.
 
     Each new connection repeats a reply's chunks from the start. `delivered` counts the yielded chunks of each reply.

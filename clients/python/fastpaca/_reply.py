@@ -218,8 +218,11 @@ class AsyncReply:
     def _note_text(self, text: str) -> bool:
         """Records streamed text, and returns whether it belongs to a message that the agent has already stored."""
         is_late = text != "" and self._late_text.startswith(text)
-        self._late_text = self._late_text[len(text) :] if is_late or not text else ""
-        self._text += "" if is_late else text
+        if is_late:
+            self._late_text = self._late_text[len(text) :]
+        elif text:
+            self._late_text = ""
+            self._text += text
         return is_late
 
     def _note_search(self) -> None:
@@ -258,7 +261,8 @@ class AsyncReply:
                 receipt = None if self._has_ended else requests.newest
                 should_retry = await recovery.should_retry(error, receipt, requests.given)
             # A retry must read a new request, and repeat no output or write. Both of those replace `requests.retry`.
-            if not (should_retry and callable(stream) and requests.count > 0 and requests.retry is query):
+            can_repeat = callable(stream) and requests.count > 0 and requests.retry is query
+            if not (should_retry and can_repeat):
                 raise recovery.error
         await recovery.succeeded(requests.newest)
 

@@ -27,7 +27,9 @@ class Leaders:
             return urls[0]
         now = time.monotonic()
         usable = [url for url in urls if self._avoid_until.get(url, now) <= now]
-        return next((url for node in (leader, None) for url in usable if self._node_at.get(url) == node), urls[0])
+        leading = [url for url in usable if self._node_at.get(url) == leader]
+        unidentified = [url for url in usable if url not in self._node_at]
+        return (leading or unidentified or urls)[0]
 
     def learn(self, url: str, conversation: str, headers: Mapping[str, str]) -> None:
         if node := headers.get("fastpaca-node"):

@@ -80,8 +80,12 @@ class Retries:
 
     def timeout(self, seconds: float) -> float:
         """Caps the next attempt's timeout at the deadline, so that a silent server delays a run only once."""
-        deadline = self._outage.deadline or ((self._has_failed or self._outage.is_ending) and self._until)
-        return min(seconds, max(deadline - time.monotonic(), LAST_ATTEMPT_SECONDS)) if deadline else seconds
+        deadline = self._outage.deadline
+        if deadline is None and (self._has_failed or self._outage.is_ending):
+            deadline = self._until
+        if deadline is None:
+            return seconds
+        return min(seconds, max(deadline - time.monotonic(), LAST_ATTEMPT_SECONDS))
 
     def note_written(self) -> None:
         self._outage.end()

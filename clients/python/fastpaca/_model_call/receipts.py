@@ -74,7 +74,7 @@ class Requests:
         self.receipt = changed(receipt) if is_ambiguous else receipt
         self.newest = receipt.get("receipt")
         self._caller = caller()
-        self.count = self.count + 1
+        self.count += 1
 
     def close(self) -> None:
         """Notes that the open request has received a response or was abandoned."""
@@ -93,18 +93,22 @@ class Requests:
     def stamped(self, messages: Sequence[Json], start: int = 0) -> list[Json]:
         """The messages, with the receipt on the response that begins at `start`. The caller's own receipt stays."""
         stamped = list(messages)
-        for at in response_at(messages, start) if self.receipt else []:
+        if not self.receipt:
+            return stamped
+        for at in response_at(messages, start):
             own = (messages[at].get("metadata") or {}).get("window") or {}
             stamped[at] = with_window(messages[at], **self.receipt | own)
         return stamped
 
     def stored(self, messages: Sequence[Json]) -> None:
         """Notes a write. A response may be appended item by item, so its receipt lasts until something follows it."""
-        if not (said := [message for message in messages if not is_note(message)]):
+        visible = [message for message in messages if not is_note(message)]
+        if not visible:
             return
         self.retry = {}
-        if is_models(said[0]) or self._caller is None:
-            self.receipt = self.receipt if all(map(is_models, said)) else {}
+        if is_models(visible[0]) or self._caller is None:
+            if not all(map(is_models, visible)):
+                self.receipt = {}
             self._caller = None
         elif self._caller is caller():
             # The caller has gone on without a response, probably after an error.
@@ -113,8 +117,8 @@ class Requests:
 
 
 def response_at(messages: Sequence[Json], start: int) -> list[int]:
-    said = (at for at in range(start, len(messages)) if not is_note(messages[at]))
-    return list(itertools.takewhile(lambda at: is_models(messages[at]), said))
+    visible = (at for at in range(start, len(messages)) if not is_note(messages[at]))
+    return list(itertools.takewhile(lambda at: is_models(messages[at]), visible))
 
 
 def caller() -> object:

@@ -76,10 +76,10 @@ class Expansion(Generic[T]):
 
         The window must then be read again, so that it omits reasoning that was based on other excerpts.
         """
-        before = self._others.lacks
+        before = self._others.missing_hits
         if self._others.scope:
-            self._others.lacks = await self._read(self.references(messages))
-        return self._others.lacks != before
+            self._others.missing_hits = await self._read(self.references(messages))
+        return self._others.missing_hits != before
 
     async def of(self, messages: T) -> T:
         """Returns a copy of the messages with their references expanded, or the same messages if they have none."""

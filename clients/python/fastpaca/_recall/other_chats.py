@@ -99,7 +99,7 @@ class Others:
         # Whether the application has passed `others=None`, as opposed to omitting the option.
         self.is_off = is_off(options)
         # Identifies the hits that were missing from the last expansion. It is part of each window's `preamble_id`.
-        self.lacks = "off" if self.is_off else None
+        self.missing_hits = "off" if self.is_off else None
         # Whether a request has contained excerpts, which a provider's error may then quote.
         self.has_expanded = False
 
@@ -124,7 +124,7 @@ class Others:
             return f"Invalid arguments: {error}"
         try:
             query |= {"q": query["q"] or None, "max_tokens": max_tokens}
-            return str((await self._ask("GET", path(self.id, "others"), None, query, SEARCH_SECONDS))["result"])
+            return str((await self._send("GET", path(self.id, "others"), None, query, SEARCH_SECONDS))["result"])
         except (Refused, Unreachable) as error:
             if isinstance(error, Refused) and error.status in (400, 401, 403):
                 raise
@@ -132,7 +132,7 @@ class Others:
             return CANNOT_SEARCH
 
     async def expand(self, references: list[str]) -> Json:
-        return await self._ask(
+        return await self._send(
             "POST", path(self.id, "others", "expand"), {"references": references}, {}, EXPANSION_SECONDS
         )
 
@@ -146,7 +146,7 @@ class Others:
         )
         self.http.warn_once("bypass", message)
 
-    async def _ask(self, method: str, url: str, body: Json | None, query: Json, seconds: float) -> Json:
+    async def _send(self, method: str, url: str, body: Json | None, query: Json, seconds: float) -> Json:
         """Sends a request with the scope. It tries each node only once, since the turn can go on without excerpts."""
         timeout = min(self.http.timeout, seconds)
         with Outage(is_ending=True).shared():
