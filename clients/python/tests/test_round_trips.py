@@ -1,6 +1,5 @@
 """The requests of a turn with one tool. Each further one delays every turn, so adding it must be a decision."""
 
-import threading
 from unittest.mock import AsyncMock
 
 import pytest
@@ -56,13 +55,14 @@ def test_a_turn_sends_no_further_request(fastpaca, monkeypatch, kind):
         assert before <= before_max and len(sent) <= sent_max, (place, before, sent)
 
 
-def test_no_write_waits_for_the_comparison_of_settings(fastpaca, proxy, caplog):
-    fastpaca.put("chat", token_budget=100)
-    has_returned = threading.Event()
-    waits = []
-    proxy.fault = lambda request: waits.append(has_returned.wait(10)) if request.startswith("GET") else None
-    fastpaca.url = proxy.url
-    fastpaca.conversation("chat", token_budget=200).append(user("a"))
-    has_returned.set()
-    fastpaca.close()
-    assert waits == [True] and "another token_budget" in caplog.text
+def test_a_failed_comparison_of_settings_costs_one_request_and_no_write(proxied, proxy):
+    def fail_reads(request):
+        methods.append(request.split()[0])
+        return b"HTTP/1.1 503 -\r\nconnection: close\r\n\r\n" if request.startswith("GET") else None
+
+    methods = []
+    proxied.put("chat")
+    proxy.fault = fail_reads
+    chat = proxied.conversation("chat", token_budget=500)
+    assert [chat.append(user(text))["seq"] for text in "ab"] == [1, 2]
+    assert methods == ["POST", "GET", "POST"]
