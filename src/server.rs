@@ -415,6 +415,7 @@ fn cluster_settings(config: &Config, node_id: u128, address: SocketAddr) -> Clus
     ClusterSettings {
         node_id,
         name: config.node_name.clone(),
+        zone: config.zone.clone(),
         seeds: config.cluster_seeds.clone(),
         cluster_size: config.cluster_size,
         replace: config.replace,

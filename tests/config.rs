@@ -114,6 +114,15 @@ fn web_origins_are_taken_as_browsers_write_them() {
 }
 
 #[test]
+fn an_empty_zone_is_no_zone() {
+    for (value, zone) in [("", None), ("\"\"", None), ("eu-west-1a", Some("eu-west-1a")), ("1", Some("1"))] {
+        let settings = LoadedConfig::load(None, &[("FASTPACA_ZONE", value)]).expect("it loads");
+        assert_eq!(settings.config().zone.as_deref(), zone);
+    }
+    assert!(rejection(&["config"], &[("FASTPACA_ZONE", "a,b,c")]).contains("FASTPACA_ZONE"));
+}
+
+#[test]
 fn the_sample_uncommented_changes_nothing_but_what_has_no_default() {
     let uncommented: String = config::sample()
         .lines()
@@ -132,6 +141,7 @@ fn the_sample_uncommented_changes_nothing_but_what_has_no_default() {
     expected.cluster_seeds.clone_from(&settings.config().cluster_seeds);
     expected.cluster_secrets.clone_from(&settings.config().cluster_secrets);
     expected.advertise_addr.clone_from(&settings.config().advertise_addr);
+    expected.zone.clone_from(&settings.config().zone);
     expected.tls_cert.clone_from(&settings.config().tls_cert);
     expected.tls_key.clone_from(&settings.config().tls_key);
     expected.tls_ca.clone_from(&settings.config().tls_ca);

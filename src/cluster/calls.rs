@@ -127,6 +127,9 @@ pub(super) struct Report {
     /// Since protocol 15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) upgrade: Option<UpgradeReport>,
+    /// Whether its disk has no room for new replicas. Since protocol 19.
+    #[serde(default)]
+    pub(super) is_full: bool,
 }
 
 /// Calls a method and decodes the response.

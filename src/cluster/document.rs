@@ -199,6 +199,7 @@ mod tests {
         let record = NodeRecord {
             name: "node-1".into(),
             address: "10.0.0.1:4000".into(),
+            zone: None,
             state: NodeState::Active,
             incarnation: Some(1),
             marker: None,

@@ -16,6 +16,7 @@ use super::last_seen::LastSeen;
 use super::own::markers;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState, Role};
+use super::zones;
 use crate::conversation::OLDEST_PROTOCOL;
 use crate::shards::Placement;
 
@@ -189,6 +190,8 @@ impl KnownState {
         let voters = replicas.filter(|replica| replica.role == Role::Voter);
         self.parts.node.set_members(voters.map(|replica| replica.node.0));
         self.last_seen.expect_members(&document.state);
+        let at_risk = zones::status(&document.state).map_or(0, |zones| zones.groups_at_risk);
+        self.parts.node.shared.metrics.groups_at_zone_risk.set(at_risk as i64);
         let hosts = (0..).zip(&document.state.groups).map(|(group, placement)| {
             (group, placement.replicas.iter().map(|replica| replica.node.0).collect())
         });

@@ -16,7 +16,7 @@ use super::known_state::KnownState;
 use super::leading::state_writer::StateWriter;
 use super::own::record::OwnRecord;
 use super::settings::NodeParts;
-use super::state::{ClusterState, NodeId};
+use super::state::{ClusterState, NodeId, NodeRecord};
 use crate::logging::Retried;
 use crate::peer::Peers;
 use crate::store::Failure;
@@ -126,8 +126,8 @@ impl Meeting {
         }
     }
 
-    /// Updates this node's record in the cluster state if its address or restore marker has changed. Returns
-    /// whether the state has the record as it should be.
+    /// Updates this node's record in the cluster state if its address, zone or restore marker has changed.
+    /// Returns whether nothing is left to do until the state changes or the next check is due.
     async fn update_own_record(&self) -> bool {
         let Some(document) = self.known.document() else { return false };
         let other = document.state.active().find(|node| *node != self.me && self.peers.is_up(node.0));
@@ -154,15 +154,18 @@ impl Meeting {
         if may_be_unseen {
             return false;
         }
+        let only_zone_differs = now == NodeRecord { zone: now.zone.clone(), ..known.clone() };
         let change = StateChange::Admit { node: self.me, record: now, replace: false };
         if let Err(error) = self.writer.change(change, calls::HOPS_MAX).await {
             if self.updates.failed() {
                 warn!(event = "record_update_failed", %error);
             }
             self.known.learn_of_removal().await;
+            return false;
         }
-        // The next state shows whether that was enough.
-        false
+        // The next state shows whether that was enough. A leader before protocol 19 accepts the record but
+        // drops its zone, so an immediate retry would not help.
+        only_zone_differs
     }
 }
 

@@ -4,6 +4,7 @@
 //! - [`state`] is the document that all nodes agree on.
 //! - [`change`] is what operators and joining nodes do to it.
 //! - `placement` says where the groups of a new cluster go. [`plan`] moves replicas until they are balanced.
+//! - `zones` has the rules by which the planner spreads each group over failure domains.
 //! - [`membership`] brings the members of a group to what the state says.
 //! - [`bootstrap::protocol`] lets nodes that know nothing but addresses agree on one cluster.
 //!
@@ -48,6 +49,7 @@ pub mod state;
 mod tests;
 mod upgrade;
 mod wiped;
+mod zones;
 
 pub use self::document::id_in;
 pub(crate) use self::keeper::STATE_HALTED;

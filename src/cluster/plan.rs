@@ -18,6 +18,9 @@
 //! - In the end every group has [`REPLICATION`] voters on active nodes, if there are enough nodes. The
 //!   numbers of voters on active nodes differ by at most one, and so do the numbers of groups they should
 //!   lead.
+//!
+//! With zones (see `zones.rs`), spreading a group comes before balance, so the numbers of voters are even
+//! only within each zone. The meta group may go from five voters to three. A move to a full disk is given up.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,6 +30,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::membership::Membership;
 use super::placement::meta_voters;
 use super::state::{ClusterState, GroupPlacement, NodeId, NodeState, REPLICATION, Replica, ReplicaId, Role};
+use super::zones::Zones;
 
 /// Most groups that move concurrently. Each sends a snapshot to some node, and all of them share the nodes'
 /// bulk links.
@@ -43,6 +47,8 @@ pub struct Observed {
     pub reached: BTreeMap<u16, BTreeSet<NodeId>>,
     /// The nodes that each group's leader has not reached for so long that they count as dead.
     pub lost: BTreeMap<u16, BTreeSet<NodeId>>,
+    /// The nodes whose disks have no room for new replicas.
+    pub full: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,13 +107,20 @@ pub fn is_settled(state: &ClusterState, seen: &Observed) -> bool {
 /// Whether nothing will be planned before the state changes, whatever is observed until then: every group has
 /// the members that it should have, and nothing would be planned if all nodes were up.
 pub fn is_final(state: &ClusterState, seen: &Observed) -> bool {
-    is_settled(state, seen) && plan(state, &Observed::all_well(state)).is_none()
+    is_settled(state, seen) && is_balanced(state)
+}
+
+/// Whether nothing would be planned if all nodes were up, and all groups had the members that the state says.
+pub(super) fn is_balanced(state: &ClusterState) -> bool {
+    plan(state, &Observed::all_well(state)).is_none()
 }
 
 struct Planner<'a> {
     state: ClusterState,
     seen: &'a Observed,
     active: BTreeSet<NodeId>,
+    /// `None` if zones are ignored.
+    zones: Option<Zones<'a>>,
     /// Number of voters of conversation groups on each active node.
     load: BTreeMap<NodeId, usize>,
     /// Groups that differ from their placement, or were not observed.
@@ -116,7 +129,7 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(state: &ClusterState, seen: &'a Observed) -> Planner<'a> {
+    fn new(state: &'a ClusterState, seen: &'a Observed) -> Planner<'a> {
         let meta = u16::try_from(state.groups.len() - 1).expect("group numbers are 16 bits wide");
         let settled = |group: &u16| {
             seen.groups.get(group).is_some_and(|actual| actual.matches(&state.groups[usize::from(*group)]))
@@ -127,7 +140,7 @@ impl<'a> Planner<'a> {
             load.entry(node).and_modify(|load| *load += 1);
         }
         let moving = (0..=meta).filter(|group| !settled(group)).collect();
-        Planner { state: state.clone(), seen, active, load, moving, meta }
+        Planner { state: state.clone(), seen, active, zones: Zones::of(state), load, moving, meta }
     }
 
     /// Removes leaving replicas from the list once the membership was observed without them.
@@ -139,7 +152,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Gives groups the members that they should have: first the meta group, then the groups with the fewest
-    /// live voters.
+    /// live voters. This also spreads groups over zones.
     fn repair(&mut self) {
         let live = |group: u16| {
             let voters = self.state.groups[usize::from(group)].voters();
@@ -172,11 +185,20 @@ impl<'a> Planner<'a> {
         !self.moving.contains(&group) || self.state.groups[usize::from(group)].replicas.iter().any(stuck)
     }
 
-    /// Whether a replica's node died, or was lost to the group's leader, before the replica became a voter.
+    /// Whether a replica's node died, was lost to the group's leader, or ran out of room, before the replica
+    /// became a voter.
     fn is_lost(&self, group: u16, replica: &Replica, actual: &Membership) -> bool {
         let is_gone = self.seen.reachability(replica.node) == Reachability::Dead
             || self.seen.lost.get(&group).is_some_and(|lost| lost.contains(&replica.node));
-        is_gone && !actual.voters.contains_key(&replica.id)
+        (is_gone || self.lacks_room(replica.node, group)) && !actual.voters.contains_key(&replica.id)
+    }
+
+    /// Whether to keep a group's new replica away from a node because its disk is full. Zones can assign a
+    /// node far more than an even share, and moves that wait for its disk would block all others. With only
+    /// three nodes there is no other place, so the moves wait. The meta group always fits.
+    fn lacks_room(&self, node: NodeId, group: u16) -> bool {
+        let avoids_full_nodes = self.zones.is_some() && self.active.len() > REPLICATION;
+        avoids_full_nodes && group != self.meta && self.seen.full.contains(&node)
     }
 
     /// Whether a node may get new replicas.
@@ -184,25 +206,42 @@ impl<'a> Planner<'a> {
         self.active.contains(&node) && self.seen.reachability(node) == Reachability::Up
     }
 
+    /// Whether a node may get a new replica of this group.
+    fn is_free(&self, node: NodeId, group: u16) -> bool {
+        self.can_host_new(node)
+            && self.state.groups[usize::from(group)].on(node).is_none()
+            && self.seen.is_reached(node, group)
+            && !self.lacks_room(node, group)
+    }
+
+    /// The number of voters that a group should have.
+    fn voter_count(&self, group: u16) -> usize {
+        if group != self.meta {
+            return self.active.len().min(REPLICATION);
+        }
+        let usual = meta_voters(self.active.len());
+        let meta = &self.state.groups[usize::from(group)];
+        self.zones.as_ref().map_or(usual, |zones| zones.meta_voters(meta, usual))
+    }
+
     /// The placement that a group should have. `None` if it has it already, or if the change is not safe.
     fn wanted(&self, group: u16) -> Option<GroupPlacement> {
         let old = &self.state.groups[usize::from(group)];
         let actual = self.seen.groups.get(&group)?;
-        let count = if group == self.meta {
-            meta_voters(self.active.len())
-        } else {
-            self.active.len().min(REPLICATION)
-        };
+        let count = self.voter_count(group);
         let (stay, fall_back) = self.candidates(group, actual);
-        let mut voters: BTreeSet<ReplicaId> = stay.into_iter().take(count).collect();
-        let mut new = old.clone();
-        for node in self.free_nodes(group).into_iter().take(count - voters.len()) {
-            voters.insert(new.next_replica);
-            new.add(node, Role::Voter);
-        }
+        let candidates = stay.into_iter().chain(self.free_nodes(group));
+        let mut hosts = match &self.zones {
+            Some(zones) => zones.choose(old, candidates.collect(), count),
+            None => candidates.take(count).collect(),
+        };
         // Voters on nodes that are being drained stay if no other node can take over.
-        let short = count - voters.len();
-        voters.extend(fall_back.into_iter().take(short));
+        let short = count - hosts.len();
+        hosts.extend(fall_back.into_iter().take(short));
+        let mut new = old.clone();
+        for node in hosts.iter().filter(|node| old.on(**node).is_none()) {
+            new.add(*node, Role::Voter);
+        }
         if group == self.meta {
             let member = |node: &NodeId| !self.state.is(*node, NodeState::Removed);
             let up = |node: &NodeId| self.seen.reachability(*node) == Reachability::Up;
@@ -214,7 +253,7 @@ impl<'a> Planner<'a> {
         }
         for replica in &mut new.replicas {
             let hosts_meta = group == self.meta && !self.state.is(replica.node, NodeState::Removed);
-            replica.role = if voters.contains(&replica.id) {
+            replica.role = if hosts.contains(&replica.node) {
                 Role::Voter
             } else if hosts_meta {
                 Role::Learner
@@ -222,12 +261,13 @@ impl<'a> Planner<'a> {
                 Role::Leaving
             };
         }
+        let voters = new.voters().into_keys().collect();
         (new != *old && is_safe(&voters, actual, count)).then_some(new)
     }
 
-    /// Replicas that can be voters. First those that should be, the best ones first, then those to use if
-    /// there are not enough.
-    fn candidates(&self, group: u16, actual: &Membership) -> (Vec<ReplicaId>, Vec<ReplicaId>) {
+    /// The nodes of replicas that can be voters. First those that should be, the best ones first, then those
+    /// to use if there are not enough.
+    fn candidates(&self, group: u16, actual: &Membership) -> (Vec<NodeId>, Vec<NodeId>) {
         let replicas = &self.state.groups[usize::from(group)].replicas;
         let usable = replicas.iter().filter(|replica| !self.is_lost(group, replica, actual));
         let (mut stay, mut fall_back): (Vec<&Replica>, Vec<&Replica>) =
@@ -245,17 +285,14 @@ impl<'a> Planner<'a> {
         fall_back
             .retain(|replica| is_voter(replica) || (replica.role == Role::Voter && !is_removed(replica)));
         fall_back.sort_by_key(|replica| (!is_voter(replica), is_removed(replica)));
-        let ids = |replicas: Vec<&Replica>| replicas.into_iter().map(|replica| replica.id).collect();
-        (ids(stay), ids(fall_back))
+        let nodes = |replicas: Vec<&Replica>| replicas.into_iter().map(|replica| replica.node).collect();
+        (nodes(stay), nodes(fall_back))
     }
 
     /// Nodes that may get a new replica of a group, the least loaded first. Equally loaded nodes are in a
     /// different order for each group, so that a node's groups are spread over many others.
     fn free_nodes(&self, group: u16) -> Vec<NodeId> {
-        let here = &self.state.groups[usize::from(group)];
-        let free = |node: &NodeId| {
-            self.can_host_new(*node) && here.on(*node).is_none() && self.seen.is_reached(*node, group)
-        };
+        let free = |node: &NodeId| self.is_free(*node, group);
         let mut nodes: Vec<NodeId> = self.active.iter().copied().filter(free).collect();
         nodes.sort_by_cached_key(|node| (self.load[node], shuffle(group, *node)));
         nodes
@@ -276,7 +313,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Moves voters from the fullest to the emptiest nodes. Each move reduces the sum of the squared loads,
-    /// so this ends.
+    /// so this ends. No move takes a zone from a group, so `repair` never has to undo one.
     fn balance_voters(&mut self) {
         while self.moving.len() < MOVES_MAX {
             let Some((group, from, to)) = self.best_shift() else { return };
@@ -309,9 +346,10 @@ impl<'a> Planner<'a> {
 
     fn can_shift(&self, group: u16, from: NodeId, to: NodeId) -> bool {
         let placement = &self.state.groups[usize::from(group)];
-        let votes = placement.on(from).is_some_and(|replica| replica.role == Role::Voter);
-        let free = placement.on(to).is_none() && self.seen.is_reached(to, group);
-        votes && free && !self.moving.contains(&group)
+        placement.has_voter_on(from)
+            && self.is_free(to, group)
+            && !self.moving.contains(&group)
+            && self.zones.as_ref().is_none_or(|zones| zones.allows_move(placement, from, to))
     }
 
     /// Changes the preferred leaders so that each active node is preferred equally often, and no other node

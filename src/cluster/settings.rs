@@ -12,6 +12,8 @@ use crate::store::Failure;
 pub struct ClusterSettings {
     pub node_id: u128,
     pub name: String,
+    /// This node's failure domain.
+    pub zone: Option<String>,
     pub seeds: Vec<String>,
     /// How many nodes must meet before they bootstrap a cluster.
     pub cluster_size: usize,

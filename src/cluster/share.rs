@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use super::known_state::KnownState;
+use super::plan::is_balanced;
 use super::state::{ClusterState, NodeId, NodeState, REPLICATION, Role};
+use super::zones::Zones;
 use crate::raft::Node;
 use crate::shards::placement::GROUPS;
 
@@ -22,8 +24,9 @@ pub(super) fn lacking(me: NodeId, node: &Node, known: &KnownState) -> Option<Str
         node.group(*group).is_some_and(|group| group.voters().contains_key(replica))
             || node.is_halted_on(me.0, *group)
     };
-    let planned = known.age() > PLANNED_AFTER;
-    let wanted = if planned { placed.len() } else { placed.len().max(share(&document.state)) };
+    let share = share(&document.state, me);
+    let expects_more = placed.len() < share && known.age() <= PLANNED_AFTER && !is_balanced(&document.state);
+    let wanted = if expects_more { share } else { placed.len() };
     let here = placed.iter().filter(|replica| is_here(replica)).count();
     (here < wanted).then(|| format!("the node has got {here} of its {wanted} groups so far"))
 }
@@ -36,8 +39,12 @@ pub(super) fn placed_on(state: &ClusterState, node: NodeId) -> Option<Vec<(u16, 
     state.is(node, NodeState::Active).then(|| voters.collect())
 }
 
-/// The least number of conversation groups that every active node has in the end.
-pub(super) fn share(state: &ClusterState) -> usize {
+/// The number of conversation groups that an active node can expect. Without zones, it has at least that
+/// many in the end. With zones, the planner may stop earlier, if further moves would cost a group a zone.
+pub(super) fn share(state: &ClusterState, node: NodeId) -> usize {
+    if let Some(share) = Zones::of(state).and_then(|zones| zones.share(node)) {
+        return share;
+    }
     let active = state.active().count().max(1);
     usize::from(GROUPS) * active.min(REPLICATION) / active
 }

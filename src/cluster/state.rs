@@ -93,6 +93,9 @@ pub struct NodeRecord {
     pub name: String,
     /// `host:port` where other nodes reach it.
     pub address: String,
+    /// Its failure domain, if one is configured. Nodes before protocol 19 drop this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     pub state: NodeState,
     /// The number of the start at which it last sent this record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -276,6 +279,10 @@ impl GroupPlacement {
 
     pub fn on(&self, node: NodeId) -> Option<Replica> {
         self.replicas.iter().find(|replica| replica.node == node).copied()
+    }
+
+    pub fn has_voter_on(&self, node: NodeId) -> bool {
+        self.with(Role::Voter).any(|replica| replica.node == node)
     }
 
     pub fn voters(&self) -> BTreeMap<ReplicaId, NodeId> {

@@ -25,6 +25,8 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// A reference to a field of the configuration, with its type and range.
 pub(super) enum Field<'a> {
     Name(&'a mut String),
+    /// A name, or none if the value is empty, as Kubernetes passes a label that is missing.
+    OptionalName(&'a mut Option<String>),
     Path(&'a mut PathBuf),
     /// An optional file.
     File(&'a mut Option<PathBuf>),
@@ -67,6 +69,8 @@ impl Field<'_> {
     pub(super) fn parse(&mut self, raw: &str) -> Result<(), Rejected> {
         match self {
             Field::Name(name) => **name = parse_name(raw)?,
+            Field::OptionalName(name) if raw.is_empty() => **name = None,
+            Field::OptionalName(name) => **name = Some(parse_name(raw)?),
             Field::Path(path) => **path = parse_path(raw)?,
             Field::File(path) => **path = Some(parse_path(raw)?),
             Field::RunAs(user) => **user = Some(parse_run_as(raw)?),
@@ -121,6 +125,7 @@ impl Field<'_> {
     pub(super) fn accepts(&self) -> String {
         match self {
             Field::Name(_) => "1 to 64 characters of A-Z a-z 0-9 . _ -".to_owned(),
+            Field::OptionalName(_) => "up to 64 characters of A-Z a-z 0-9 . _ -".to_owned(),
             Field::Path(_) | Field::File(_) => {
                 "a plain path: `~` and `$NAME` are not replaced, and comments not removed".to_owned()
             }
@@ -180,6 +185,7 @@ impl Field<'_> {
     pub(super) fn show(&self) -> String {
         match self {
             Field::Name(text) | Field::Filter(text) => quote(text),
+            Field::OptionalName(name) => quote(name.as_deref().unwrap_or_default()),
             Field::Path(path) => quote(&path.to_string_lossy()),
             Field::File(path) => quote(&path.as_deref().unwrap_or(Path::new("")).to_string_lossy()),
             Field::RunAs(user) => quote(&user.map(|user| user.to_string()).unwrap_or_default()),

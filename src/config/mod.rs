@@ -142,6 +142,7 @@ pub struct Config {
     /// `host:port`.
     pub advertise_addr: Option<String>,
     pub cluster_size: usize,
+    pub zone: Option<String>,
     pub snapshot_bytes_per_second: Option<u64>,
     pub replace: bool,
     /// Set together with `tls_key`, or not at all.
@@ -229,6 +230,7 @@ impl Config {
             cluster_secrets: Vec::new(),
             advertise_addr: None,
             cluster_size: 0,
+            zone: None,
             snapshot_bytes_per_second: None,
             replace: false,
             tls_cert: None,

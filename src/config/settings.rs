@@ -251,6 +251,16 @@ pub(super) static SETTINGS: &[Setting] = &[
     },
     Setting {
         section: CLUSTER,
+        key: "zone",
+        default: None,
+        example: "eu-west-1a",
+        doc: "This node's failure domain, such as an availability zone or a rack. Once all nodes have a \
+              zone, and there are at least three zones, each group's replicas move to three different \
+              zones. Unset or empty: no zone.",
+        field: |c| Field::OptionalName(&mut c.zone),
+    },
+    Setting {
+        section: CLUSTER,
         key: "replace",
         default: Some("false"),
         example: "",

@@ -241,6 +241,9 @@ metrics! {
     groups_hosted: Gauge() = "fastpaca_groups_hosted",
     /// Raft groups whose replica on this node has halted, because it could not apply a committed log entry.
     groups_halted: Gauge() = "fastpaca_groups_halted",
+    /// Raft groups of the whole cluster that could lose their majority if one zone failed. 0 if no node has a
+    /// zone, or if the cluster has only one node.
+    groups_at_zone_risk: Gauge() = "fastpaca_groups_at_zone_risk",
     /// Raft groups that this node leads, including the group of the cluster state (256). All nodes together
     /// lead 257.
     group_leaders: Gauge() = "fastpaca_group_leaders",

@@ -69,7 +69,7 @@ pub use self::routing::placement::{self, Placement};
 pub use self::types::backup::{Cursor, DigestPage, Excerpt, InventoryPage, RestoringCommand};
 pub use self::types::control::{
     ClusterControl, ClusterStatus, ControlError, LinkStatus, NodeState, NodeStatus, NodeTask, TaskReport,
-    UpgradeStatus,
+    UpgradeStatus, ZoneObstacle, ZoneStatus,
 };
 pub use self::types::erasures::{
     AskArchive, AskMembers, Erased, ErasurePage, ErasureStatus, ErasuresQuery, MemberReports, Obstacle,

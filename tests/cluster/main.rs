@@ -38,6 +38,7 @@ mod single;
 mod threads;
 mod upgrade;
 mod worker;
+mod zones;
 
 /// Only one run at a time: on a machine that is too busy, slow responses would look like a fault.
 static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());

@@ -223,7 +223,7 @@ async fn fork_and_erase(client: Client, stop: Arc<AtomicBool>) -> Vec<(String, V
 }
 
 /// The path of the last release's program: `FASTPACA_TEST_LAST_RELEASE`, or else it is compiled.
-fn last_release() -> String {
+pub(crate) fn last_release() -> String {
     if let Ok(program) = std::env::var("FASTPACA_TEST_LAST_RELEASE") {
         return program;
     }

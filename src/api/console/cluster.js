@@ -107,6 +107,10 @@ function findings(cluster, history, unready) {
   }
   if (unready !== null) note("warn", `${cluster.answered_by} is not ready: ${unready}.`);
   if (cluster.moving > 0) note("warn", `${plural(cluster.moving, "group")} moving between nodes.`);
+  if (cluster.zones?.advice) {
+    const { groups_at_risk: atRisk, advice } = cluster.zones;
+    note("warn", atRisk > 0 ? `The loss of one zone could stop up to ${plural(atRisk, "group")}. ${advice}` : advice);
+  }
   const stopped = history.gauge("fastpaca_archive_stopped_conversations");
   if (stopped > 0) note("warn", `${plural(stopped, "conversation")} not archived: the archive has conflicting rows.`);
   return found.sort((a, b) => (a.level === b.level ? 0 : a.level === "bad" ? -1 : 1));
@@ -160,7 +164,7 @@ function row(node, cluster) {
     count(node.groups),
     count(node.lag),
     node.rtt_us === null ? "–" : `${short(node.rtt_us / 1000)} ms`,
-    node.address,
+    node.zone ? `${node.address} (zone ${node.zone})` : node.address,
     count(node.incarnation),
   ];
   return h(

@@ -7,7 +7,9 @@ use utoipa::ToSchema;
 
 use crate::api::wire::time::Timestamps;
 use crate::shards::placement::GROUPS;
-use crate::shards::{ClusterStatus, DiskStatus, LinkStatus, NodeState, NodeStatus, UpgradeStatus};
+use crate::shards::{
+    ClusterStatus, DiskStatus, LinkStatus, NodeState, NodeStatus, UpgradeStatus, ZoneObstacle, ZoneStatus,
+};
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct Cluster {
@@ -34,6 +36,23 @@ pub(super) struct Cluster {
     nodes: Vec<Node>,
     /// Null unless an upgrade can still be rolled back.
     upgrade: Option<Upgrade>,
+    /// Omitted if no node has a zone, or if the cluster has only one node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zones: Option<Zones>,
+}
+
+/// How well the cluster would survive the loss of a zone.
+#[derive(Serialize, ToSchema)]
+struct Zones {
+    /// Number of groups that could lose their majority if one zone failed, including the group of the cluster
+    /// state. A node without a zone is assumed to fail with any zone.
+    groups_at_risk: u64,
+    /// Why the replicas are not fully placed by zone. Null if no group is at risk, and every active node has
+    /// a zone.
+    #[schema(pattern = "^(upgrade_not_final|nodes_without_zone|too_few_zones|moving)$")]
+    cause: Option<&'static str>,
+    /// The cause and its remedy, in words for an operator. Null if `cause` is null.
+    advice: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -73,6 +92,9 @@ struct Node {
     name: String,
     id: String,
     address: String,
+    /// The node's failure domain, from `FASTPACA_ZONE`. Omitted if it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<String>,
     #[schema(pattern = "^(joining|active|draining)$")]
     state: &'static str,
     /// Whether the responding node has a link to this one.
@@ -113,6 +135,7 @@ impl Cluster {
             leaders_by_group: status.leaders,
             nodes: status.nodes.into_iter().map(Node::from).collect(),
             upgrade: status.upgrade.map(Upgrade::from),
+            zones: status.zones.map(Zones::from),
         }
     }
 }
@@ -128,6 +151,7 @@ impl From<NodeStatus> for Node {
             name: node.name,
             id: hex(node.id),
             address: node.address,
+            zone: node.zone,
             state: match node.state {
                 NodeState::Joining => "joining",
                 NodeState::Active => "active",
@@ -150,6 +174,33 @@ impl From<NodeStatus> for Node {
 impl From<UpgradeStatus> for Upgrade {
     fn from(UpgradeStatus { final_at_ms, waits_for, held_by }: UpgradeStatus) -> Upgrade {
         Upgrade { final_at: final_at_ms.map(time), waits_for, held_by }
+    }
+}
+
+impl From<ZoneStatus> for Zones {
+    fn from(status: ZoneStatus) -> Zones {
+        let (cause, advice) = status.obstacle.map(cause_and_advice).unzip();
+        Zones { groups_at_risk: status.groups_at_risk as u64, cause, advice }
+    }
+}
+
+fn cause_and_advice(obstacle: ZoneObstacle) -> (&'static str, String) {
+    match obstacle {
+        ZoneObstacle::UpgradeNotFinal => {
+            ("upgrade_not_final", "Replicas are placed by zone once the upgrade is final.".to_owned())
+        }
+        ZoneObstacle::NodesWithoutZone(names) => (
+            "nodes_without_zone",
+            format!("Every node needs a zone: set FASTPACA_ZONE on {}.", names.join(", ")),
+        ),
+        ZoneObstacle::TooFewZones => (
+            "too_few_zones",
+            "The active nodes are in fewer than three zones: add nodes in other zones.".to_owned(),
+        ),
+        ZoneObstacle::Moving => (
+            "moving",
+            "Replicas have yet to move. If they do not, look for a node that is down or full.".to_owned(),
+        ),
     }
 }
 

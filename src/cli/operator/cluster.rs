@@ -155,16 +155,18 @@ fn text(value: &Value) -> String {
 
 /// Formats the status for people.
 fn table(status: &Value) -> String {
-    let mut rows =
-        vec![["NAME", "STATE", "LINK", "GROUPS", "LEADERS", "LAG", "RTT", "ADDRESS"].map(str::to_owned)];
+    let heads = ["NAME", "STATE", "LINK", "GROUPS", "LEADERS", "LAG", "RTT", "ADDRESS", "ZONE"];
+    let has_zones = status["nodes"].as_array().into_iter().flatten().any(|node| node["zone"].is_string());
+    let columns = if has_zones { heads.len() } else { heads.len() - 1 };
+    let mut rows = vec![heads.map(str::to_owned)];
     for node in status["nodes"].as_array().into_iter().flatten() {
         let rtt = node["rtt_us"].as_f64().map_or("-".to_owned(), |us| format!("{:.1} ms", us / 1_000.0));
-        let [name, state, groups, leaders, lag, address] =
-            ["name", "state", "groups", "leaders", "lag", "address"].map(|field| text(&node[field]));
-        rows.push([name, state, link(node), groups, leaders, lag, rtt, address]);
+        let [name, state, groups, leaders, lag, address, zone] =
+            ["name", "state", "groups", "leaders", "lag", "address", "zone"].map(|field| text(&node[field]));
+        rows.push([name, state, link(node), groups, leaders, lag, rtt, address, zone]);
     }
     let widths: Vec<usize> =
-        (0..8).map(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0)).collect();
+        (0..columns).map(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0)).collect();
     let mut out = format!(
         "cluster {}, version {}: {} groups, {} without leader, {} moving\n\n",
         text(&status["cluster_id"]),
@@ -185,6 +187,9 @@ fn table(status: &Value) -> String {
         if let Some(damage) = disk_state(&node["disk"]) {
             out.push_str(&format!("\n{}: {damage}\n", text(&node["name"])));
         }
+    }
+    if status["zones"].is_object() {
+        out.push_str(&format!("\n{}\n", zone_state(&status["zones"])));
     }
     if status["upgrade"].is_object() {
         out.push_str(&format!("\n{}\n", upgrade_state(&status["upgrade"])));
@@ -212,6 +217,19 @@ pub(super) fn disk_state(disk: &Value) -> Option<String> {
 
 fn names(list: &Value) -> String {
     Vec::from_iter(list.as_array().into_iter().flatten().map(text)).join(", ")
+}
+
+/// Says how many groups the loss of a zone could stop, and what to do about it.
+fn zone_state(zones: &Value) -> String {
+    let risk = match number(&zones["groups_at_risk"]) {
+        0 => "Every group is placed to survive the loss of one zone.".to_owned(),
+        1 => "The loss of one zone could stop 1 group.".to_owned(),
+        groups => format!("The loss of one zone could stop up to {groups} groups."),
+    };
+    match zones["advice"].as_str() {
+        Some(advice) => format!("{risk} {}", on_one_line(advice)),
+        None => risk,
+    }
 }
 
 fn upgrade_state(upgrade: &Value) -> String {

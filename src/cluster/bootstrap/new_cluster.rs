@@ -70,6 +70,8 @@ impl NewCluster {
             let record = NodeRecord {
                 name: remote.name.clone(),
                 address: remote.address.to_string(),
+                // Each node adds its zone when it updates its own record.
+                zone: None,
                 state: NodeState::Active,
                 incarnation: Some(remote.incarnation),
                 marker: None,

@@ -12,6 +12,7 @@ use crate::cluster::own::record::OwnRecord;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterState, GroupPlacement, META_GROUP, NodeId, NodeRecord, NodeState, Role};
 use crate::cluster::upgrade::newest_protocol;
+use crate::cluster::zones;
 use crate::peer::{LinkInfo, LinkState, Peers};
 use crate::raft::Node;
 use crate::shards::placement::GROUPS;
@@ -68,6 +69,7 @@ impl StatusView {
                 name: record.name.clone(),
                 id: id.0,
                 address: record.address.clone(),
+                zone: record.zone.clone(),
                 state: self.standing(id, record),
                 link: if id == self.me { LinkStatus::Here } else { link_to(id, &links) },
                 groups: report.map_or_else(placed, |report| report.hosted as usize),
@@ -94,17 +96,19 @@ impl StatusView {
             moving: moving(state, &reports),
             leaders: named(&leaders, state),
             upgrade: upgrade(state, &reports, newest_protocol(&self.peers)),
+            zones: zones::status(state),
             nodes,
         }
     }
 
     /// The status of a node that has not joined a cluster.
     fn status_alone(&self) -> ClusterStatus {
-        let NodeRecord { name, address, incarnation, protocol, .. } = self.own.current();
+        let NodeRecord { name, address, zone, incarnation, protocol, .. } = self.own.current();
         let node = NodeStatus {
             name,
             id: self.me.0,
             address,
+            zone,
             state: shards::NodeState::Joining,
             link: LinkStatus::Here,
             groups: 0,

@@ -84,7 +84,8 @@ impl Reports {
         let mut disk = self.node.disk_status();
         disk.is_busy |= self.comparisons.is_hurrying();
         let upgrade = Some(UpgradeReport::of(self.own.upgrade()));
-        Report { version, led, terms, hosted, unapplied, reached, lost, disk: Some(disk), upgrade }
+        let is_full = !self.node.has_space();
+        Report { version, led, terms, hosted, unapplied, reached, lost, disk: Some(disk), upgrade, is_full }
     }
 
     /// Gathers what the nodes report for a state, and which nodes are up.
@@ -96,7 +97,8 @@ impl Reports {
     /// too. The report with the highest term wins.
     pub(super) fn combine(&self, document: &Document, reports: BTreeMap<NodeId, Report>) -> Observed {
         let nodes = document.state.members().map(|(node, _)| (node, self.last_seen.reachability(node)));
-        let mut seen = Observed { nodes: nodes.collect(), ..Observed::default() };
+        let full = reports.iter().filter(|(_, report)| report.is_full).map(|(node, _)| *node);
+        let mut seen = Observed { nodes: nodes.collect(), full: full.collect(), ..Observed::default() };
         let mut newest: BTreeMap<u16, u64> = BTreeMap::new();
         let current = reports.into_values().filter(|report| report.version == document.version);
         for Report { led, terms, reached, lost, .. } in current {

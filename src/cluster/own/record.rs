@@ -16,6 +16,7 @@ use crate::peer::Peers;
 /// What the record is made of. Its address and its marker may change while the node runs.
 pub(in crate::cluster) struct OwnRecord {
     name: String,
+    zone: Option<String>,
     /// The configured address. If there is none, other nodes find it out.
     advertise: Option<String>,
     /// The address at which others see this node, once one has reported it.
@@ -35,6 +36,7 @@ impl OwnRecord {
     ) -> OwnRecord {
         OwnRecord {
             name: settings.name.clone(),
+            zone: settings.zone.clone(),
             advertise: settings.advertise.clone(),
             seen_at: Mutex::default(),
             listen: settings.listen.clone(),
@@ -52,6 +54,7 @@ impl OwnRecord {
         NodeRecord {
             name: self.name.clone(),
             address,
+            zone: self.zone.clone(),
             state: NodeState::Active,
             incarnation: Some(self.file.incarnation()),
             marker: self.markers.newest(),

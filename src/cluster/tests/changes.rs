@@ -238,7 +238,7 @@ fn a_full_cluster_admits_no_node() {
 fn an_initial_member_has_its_whole_share_and_a_new_node_has_none() {
     for (nodes, least) in [(1, 256), (2, 256), (3, 256), (4, 192), (5, 153), (7, 109)] {
         let mut state = initial_state(nodes);
-        assert_eq!(share(&state), least, "of {nodes} nodes");
+        assert_eq!(share(&state, NodeId(1)), least, "of {nodes} nodes");
         let placed = placed_on(&state, NodeId(1)).unwrap().len();
         assert!((least..=least + 1).contains(&placed), "{placed} of {nodes} nodes");
         let joiner = NodeId(nodes + 1);

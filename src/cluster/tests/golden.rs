@@ -37,11 +37,21 @@ fn the_document() {
     assert_eq!(ClusterState::decode(&text).unwrap(), state);
 }
 
+/// A zone leaves the format as it is, so that the release before zones still reads the state.
+#[test]
+fn a_zone_is_one_more_field() {
+    let mut state = initial_state(2);
+    let expected = state.encode().replace(r#""a.example:4000""#, r#""a.example:4000","zone":"eu-1""#);
+    state.nodes.get_mut(&NodeId(1)).unwrap().zone = Some("eu-1".to_owned());
+    assert_eq!(state.encode(), expected);
+    assert_eq!(ClusterState::decode(&expected).unwrap(), state);
+}
+
 #[test]
 fn a_newer_document_is_read_or_rejected() {
     let state = initial_state(2);
     let newer = state.encode().replace(r#""format":1"#, r#""format":1,"colour":{"of":["the","bikeshed"]}"#);
-    let newer = newer.replace(r#""name":"a""#, r#""name":"a","zone":"eu-1""#);
+    let newer = newer.replace(r#""name":"a""#, r#""name":"a","rack":"r-1""#);
     assert_eq!(ClusterState::decode(&newer).unwrap(), state);
 
     let other = r#"{"format":3,"nodes":"elsewhere"}"#;

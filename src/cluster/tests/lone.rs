@@ -53,6 +53,7 @@ impl LoneNode {
         let settings = ClusterSettings {
             node_id: me.0,
             name: "a".into(),
+            zone: None,
             seeds: Vec::new(),
             cluster_size: 1,
             replace: false,

@@ -7,6 +7,7 @@ mod changes;
 mod golden;
 pub(super) mod lone;
 mod plan_sim;
+mod zones;
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,7 @@ fn record(name: &str) -> NodeRecord {
     NodeRecord {
         name: name.to_owned(),
         address: format!("{name}.example:4000"),
+        zone: None,
         state: NodeState::Active,
         incarnation: Some(1),
         marker: Some(RestoreMarker { value: u64::MAX - 1, instance: u64::MAX }),

@@ -1,14 +1,21 @@
 //! Simulates a cluster that grows, shrinks, drains, loses and replaces nodes while replicas are planned and
 //! moved. No step loses data. In the end everything is balanced and there is nothing left to do.
+//!
+//! In a world with zones, nodes also change or lose their zones, disks fill up, and whole zones fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::membership::*;
 use super::super::placement::*;
 use super::super::plan::*;
 use super::super::state::*;
+use super::super::zones;
+use super::zones::assert_spread;
 use super::{record, records};
+use crate::conversation::PROTOCOL_19;
 use crate::testing::{Rng, for_seeds};
 
 const SEEDS: u64 = 200;
@@ -17,6 +24,8 @@ const CALM_MAX: usize = 1500;
 /// Fewer groups than a real cluster has, to be fast.
 const GROUPS: u16 = 20;
 const NODES_MAX: usize = 9;
+/// The zones that nodes draw from. Repeated names make the zones uneven.
+const ZONE_POOLS: [&str; 4] = ["abc", "aaabbc", "aabcd", "abcdef"];
 
 #[test]
 fn moves_are_safe_and_end_in_balance() {
@@ -35,6 +44,24 @@ fn the_same_seed_gives_the_same_trace() {
     }
 }
 
+#[test]
+fn moves_between_zones_are_safe_and_end_spread() {
+    for_seeds(SEEDS / 2, |seed| World::with_zones(seed, GROUPS).run());
+}
+
+/// The digest was recorded with the planner of release 0.7.0. The traces contain every planned placement.
+#[test]
+fn plans_without_zones_are_those_of_the_release_before_zones() {
+    let trace = |seed| {
+        let mut world = World::new(seed, GROUPS);
+        world.state.needs = PROTOCOL_19;
+        world.full = [NodeId(2), NodeId(5)].into();
+        world.run()
+    };
+    let traces: String = (0..20).map(trace).collect();
+    assert_eq!(xxh3_64(traces.as_bytes()), 11174707952319004038);
+}
+
 struct World {
     rng: Rng,
     state: ClusterState,
@@ -46,6 +73,10 @@ struct World {
     liveness: BTreeMap<NodeId, Reachability>,
     /// For each group, a node that its leader does not reach although others do.
     cut: BTreeMap<u16, NodeId>,
+    /// The nodes that report a full disk.
+    full: BTreeSet<NodeId>,
+    /// One of [`ZONE_POOLS`], or empty in a world without zones.
+    zone_pool: Vec<char>,
     nodes: u128,
     /// The last state for which nothing was left to do.
     last_final: Option<ClusterState>,
@@ -56,6 +87,20 @@ impl World {
     fn new(seed: u64, groups: u16) -> World {
         let mut rng = Rng::new(seed);
         let count = 1 + rng.below(4) as u128;
+        World::of(rng, count, groups)
+    }
+
+    fn with_zones(seed: u64, groups: u16) -> World {
+        let mut rng = Rng::new(seed);
+        let count = 3 + rng.below(7) as u128;
+        let mut world = World::of(rng, count, groups);
+        world.state.needs = PROTOCOL_19;
+        world.zone_pool = world.rng.pick(&ZONE_POOLS).chars().collect();
+        (1..=count).for_each(|node| world.draw_zone(NodeId(node)));
+        world
+    }
+
+    fn of(rng: Rng, count: u128, groups: u16) -> World {
         let nodes = records(count);
         let placement = initial_placement(&nodes.keys().copied().collect(), groups);
         let member = |group: &GroupPlacement| {
@@ -72,6 +117,8 @@ impl World {
             liveness: nodes.keys().map(|node| (*node, Reachability::Up)).collect(),
             cut: BTreeMap::new(),
             state: ClusterState { cluster: ClusterId(1), needs: 0, nodes, groups: placement },
+            full: BTreeSet::new(),
+            zone_pool: Vec::new(),
             nodes: count,
             last_final: None,
             trace: format!("{count} nodes\n"),
@@ -85,8 +132,12 @@ impl World {
             if self.rng.one_in(6) {
                 self.disturb();
             }
+            if !self.zone_pool.is_empty() && self.rng.one_in(15) {
+                self.disturb_zones();
+            }
             self.round(true);
         }
+        self.full.clear();
         let silent = |liveness: &mut Reachability| *liveness = Reachability::Up;
         self.liveness.values_mut().for_each(silent);
         if self.rng.one_in(2) {
@@ -151,6 +202,7 @@ impl World {
             groups,
             reached: self.cut.iter().map(|(group, cut)| (*group, reached(*cut))).collect(),
             lost: self.cut.iter().map(|(group, cut)| (*group, [*cut].into())).collect(),
+            full: self.full.clone(),
         }
     }
 
@@ -228,9 +280,17 @@ impl World {
                 );
             }
             // A replica that is not a member yet may be given up.
-            let due = self.voters_due(number).min(self.actual[number].voters.len());
+            let due = self.fewest_voters(number).min(self.actual[number].voters.len());
             assert!(!changed || new.voters().len() >= due, "{old:?} -> {new:?}");
-            if changed {
+            // Only the loss of a node may cost a settled group a zone.
+            let is_settled = seen.groups.get(&(number as u16)).is_some_and(|actual| actual.matches(old));
+            let is_whole = || old.voters().values().all(|node| next.is(*node, NodeState::Active));
+            if changed && is_settled && number + 1 < next.groups.len() && self.has_three_zones() && is_whole()
+            {
+                let zones = |group: &GroupPlacement| self.count_zones(group.voters().into_values());
+                assert!(zones(new) >= zones(old), "{old:?} -> {new:?}");
+            }
+            if new != old {
                 writeln!(self.trace, "plan {number}: {:?}", new.replicas).unwrap();
             }
         }
@@ -244,7 +304,12 @@ impl World {
         let leads =
             |node| conversations.iter().filter(|group| group.preferred().unwrap().node == node).count();
         let spread = |counts: Vec<usize>| counts.iter().max().unwrap() - counts.iter().min().unwrap();
-        if self.cut.is_empty() {
+        let all_have_zones = active.iter().all(|node| self.state.nodes[node].zone.is_some());
+        if self.cut.is_empty() && self.has_three_zones() && all_have_zones {
+            assert_spread(&self.state);
+            assert_eq!(zones::status(&self.state).unwrap().obstacle, None);
+        }
+        if self.cut.is_empty() && !self.has_three_zones() {
             assert!(spread(active.iter().map(|node| voters(*node)).collect()) <= 1, "{}", self.trace);
             assert!(spread(active.iter().map(|node| leads(*node)).collect()) <= 1, "{}", self.trace);
         }
@@ -264,7 +329,9 @@ impl World {
                 placement.voters().values().all(|node| active.contains(node)),
                 "group {number}: {placement:?}"
             );
-            assert_eq!(placement.voters().len(), self.voters_due(number));
+            assert!(
+                [self.fewest_voters(number), self.voters_due(number)].contains(&placement.voters().len())
+            );
         }
         assert!(!self.cut.is_empty() || self.last_final.as_ref() == Some(&self.state), "{}", self.trace);
         let meta = self.state.groups.last().unwrap();
@@ -279,6 +346,46 @@ impl World {
     fn voters_due(&self, group: usize) -> usize {
         let active = self.state.active().count();
         if group + 1 == self.state.groups.len() { meta_voters(active) } else { active.min(REPLICATION) }
+    }
+
+    /// Like `voters_due`, except that zones may limit the meta group to three voters.
+    fn fewest_voters(&self, group: usize) -> usize {
+        if self.has_three_zones() { REPLICATION } else { self.voters_due(group) }
+    }
+
+    fn has_three_zones(&self) -> bool {
+        self.count_zones(self.state.active()) >= 3
+    }
+
+    fn count_zones(&self, nodes: impl Iterator<Item = NodeId>) -> usize {
+        nodes.filter_map(|node| self.state.nodes[&node].zone.as_ref()).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Gives a node a random zone, or sometimes none.
+    fn draw_zone(&mut self, node: NodeId) {
+        if self.zone_pool.is_empty() {
+            return;
+        }
+        let zone = self.rng.chance(95).then(|| self.rng.pick(&self.zone_pool).to_string());
+        writeln!(self.trace, "{node} is in zone {zone:?}").unwrap();
+        self.state.nodes.get_mut(&node).unwrap().zone = zone;
+    }
+
+    /// Changes the zone of a random node, fills its disk, or makes its whole zone fail or return.
+    fn disturb_zones(&mut self) {
+        let members: Vec<NodeId> = self.state.members().map(|(node, _)| node).collect();
+        let node = self.rng.pick(&members);
+        match self.rng.below(3) {
+            0 => self.draw_zone(node),
+            1 => self.full = [node].into(),
+            _ => {
+                let all_are_up = members.iter().all(|node| self.liveness[node] == Reachability::Up);
+                for (other, record) in self.state.members() {
+                    let fails = all_are_up && record.zone == self.state.nodes[&node].zone;
+                    self.liveness.insert(other, if fails { Reachability::Dead } else { Reachability::Up });
+                }
+            }
+        }
     }
 
     /// Changes a random thing in the cluster, unless the change is rejected.
@@ -337,9 +444,11 @@ impl World {
 
     fn join(&mut self, name: &str, replace: bool, seen: &Observed) -> bool {
         let node = NodeId(self.nodes + 1);
-        let admitted = self.state.admit(node, record(name), replace, seen).is_ok();
+        let record = NodeRecord { protocol: (1, PROTOCOL_19), ..record(name) };
+        let admitted = self.state.admit(node, record, replace, seen).is_ok();
         if admitted {
             self.nodes += 1;
+            self.draw_zone(node);
             self.liveness.insert(node, Reachability::Up);
         }
         admitted

@@ -111,6 +111,29 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// `None` unless an upgrade can still be rolled back.
     pub upgrade: Option<UpgradeStatus>,
+    /// `None` if no node has a zone, or if the cluster has only one node.
+    pub zones: Option<ZoneStatus>,
+}
+
+/// How well the cluster would survive the loss of a zone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ZoneStatus {
+    /// Groups that could lose their majority with one zone, including the meta group.
+    pub groups_at_risk: usize,
+    /// `None` if no group is at risk, and every active node has a zone.
+    pub obstacle: Option<ZoneObstacle>,
+}
+
+/// Why the replicas are not fully placed by zone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ZoneObstacle {
+    UpgradeNotFinal,
+    /// Contains the names of the active nodes that have no zone.
+    NodesWithoutZone(Vec<String>),
+    /// The active nodes are in fewer than three zones.
+    TooFewZones,
+    /// The zones are in order, and replicas have yet to move.
+    Moving,
 }
 
 /// An upgrade that is not final yet.
@@ -130,6 +153,7 @@ pub struct NodeStatus {
     pub name: String,
     pub id: u128,
     pub address: String,
+    pub zone: Option<String>,
     pub state: NodeState,
     pub link: LinkStatus,
     /// Conversation groups it hosts. If it does not respond, those that it should host.
