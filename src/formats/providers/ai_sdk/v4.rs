@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Whether a stored message may have such content. Far faster than reading the message.
-pub fn may_have_outside(body: &[u8]) -> bool {
+pub(crate) fn may_have_outside(body: &[u8]) -> bool {
     static FIELDS: LazyLock<[Finder<'_>; 2]> = LazyLock::new(|| [ATTACHMENTS, INVOCATIONS].map(Finder::new));
     FIELDS.iter().any(|field| field.find(body).is_some())
 }
