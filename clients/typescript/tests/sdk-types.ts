@@ -21,7 +21,7 @@ export type TextFields = NothingLeft<
 export type MessageFields = NothingLeft<
   Exclude<
     ChunkFields<"start" | "finish" | "message-metadata" | `${string}-step`>,
-    "type" | "messageId" | "messageMetadata" | "finishReason"
+    "type" | "messageId" | "messageMetadata" | "finishReason" | "runningToolResults" | "lateToolCallIds"
   >
 >;
 type OfCall = "type" | "toolCallId" | "toolName" | "dynamic" | "title" | "toolMetadata" | "providerExecuted";

@@ -7,7 +7,7 @@ import { changed } from "../model-call/receipts.js";
 import type { UIMessage } from "./message.js";
 import type { WindowFields } from "./metadata.js";
 import { partsOf } from "./parts.js";
-import type { Chunk, Tools } from "./sdk.js";
+import { Chunk, isRunningResult, Tools } from "./sdk.js";
 
 /** What the model was sent for a reply. */
 export interface Sent {
@@ -60,7 +60,11 @@ export class MessageReceipt {
     const results = turn
       .filter((part) => part.type === "tool-result")
       .filter(({ toolCallId }) => calls.includes(toolCallId));
-    return results.every((result, at) => result.toolCallId === calls[at] && this.isStored(result, tools));
+    // An asynchronous tool has two results. The log records the position of the second, so only the first must be in order.
+    const running = new Set(results.filter(isRunningResult).map(({ toolCallId }) => toolCallId));
+    const firstResults = results.filter((result) => isRunningResult(result) || !running.has(result.toolCallId));
+    const isInCallOrder = firstResults.every(({ toolCallId }, at) => toolCallId === calls[at]);
+    return isInCallOrder && results.every((result) => isRunningResult(result) || this.isStored(result, tools));
   }
 
   /** A page may get another error text than the model, and the server has its own words for a denial. */

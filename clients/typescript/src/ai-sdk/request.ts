@@ -8,7 +8,7 @@ import { explainDenials, restoreApproved } from "./approvals.js";
 import { checkWindow } from "./check.js";
 import { callsOf, toolNameOf, UIMessage } from "./message.js";
 import { converting } from "./outputs.js";
-import { modelOutputOf, Tools } from "./sdk.js";
+import { isRunningResult, modelOutputOf, Tools } from "./sdk.js";
 import { cutOutput } from "./shorten.js";
 import type { Stored } from "./store.js";
 
@@ -103,10 +103,12 @@ async function applyToModelOutput(
   tools: Tools,
   isFitted: boolean,
 ): Promise<void> {
-  const results = parts.filter(
-    ({ type, toolName, output }) =>
-      type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput,
-  );
+  const results = parts
+    .filter((part) => !isRunningResult(part))
+    .filter(
+      ({ type, toolName, output }) =>
+        type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput,
+    );
   if (results.length === 0) return;
   const known = client.recent.get(id).calls;
   const keys = keysOf(results, parts);

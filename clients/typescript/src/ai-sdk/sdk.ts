@@ -4,7 +4,7 @@
 import type { LanguageModel, ModelMessage, PrepareStepFunction, ToolSet } from "ai";
 
 import type { Download } from "./downloads.js";
-import { partsOf } from "./parts.js";
+import { ModelPart, partsOf } from "./parts.js";
 
 export type Model = Extract<LanguageModel, { specificationVersion: "v4" }>;
 export type ModelCall = Parameters<Model["doStream"]>[0];
@@ -142,9 +142,18 @@ export function inCallOrder(messages: ModelMessage[]): ModelMessage[] {
   return messages.map((message, at) => {
     if (message.role !== "tool" || at === 0) return message;
     const calls = partsOf(messages[at - 1]).flatMap((part) => (part.type === "tool-call" ? [part.toolCallId] : []));
-    const positionOf = (part: object) => calls.indexOf(Object(part).toolCallId);
+    const positionOf = (part: ModelPart) => {
+      if (part.type !== "tool-result") return -1;
+      // The late result of an asynchronous tool follows the results of this step's own calls.
+      return calls.includes(part.toolCallId) ? calls.indexOf(part.toolCallId) : calls.length;
+    };
     return { ...message, content: [...message.content].sort((a, b) => positionOf(a) - positionOf(b)) };
   });
+}
+
+/** Whether a result only says that an asynchronous tool is running. The call gets its real result in a later step. */
+export function isRunningResult(part: ModelPart): boolean {
+  return part.type === "tool-result" && part.providerOptions?.anthropic?.status === "running";
 }
 
 /** The approvals on which the SDK acts before the first step: it runs their calls with the input in the request. */

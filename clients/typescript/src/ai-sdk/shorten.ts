@@ -3,7 +3,8 @@
 import type { ModelMessage } from "ai";
 
 import { OTHERS_TOOL, referenceOf, referencesIn, statedTokens } from "../recall/references.js";
-import { withEachPart } from "./parts.js";
+import { partsOf, withEachPart } from "./parts.js";
+import { isRunningResult } from "./sdk.js";
 
 /** What stays of a result that the model has read: about 64 tokens. */
 const CUT_CHARACTERS = 256;
@@ -18,11 +19,7 @@ export async function shortenTo(
   messages: ModelMessage[],
   count: (messages: ModelMessage[]) => Promise<number>,
 ): Promise<ModelMessage[]> {
-  const rounds: ModelMessage[][] = [];
-  for (const message of messages) {
-    if (message.role === "assistant" || rounds.length === 0) rounds.push([]);
-    rounds[rounds.length - 1].push(message);
-  }
+  const rounds = roundsOf(messages);
   const whole = rounds.pop() ?? [];
   const old = rounds.map((round) => shortened(round, CUT_CHARACTERS));
   let used = await count(old.flat());
@@ -41,6 +38,21 @@ export async function shortenTo(
     newest = shortened(whole, length);
   }
   return [...old.flat(), ...newest];
+}
+
+/** Groups each model response with its tool results. A round lasts until its asynchronous tools have finished too. */
+function roundsOf(messages: ModelMessage[]): ModelMessage[][] {
+  const rounds: ModelMessage[][] = [];
+  const running = new Set<string>();
+  for (const message of messages) {
+    if (rounds.length === 0 || (message.role === "assistant" && running.size === 0)) rounds.push([]);
+    rounds[rounds.length - 1].push(message);
+    for (const result of partsOf(message).filter((part) => part.type === "tool-result")) {
+      if (isRunningResult(result)) running.add(result.toolCallId);
+      else running.delete(result.toolCallId);
+    }
+  }
+  return rounds;
 }
 
 export function withoutReasoning(messages: ModelMessage[]): ModelMessage[] {
