@@ -2,6 +2,7 @@
 // Fields are copied by name, so that one the server would act on (`token_count`, `created_at`) cannot pass.
 
 import { base64 } from "../data/json.js";
+import { timed } from "../data/times.js";
 import { Refused } from "../http/transport.js";
 import type { Part } from "../types.js";
 
@@ -31,9 +32,21 @@ export function userMessage({ id, role, parts, metadata }: UIMessage, convert?: 
   };
 }
 
+/** Like `userMessage`, for the message that the user has just sent. With a time zone, it also gets the current time. */
+export function newUserMessage(
+  sent: UIMessage,
+  { convertDataPart, time_zone }: { convertDataPart?: ConvertDataPart; time_zone?: string | null },
+): UIMessage {
+  const message = userMessage(sent, convertDataPart);
+  // Metadata that is not an object must reach the server unchanged, so that the server rejects it.
+  const isValid = typeof (message.metadata ?? {}) === "object" && !Array.isArray(message.metadata);
+  return isValid ? timed(message, time_zone) : message;
+}
+
 /** The fields of `metadata.window` that steer the server's windows. */
 const FIELDS = [
   "pinned",
+  "timed",
   "receipt",
   "billed_tokens",
   "cached_tokens",

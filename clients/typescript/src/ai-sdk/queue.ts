@@ -3,7 +3,7 @@
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
 import { estimatorFor } from "../model-call/room.js";
-import { invalid, userMessage } from "./message.js";
+import { invalid, newUserMessage } from "./message.js";
 import { nameOf } from "./room.js";
 import { checkLinks, isMessage, messagesOf, TurnBody } from "./store.js";
 import type { TurnOptions } from "./turn.js";
@@ -19,12 +19,17 @@ const ADAPTER_KEYS = ["langchain", "openai_agents", "pydantic_ai"];
 export async function enqueue(
   client: Fastpaca,
   body: TurnBody,
-  { convertDataPart, model, ...rest }: Pick<TurnOptions, "convertDataPart" | "model"> & OwnerOptions = {},
+  {
+    convertDataPart,
+    model,
+    time_zone,
+    ...rest
+  }: Pick<TurnOptions, "convertDataPart" | "model" | "time_zone"> & OwnerOptions = {},
 ): Promise<{ queued?: number }> {
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const last = messagesOf(body).at(-1);
   if (!isMessage(last) || last.role !== "user") throw invalid("only a user message with an id and parts can wait");
-  const message = userMessage(last, convertDataPart);
+  const message = newUserMessage(last, { convertDataPart, time_zone });
   const reserved = ADAPTER_KEYS.find((key) => key in Object(message.metadata));
   if (reserved) throw invalid(`metadata.${reserved} is reserved for the Python adapters`);
   checkLinks([message], body.id);

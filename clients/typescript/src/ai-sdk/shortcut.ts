@@ -5,7 +5,7 @@ import type { Fastpaca } from "../client.js";
 import { digest } from "../data/json.js";
 import { Refused } from "../http/transport.js";
 import type { Outcome } from "../types.js";
-import { userMessage } from "./message.js";
+import { newUserMessage } from "./message.js";
 import { checkLinks, isMessage, messagesOf, Stored, StoreOptions, TurnBody } from "./store.js";
 
 export class Shortcut {
@@ -20,7 +20,7 @@ export class Shortcut {
     const {
       client,
       body,
-      options: { create, rewind, estimator, convertDataPart },
+      options: { create, rewind, estimator },
     } = this;
     const { end, wasOvertaken } = client.recent.get(body.id);
     // Unlike a list, one message does not show whether another process has replied since.
@@ -33,7 +33,7 @@ export class Shortcut {
     if (!body.message && (sent.at(-2)?.id !== end.replyId || (rewind && end.page !== digest(this.ids.slice(0, -1)))))
       return undefined;
 
-    const message = userMessage(last, convertDataPart);
+    const message = newUserMessage(last, this.options);
     checkLinks([message], body.id);
     try {
       const { version, seq, deduped } = await client.append(body.id, message, {

@@ -8,7 +8,16 @@ import { isRefused, path, Refused } from "../http/transport.js";
 import { STORED_PART } from "../react/markers.js";
 import type { Conversation, EventsOptions, FormattedEvent, QueueState, Settings, SyncOptions } from "../types.js";
 import type { Newest } from "./check.js";
-import { callsOf, ConvertDataPart, invalid, isEmptyReply, UIMessage, userMessage, withResponses } from "./message.js";
+import {
+  callsOf,
+  ConvertDataPart,
+  invalid,
+  isEmptyReply,
+  newUserMessage,
+  UIMessage,
+  userMessage,
+  withResponses,
+} from "./message.js";
 
 /** How many of a page's newest messages are looked up, until one is in the transcript. */
 const LOOKUPS_MAX = 100;
@@ -17,15 +26,15 @@ const REQUESTER = /^[\w-]{1,64}$/;
 /** What `useChat` posts. A transport may send only the last message, as `message`. */
 export interface TurnBody {
   id: string;
-  messages?: unknown[];
+  messages?: unknown[] | undefined;
   message?: unknown;
   /** That of `useChat`, `reply-to-queue` from a page or a worker, or `queue-message` for a body that `enqueue` takes. */
-  trigger?: string;
-  messageId?: string;
+  trigger?: string | undefined;
+  messageId?: string | undefined;
   /** The IDs of all messages that the page has ever shown. They tell a page that has dropped messages from a stale one. */
-  seen?: string[];
+  seen?: string[] | undefined;
   /** The hook's token for this request. The reply stores it, so that the tab knows which calls are its own to run. */
-  fastpaca_requester?: string;
+  fastpaca_requester?: string | undefined;
 }
 
 export interface StoreOptions {
@@ -34,6 +43,7 @@ export interface StoreOptions {
   rewind: boolean;
   estimator?: string;
   convertDataPart?: ConvertDataPart;
+  time_zone?: string | null;
 }
 
 export interface Stored extends Newest {
@@ -126,7 +136,8 @@ export class Store {
 
   /** A stored user message: an edit, a regenerate, or a request for its first reply. */
   private async repeat(known: Event, sent: UIMessage): Promise<Stored> {
-    const list = [userMessage(sent, this.options.convertDataPart)];
+    // Only an edit gets the new time, because a sync leaves an unchanged message as it is stored.
+    const list = [newUserMessage(sent, this.options)];
     if (this.body.trigger !== "regenerate-message") {
       try {
         const stored = await this.syncFrom(known, list);
@@ -172,7 +183,7 @@ export class Store {
   /** A list that ends with a new user message. `lost` receives the earlier ones that are stored with it. */
   private async add(sent: UIMessage[], lost: UIMessage[]): Promise<Stored> {
     const rewind = this.options.rewind && !this.body.message;
-    const rest = [userMessage(sent[sent.length - 1], this.options.convertDataPart)];
+    const rest = [newUserMessage(sent[sent.length - 1], this.options)];
     let isNew = true;
     for (const message of sent.slice(-LOOKUPS_MAX, -1).filter(isMessage).reverse()) {
       const event = await this.find(message);

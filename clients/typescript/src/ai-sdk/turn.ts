@@ -2,6 +2,7 @@
 
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
+import { checkTimeZone } from "../data/times.js";
 import { Owner, withoutOwner } from "../http/owner.js";
 import { isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
@@ -120,6 +121,7 @@ export async function turn<T extends Tools | undefined = undefined>(
     generateMessageId,
     convertDataPart,
     summarise,
+    time_zone,
     ...settings
   } = rest;
   const call = { output_tokens, model, prepareStep, onStart, instructions, tools, activeTools };
@@ -129,12 +131,13 @@ export async function turn<T extends Tools | undefined = undefined>(
   client = owner?.client ?? client;
   const others = new Others(client.http, body.id, options);
   checkNames(tools);
+  checkTimeZone(time_zone);
   const create = withDefaults(owner?.addTo(settings) ?? settings, context_tokens);
   if (String(if_replying) === "queue") throw new TypeError("a turn cannot wait: store the message with `enqueue`");
   if (body.trigger === "queue-message") throw invalid("the route must pass a `queue-message` to `enqueue`");
   const warn = (message: string) => client.http.warnOnce(message);
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
-  const storing = { create, if_replying, rewind, estimator, convertDataPart };
+  const storing = { create, if_replying, rewind, estimator, convertDataPart, time_zone };
   const shortcut = new Shortcut(client, body, storing);
   const store = async (): Promise<Stored> => {
     const { end } = client.recent.get(chat.id);
