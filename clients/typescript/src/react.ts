@@ -30,15 +30,39 @@ export interface StoredChatHelpers<Message extends UIMessage = UIMessage>
 export function useStoredChat<Message extends UIMessage = UIMessage, Stored extends Loaded<Message> = History<Message>>(
   options: StoredChatOptions<Message, Stored>,
 ): StoredChatHelpers<Message> {
-  const { id, user, throttle } = options;
+  const { id, user, experimental_throttle, throttle = experimental_throttle } = options;
   const tab = useMemo(() => new Tab(options), [id, user]);
   // A tab that the page has left keeps the options of its own chat.
   tab.options = options;
   // AI SDK 6 knows only the experimental name.
   const helpers = useChat({ chat: tab.chat, experimental_throttle: throttle });
-  const { failure, ...state } = useSyncExternalStore(tab.subscribe, tab.getState, tab.getState);
+  const { failure, isReplyRunning, ...state } = useSyncExternalStore(tab.subscribe, tab.getState, tab.getState);
   useEffect(() => tab.open(), [tab]);
+  useEffect(() => warnIfMissing(options.post), [options.post]);
   const { actions } = tab;
   const error = helpers.error ?? failure;
-  return { ...helpers, ...state, ...actions, id, error, addToolResult: actions.addToolOutput };
+  // The SDK is `ready` whenever it has no stream, even if the reply is still running on the server.
+  const busyStatus = helpers.messages.at(-1)?.role === "assistant" ? "streaming" : "submitted";
+  const status = isReplyRunning && helpers.status === "ready" ? busyStatus : helpers.status;
+  return { ...helpers, ...state, ...actions, id, status, error, addToolResult: actions.addToolOutput };
+}
+
+let hasWarned = false;
+
+function warnIfMissing(post: StoredChatOptions["post"]): void {
+  if (post !== undefined || hasWarned || !isDevelopment()) return;
+  hasWarned = true;
+  console.warn(
+    'fastpaca: pass `post: "new"` to `useStoredChat`, or `post: "all"` if your route reads older messages. Without ' +
+      "`post`, each request uploads the whole chat, and two tabs may run the same tool after a lost response.",
+  );
+}
+
+function isDevelopment(): boolean {
+  try {
+    // Bundlers replace this expression. Without a bundler, a browser has no `process`.
+    return process.env.NODE_ENV !== "production";
+  } catch {
+    return false;
+  }
 }

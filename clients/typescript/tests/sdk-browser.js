@@ -57,7 +57,10 @@ export class Tab {
       // A tool keeps the hook of the component in which it began.
       onToolCall: ({ toolCall }) => void (page.isOver || this.options.onToolCall?.(toolCall, view, page)),
     };
-    const Page = (changes) => void (this.chat = view.chat = useStoredChat({ ...options, ...changes }));
+    const Page = (changes) => {
+      this.chat = view.chat = useStoredChat({ ...options, ...changes });
+      this.options.onRender?.(this.chat);
+    };
     const listens = { addEventListener() {} };
     const root = createRoot({ nodeType: 1, tagName: "DIV", ...listens, ownerDocument: { nodeType: 9, ...listens } });
     this.render = (changes) => root.render(createElement(StrictMode, {}, createElement(Page, changes)));

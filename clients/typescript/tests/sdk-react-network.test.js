@@ -56,6 +56,17 @@ const endsWith = (tab, text, ms) => soon(() => !tab.isBusy && texts(tab.chat.mes
 const approvalOf = (tab) =>
   tab.chat.messages.at(-1).parts.find(({ state }) => state === "approval-requested")?.approval;
 
+timed("the first page without `post` logs a warning, except in production", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const counts = [];
+  for (const [mode, post] of [["production"], ["development", "all"], ["development"], ["development"]]) {
+    process.env.NODE_ENV = mode;
+    await new Site([]).open("tab", { post });
+    counts.push(warn.mock.callCount());
+  }
+  assert.deepEqual(counts, [0, 0, 1, 1]);
+});
+
 for (const [absence, goAway, comeBack] of [
   ["shows another chat", (tab) => tab.leave(), (tab) => tab.open()],
   ["reloads", (tab) => tab.leave(), (tab) => tab.reload()],
@@ -352,6 +363,223 @@ timed("a model that thinks keeps its stream, and a stream that has died is repla
   await soon(() => texts(tab.chat.messages)[1].includes("more"), 20_000);
   assert.equal(tab.chat.error, undefined);
 });
+
+/** Puts `proxy` between the tabs and the routes. It receives each request, and a function that forwards it. */
+function behind(site, proxy) {
+  site.routes = (request) => proxy(request, () => App.prototype.routes.call(site, request));
+}
+
+/** A reply that grows for this many seconds. */
+function slowReply(seconds) {
+  const second = Object.assign(new Pause(), { wait: () => sleep(1_000) });
+  return says(...Array.from({ length: seconds }, () => [".", second]).flat());
+}
+
+timed("behind a proxy that buffers, every tab is busy until the reply ends", async () => {
+  const site = new Site([slowReply(70)]);
+  behind(site, async (_, forward) => {
+    const response = await forward();
+    return new Response((await response.text()) || null, response);
+  });
+  const aborts = [];
+  const tabs = [await site.open("asks", { onFinish: ({ isAbort }) => aborts.push(isAbort) }), await site.open()];
+  void tabs[0].chat.sendMessage({ text: "Write" });
+  await sleep(3_000);
+  assert.equal(await within(65_000, () => tabs.some((tab) => !tab.isBusy || tab.chat.error)), false);
+  for (const tab of tabs) await shows(tab, ["Write", ".".repeat(70)], 5_000);
+  assert.deepEqual(aborts, [false]);
+});
+
+timed("data that the route writes long after the reply reaches the page", async () => {
+  const site = new Site([]);
+  const event = (data) => Buffer.from(`data: ${JSON.stringify({ type: "data-title", data })}\n\n`);
+  const flush = async (stream) => {
+    stream.enqueue(event("draft"));
+    await sleep(40_000);
+    stream.enqueue(event("final"));
+  };
+  behind(site, async ({ method }, forward) => {
+    const response = await forward();
+    return method === "POST"
+      ? new Response(response.body.pipeThrough(new TransformStream({ flush })), response)
+      : response;
+  });
+  const titles = [];
+  const tab = await site.open("tab", { onData: ({ data }) => titles.push(data) });
+  await tab.chat.sendMessage({ text: "Hello" });
+  assert.deepEqual(titles, ["draft", "final"]);
+});
+
+timed("a slow route, a slow tool and failing polls cause no error, but an upload that hangs does", async () => {
+  const site = new Site([calls("look"), says("Found")], { during: () => sleep(120_000) });
+  behind(site, ({ method }, forward) => sleep(method === "POST" ? 50_000 : 0).then(forward));
+  const errors = [];
+  const tab = await site.open("tab", { onError: (error) => errors.push(error) });
+  void tab.chat.sendMessage({ text: "Look" });
+  await sleep(110_000);
+  tab.fates.read.push("bad gateway", "unreachable", "signed out");
+  await shows(tab, ["Look", "Found"], 65_000);
+  assert.deepEqual(errors, []);
+
+  tab.fates.write.push("hangs");
+  void tab.chat.sendMessage({ text: "Again" });
+  await sleep(54_000);
+  assert.ok(tab.isBusy);
+  await soon(() => tab.chat.pending === "message" && errors.length === 1, 5_000);
+});
+
+timed("polls that hang do not hold up the next one, and a slow poll still counts", async () => {
+  const pause = new Pause();
+  const site = new Site([says("One", pause, " two")]);
+  const tab = await site.open();
+  void tab.chat.sendMessage({ text: "Count" });
+  await sleep(1_000);
+  tab.breakStreams("silence");
+  tab.fates.read.push("hangs", "hangs", "hangs");
+  pause.release();
+  await shows(tab, ["Count", "One two"], 25_000);
+
+  behind(site, (_, forward) => sleep(20_000).then(forward));
+  await site.chat.append(said("news", "user", "News"));
+  await endsWith(tab, "News", 25_000);
+});
+
+for (const stream of ["goes on", "is silent", "was closed as stalled"]) {
+  timed(`a stop frees the page although all requests hang, if the stream ${stream}`, async () => {
+    const tab = await new Site([slowReply(60)]).open();
+    const sent = tab.chat.sendMessage({ text: "Write" });
+    await sleep(1_000);
+    if (stream !== "goes on") tab.breakStreams("silence");
+    if (stream === "was closed as stalled") await sent;
+    tab.fates = { read: Array(20).fill("hangs"), write: Array(20).fill("hangs") };
+    await sleep(5_000);
+    assert.ok(tab.isBusy);
+    tab.chat.stop().catch(() => {});
+    await soon(() => !tab.isBusy, 5_500);
+  });
+}
+
+/** Opens a chat of two messages, whose route responds with `status` to any body that contains "Bad". */
+async function openModerated(status, options) {
+  const site = new Site([], { options });
+  await site.fill(2);
+  behind(site, async (request, forward) =>
+    (await request.clone().text()).includes("Bad") ? new Response("no", { status }) : forward(),
+  );
+  return [site, await site.open()];
+}
+
+const addNotice = ({ chat }) => chat.setMessages((messages) => [...messages, said("notice", "assistant", "Sorry")]);
+
+for (const [what, messageId] of [["message"], ["edit", "m0"]]) {
+  for (const send of ["sendMessage", "queueMessage"]) {
+    timed(`a rejected ${what} moves to \`unsent\` with the next \`${send}\``, async () => {
+      const [site, tab] = await openModerated(400, { rewind: true });
+      await tab.chat.sendMessage({ text: "Bad", messageId });
+      await sleep(3_000);
+      assert.deepEqual([tab.chat.pending, tab.chat.unsent], ["message", []]);
+      await tab.chat[send]({ text: "Good" });
+      await shows(tab, ["Text 0", "Text 1", "Good", "Fine."]);
+      assert.deepEqual([texts(await site.stored()), texts(tab.chat.unsent)], [texts(tab.chat.messages), ["Bad"]]);
+    });
+  }
+}
+
+timed("a lost message that gets the next one rejected does not block the chat", async () => {
+  const [, tab] = await openModerated(400);
+  tab.fates.write.push("unreachable");
+  for (const text of ["Bad", "Good", "Better"]) await tab.chat.sendMessage({ text });
+  await shows(tab, ["Text 0", "Text 1", "Better", "Fine."]);
+  assert.deepEqual(texts(tab.chat.unsent), ["Bad", "Good"]);
+});
+
+for (const status of [400, 413, 429]) {
+  timed(`a notice that the page adds after a ${status} stays`, async () => {
+    const [, tab] = await openModerated(status);
+    await tab.chat.sendMessage({ text: "Bad" });
+    addNotice(tab);
+    await sleep(5_000);
+    assert.deepEqual(texts(tab.chat.messages).slice(2), status === 413 ? ["Sorry"] : ["Bad", "Sorry"]);
+    await tab.chat.sendMessage({ text: "Good" });
+    await sleep(5_000);
+    assert.deepEqual(texts(tab.chat.messages).slice(2), ["Sorry", "Good", "Fine."]);
+  });
+}
+
+timed("after a new login, `resend` sends the rejected message, although a notice follows it", async () => {
+  const [site, tab] = await openModerated(401);
+  await tab.chat.sendMessage({ text: "Bad" });
+  addNotice(tab);
+  await sleep(5_000);
+  assert.equal(tab.chat.pending, "message");
+  delete site.routes;
+  await tab.chat.resend();
+  await shows(tab, ["Text 0", "Text 1", "Bad", "Fine."]);
+});
+
+for (const isAway of [true, false]) {
+  timed(
+    `a tab that ${isAway ? "is away" : "watches"} learns once that its reply has failed without a word`,
+    async () => {
+      const pause = new Pause();
+      const site = new Site([[pause, { type: "error", error: "down" }]]);
+      const errors = [];
+      const tab = await site.open("tab", { onError: ({ message }) => errors.push(message) });
+      void tab.chat.sendMessage({ text: "Hello" });
+      await sleep(1_000);
+      if (isAway) tab.leave();
+      await sleep(1_000);
+      pause.release();
+      await sleep(1_000);
+      if (isAway) await tab.reload();
+      await sleep(10_000);
+      assert.deepEqual([tab.chat.status, errors], ["error", [isAway ? "The reply failed." : "An error occurred."]]);
+      await tab.chat.regenerate();
+      await shows(tab, ["Hello", "Fine."]);
+      assert.equal(tab.chat.error, undefined);
+    },
+  );
+}
+
+for (const [moment, afterMs] of Object.entries({ upload: 5, reply: 1_000, tool: 3_000 })) {
+  timed(`a tool runs once if the page learns its user during the ${moment}`, async () => {
+    const pause = new Pause();
+    const site = new Site([calls(pause, "pick"), says("Red")]);
+    const tab = await site.open("tab", { user: undefined });
+    const { onToolCall } = tab.options;
+    tab.options.onToolCall = (call, { chat }) => sleep(2_000).then(() => onToolCall(call, { chat }));
+    void tab.chat.sendMessage({ text: "Pick" });
+    void sleep(2_000).then(pause.release);
+    await sleep(afterMs);
+    tab.render({ user: "ana" });
+    await shows(tab, ["Pick", "Red"], 10_000);
+    await sleep(5_000);
+    assert.deepEqual([site.ran, site.prompts.length, tab.chat.error], [["tab"], 2, undefined]);
+  });
+}
+
+for (const [options, liveRenders] of [
+  [{}, 5],
+  [{ throttle: 60_000 }, 0],
+  [{ experimental_throttle: 60_000 }, 0],
+]) {
+  timed(
+    `a resumed reply renders its backlog at once, and then keeps its pace, with ${JSON.stringify(options)}`,
+    async () => {
+      const pause = new Pause();
+      const site = new Site([[...words(...Array(200).fill("w")), pause, ...slowReply(9)]]);
+      void (await site.open()).chat.sendMessage({ text: "Write" });
+      await sleep(1_000);
+      const rendered = new Set();
+      await site.open("resumes", { ...options, onRender: ({ messages }) => rendered.add(texts(messages)[1]) });
+      await sleep(1_000);
+      assert.ok(rendered.size <= 4, `${rendered.size} renders`);
+      pause.release();
+      await sleep(4_700);
+      assert.equal([...rendered].filter((text) => text?.endsWith(".")).length, liveRenders);
+    },
+  );
+}
 
 timed("an approval and a stop that are clicked offline are pending, and then go out by themselves", async () => {
   const site = new Site([calls("pay"), says("Paid", new Pause())]);

@@ -20,7 +20,7 @@ import { onVirtualTime, sleep, within } from "./virtual-time.js";
 
 const STEPS = 25;
 const PAUSES_MS = [10, 40, 150, 400, 900, 1_500, 6_000];
-/** A poll that hangs takes a minute, and an upload that hangs half of one. */
+/** An upload that hangs takes about a minute to count as lost. */
 const RECOVERY_MS = 150_000;
 
 const textOf = ({ parts }) =>

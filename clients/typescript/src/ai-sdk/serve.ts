@@ -92,11 +92,16 @@ async function readFrom(from_seq: number, read: Read): Promise<Loaded<any>> {
   return stored?.messages.length ? stored : read({});
 }
 
-async function repliesOf(client: Fastpaca, id: string): Promise<{ replying: boolean; progress?: string }> {
-  const { replies } = await client.http
-    .json<{ replies: { id: string; next: number }[] }>("GET", path(id, "/replies"))
-    .catch(ifAbsent({ replies: [] }));
-  if (replies.length === 0) return { replying: false };
+async function repliesOf(
+  client: Fastpaca,
+  id: string,
+): Promise<Pick<Update<never, never>, "replying" | "progress" | "failed">> {
+  type Replies = { replies: { id: string; next: number }[]; last?: { status: string } };
+  const { replies, last } = await client.http
+    .json<Replies>("GET", path(id, "/replies"))
+    .catch(ifAbsent<Replies>({ replies: [] }));
+  const failed = last?.status === "failed" || last?.status === "abandoned";
+  if (replies.length === 0) return { replying: false, ...(failed && { failed }) };
   return { replying: true, progress: replies.map((reply) => `${reply.id}:${reply.next}`).join() };
 }
 

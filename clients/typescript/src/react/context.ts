@@ -1,13 +1,13 @@
 // What the parts of a tab share: what it knows of the log, what it owes the log, and its open lines.
 
-import type { Chat } from "@ai-sdk/react";
 import type { UIMessage } from "ai";
 
 import { Answers } from "./answers.js";
+import type { StoredChat } from "./chat.js";
 import { Ledger } from "./ledger.js";
 import type { Line } from "./line.js";
 import { Log } from "./log.js";
-import { isSame, lastOf } from "./messages.js";
+import { isSame, lastOf, lastUserMessage } from "./messages.js";
 import type { StoredChatOptions } from "./options.js";
 import { Outbox } from "./outbox.js";
 import { FOR_QUEUE, Post } from "./post.js";
@@ -16,9 +16,11 @@ import { Posted, tailOf } from "./tail.js";
 
 interface Owner<Message extends UIMessage> {
   readonly options: StoredChatOptions<Message, any>;
-  readonly chat: Chat<Message>;
+  readonly chat: StoredChat<Message>;
   /** Makes the tab poll soon. */
   wake(): void;
+  /** Renders any change of the tab's state. */
+  publish(): void;
 }
 
 export class Context<Message extends UIMessage> {
@@ -31,6 +33,8 @@ export class Context<Message extends UIMessage> {
   post?: Post;
   /** The page may lack a part of the last reply, or has only watched it. It sends no answer until it has seen the log. */
   isBehind = false;
+  /** Whether the log shows an open reply that the tab is following. It keeps the page busy between two streams. */
+  isReplyRunning = false;
   private takenLedger?: Ledger;
 
   constructor(readonly tab: Owner<Message>) {
@@ -42,7 +46,8 @@ export class Context<Message extends UIMessage> {
   /** Taken only in the browser, and only once the previous component for this chat has gone. */
   get ledger(): Ledger {
     const { id, user } = this.tab.options;
-    return (this.takenLedger ??= Ledger.of(this.routes.api, id, user));
+    this.takenLedger ??= Ledger.of(this.routes.api, id, user);
+    return this.takenLedger.successor ?? this.takenLedger;
   }
 
   get isUploading(): boolean {
@@ -54,7 +59,29 @@ export class Context<Message extends UIMessage> {
     const { post } = this;
     // Usually another tab has got the turn for the queue.
     const hasFailed = post?.outcome === "lost" || (post?.outcome === "rejected" && post.trigger !== FOR_QUEUE);
-    return hasFailed && isSame(post.message, lastOf(this.tab.chat.messages)) ? post : undefined;
+    const last = this.unstoredMessage ?? lastOf(this.tab.chat.messages);
+    return hasFailed && isSame(post.message, last) ? post : undefined;
+  }
+
+  /** The page's last user message, if it is not stored. The application may have added an error notice after it. */
+  get unstoredMessage(): Message | undefined {
+    const message = lastUserMessage(this.tab.chat.messages);
+    return this.outbox.shown.some(({ id }) => id === message?.id) ? message : undefined;
+  }
+
+  /** Moves unstored messages from the page to `unsent`. In place of an edit, the page shows the stored messages again. */
+  moveToUnsent(messages: Message[]): void {
+    const { chat } = this.tab;
+    for (const message of messages) {
+      const position = chat.messages.findIndex(({ id }) => id === message.id);
+      if (position < 0) continue;
+      const { transcript } = this.log;
+      const editedAt = transcript.findIndex(({ id }) => id === message.id);
+      const restored = editedAt < 0 ? [] : transcript.slice(editedAt);
+      const later = chat.messages.slice(position + 1).filter(({ id }) => !restored.some((other) => other.id === id));
+      chat.messages = [...chat.messages.slice(0, position), ...restored, ...later];
+      this.outbox.displace(message);
+    }
   }
 
   /** The fields of a request's body that describe a list. */

@@ -59,6 +59,8 @@ export interface Owed {
   ran: CallName[];
 }
 
+const NO_WORK: Owed = { messages: [], answers: [], tokens: [], turn: [], ran: [] };
+
 const ledgers = new Map<string, Ledger>();
 
 export class Ledger {
@@ -68,14 +70,18 @@ export class Ledger {
   ranBeforeReload: CallName[];
   /** The options of the newest request, for its repetitions. They may have credentials, so they are not saved. */
   options: ChatRequestOptions = {};
+  /** The ledger that took over when the page learned its `user`. Requests and tools that finish later write there. */
+  successor?: Ledger;
   private state: Owed;
 
   /** A second component for a chat that is on the page already counts as another tab. */
   static of(api: string, chatId: string, user?: string): Ledger {
-    const key = `fastpaca:owes:${JSON.stringify([api, chatId, user])}`;
+    const key = keyOf(api, chatId, user);
     const ledger = ledgers.get(key) ?? new Ledger(key, Boolean(user));
     if (ledger.holder) return new Ledger();
-    if (!user) {
+    if (user) {
+      ledger.takeOver(keyOf(api, chatId));
+    } else {
       ledger.state = withoutUserInput(ledger.state);
       ledger.options = {};
     }
@@ -90,7 +96,7 @@ export class Ledger {
     private readonly hasUser = false,
   ) {
     const copy = key === undefined ? undefined : restore(key);
-    this.state = { messages: [], answers: [], tokens: [], turn: [], ran: [], ...copy };
+    this.state = { ...NO_WORK, ...copy };
     this.ranBeforeReload = this.state.ran;
   }
 
@@ -129,6 +135,29 @@ export class Ledger {
   removeMessages(isRemoved: (outgoing: Outgoing) => boolean): void {
     this.record({ messages: this.state.messages.filter((outgoing) => !isRemoved(outgoing)) });
   }
+
+  /** Takes over a turn that the page began before it knew its `user`, so that the turn's tools still run, and only once. */
+  private takeOver(anonymousKey: string): void {
+    const anonymous = ledgers.get(anonymousKey);
+    if (anonymous === undefined || anonymous.holder || anonymous.state.tokens.length === 0) return;
+    const older = this.state;
+    const newer = withoutUserInput(anonymous.state);
+    this.record({
+      ...newer,
+      messages: older.messages,
+      answers: [...older.answers, ...newer.answers],
+      tokens: [...older.tokens, ...newer.tokens].slice(-RECENT_MAX),
+      ran: [...older.ran, ...newer.ran].slice(-RAN_MAX),
+    });
+    this.ranBeforeReload = [...this.ranBeforeReload, ...anonymous.ranBeforeReload];
+    anonymous.successor = this;
+    ledgers.delete(anonymousKey);
+    save(anonymousKey, NO_WORK);
+  }
+}
+
+function keyOf(api: string, chatId: string, user?: string): string {
+  return `fastpaca:owes:${JSON.stringify([api, chatId, user || undefined])}`;
 }
 
 export function isShallowEqual(one: unknown, other: unknown): boolean {

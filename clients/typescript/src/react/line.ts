@@ -6,18 +6,25 @@ import { lostConnection, whenAborted } from "./routes.js";
 
 /** A connection that is slower counts as lost. */
 const UPLOAD_CHARACTERS_PER_MS = 10;
+/** After a stop, a stream may stay open until this long after its previous byte, but at least for `STOP_MIN_MS`. */
+const STOP_MAX_MS = 5_000;
+const STOP_MIN_MS = 1_500;
 
 export class Line {
   state: "connecting" | "streaming" | "ended" = "connecting";
   /** When the last byte came, or the request began. */
   heardAt = Date.now();
-  /** When the user stopped the reply. */
-  stoppedAt?: number;
+  /** Whether the user has stopped the reply. */
+  isStopped = false;
   /** How far the open reply was at the first poll since the last byte. */
   progress?: string;
   /** Whether the route is known to have the request. */
   hasArrived: boolean;
   hasStreamed = false;
+  /** Whether any bytes of the response's body have arrived. */
+  hasBytes = false;
+  /** Whether the whole reply has arrived. The route may still write more, such as a title. */
+  hasFinished = false;
   /** The ID of the message that the stream brings. */
   replyId?: string;
   /** How long the body may take. */
@@ -26,6 +33,7 @@ export class Line {
   private readonly wasCut = whenAborted(this.connection.signal);
   // React Native's `abort` takes no reason.
   private reason?: Error;
+  private stopTimer?: ReturnType<typeof setTimeout>;
 
   /** @param posted The last message of a request to `turn`. A line without one resumes a reply. */
   constructor(
@@ -48,6 +56,13 @@ export class Line {
   /** Ends the line as a lost connection, which the page shows as an error. */
   lose(): void {
     this.cut(lostConnection());
+  }
+
+  /** Gives the stream a moment to deliver the end of a stopped reply. Then ends it, which frees even an offline page. */
+  stop(): void {
+    this.isStopped = true;
+    const waitMs = Math.max(STOP_MIN_MS, this.heardAt + STOP_MAX_MS - Date.now());
+    this.stopTimer ??= setTimeout(() => (this.isUploading ? this.lose() : this.close()), waitMs);
   }
 
   async open(init: RequestInit, send: (init: RequestInit) => Promise<Response>): Promise<Response> {
@@ -74,6 +89,7 @@ export class Line {
 
   end(): void {
     this.state = "ended";
+    clearTimeout(this.stopTimer);
     this.onChange();
   }
 
@@ -89,6 +105,7 @@ export class Line {
     try {
       for (let step = await reader.read(); !step.done; step = await reader.read()) {
         this.hear();
+        this.hasBytes = true;
         stream.enqueue(step.value);
       }
       if (this.reason) throw this.reason;

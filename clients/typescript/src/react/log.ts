@@ -5,7 +5,7 @@ import type { UIMessage } from "ai";
 import type { History } from "../ai-sdk/page.js";
 import { join, offer } from "./delta.js";
 import { cursorOf, Loaded, messagesOf, numbersOf, Queued, transcriptOf, Update } from "./protocol.js";
-import { isRejection, jsonWithin, Query, Routes } from "./routes.js";
+import { hedged, isRejection, jsonWithin, Query, Routes } from "./routes.js";
 
 const REQUEST_MAX_MS = 60_000;
 /** A poll that has taken longer may hang, so it gives way when something happens. */
@@ -80,8 +80,9 @@ export class Log<Message extends UIMessage> {
     const connection = new AbortController();
     this.polling = { connection, givesWayAt: waits ? 0 : Date.now() + SLOW_MS };
     try {
-      const limitMs = REQUEST_MAX_MS + (waits ? 1000 * this.waitSeconds! : 0);
-      const update = await this.get<Update<Message, Loaded<Message>>>(query, limitMs, connection);
+      const waitMs = waits ? 1000 * this.waitSeconds! : 0;
+      const send = hedged(waitMs + SLOW_MS, (signal) => this.routes.request(query, { signal }));
+      const update = await jsonWithin<Update<Message, Loaded<Message>>>(waitMs + REQUEST_MAX_MS, send, connection);
       const loaded = update.stored && join(update.stored, update.kept ?? [], stored);
       return { update, stored: loaded ?? stored, queued: update.queued ?? queued };
     } catch (error) {
@@ -120,7 +121,8 @@ export class Log<Message extends UIMessage> {
     const asked = this.stored;
     const before = cursorOf(asked);
     if (before === undefined) return [];
-    const { older } = await this.get<{ older?: History<Message> }>({ before, version: asked.version });
+    const send = (signal: AbortSignal) => this.routes.request({ before, version: asked.version }, { signal });
+    const { older } = await jsonWithin<{ older?: History<Message> }>(REQUEST_MAX_MS, send);
     if (older === undefined || older.cursor === before)
       throw new Error("`serveChat` cannot load older messages: update it, and let its `load` pass on the range");
     if (cursorOf(this.stored) !== before) return [];
@@ -154,10 +156,6 @@ export class Log<Message extends UIMessage> {
       history: this.history ?? "",
       version: this.needsLoad ? "" : stored.version,
     };
-  }
-
-  private get<T>(query: Query, limitMs = REQUEST_MAX_MS, connection?: AbortController): Promise<T> {
-    return jsonWithin<T>(limitMs, (signal) => this.routes.request(query, { signal }), connection);
   }
 }
 

@@ -51,7 +51,9 @@ export class Loop<Message extends UIMessage> {
     await pause(0);
     if (!closed.aborted) this.alarm.listen(closed);
     while (!closed.aborted) {
-      await (this.phase === "idle" ? this.catchUp(closed) : this.checkLines()).catch((error) => console.error(error));
+      await (this.phase === "idle" ? this.catchUp(closed) : this.silence.check()).catch((error) =>
+        console.error(error),
+      );
       if (!closed.aborted) await this.untilNextPoll();
     }
   }
@@ -66,13 +68,6 @@ export class Loop<Message extends UIMessage> {
     return alarm.wait(poll_ms, context.log.queued.length > 0);
   }
 
-  private async checkLines(): Promise<void> {
-    const { lines, tab } = this.context;
-    const isStopped = [...lines].some(({ stoppedAt }) => stoppedAt !== undefined);
-    if (isStopped && this.stop.isPending && this.stop.isFor(tab.chat.messages)) this.stop.repeat();
-    await this.silence.check();
-  }
-
   private async catchUp(closed: AbortSignal): Promise<void> {
     const { context } = this;
     const { changes } = context.log;
@@ -83,6 +78,7 @@ export class Loop<Message extends UIMessage> {
       await this.actOn(reading);
     } else {
       this.lastStep = reading.wasInterrupted ? undefined : "outage";
+      if (reading.rejection) context.isReplyRunning = false;
       if (!reading.wasInterrupted) this.report(this.mayBeNew(reading) ? undefined : reading.rejection);
     }
   }
@@ -107,16 +103,18 @@ export class Loop<Message extends UIMessage> {
   private async actOn(reading: Reading<Message>): Promise<void> {
     const { context, tools, requests } = this;
     const { chat, options } = context.tab;
-    const { stored, replying, due = false } = reading.update;
+    const { stored, replying, failed, due = false } = reading.update;
     if (stored || replying) this.alarm.endRest();
     show(context, reading);
     context.isBehind = replying;
+    if (failed) this.reportMissedFailure();
     this.hasReplyFailed &&= replying;
     const owesStop = this.stop.isFor(context.log.transcript);
     const { hasReplyFailed } = this;
     const step = plan(context, { replying, due, owesStop, ownsLastReply: tools.ownsLastReply, hasReplyFailed });
     this.forgetWhatIsOver(step, replying);
     this.lastStep = step;
+    context.isReplyRunning = step === "resume";
     this.report();
 
     if (!replying) tools.runMissed().catch(this.report);
@@ -130,6 +128,18 @@ export class Loop<Message extends UIMessage> {
       if (isWanted && this.phase === "idle" && chat.messages === messages) void requests.answer();
       else this.lastStep = "rest";
     }
+  }
+
+  /** Shows an error, once, if the reply that this tab requested has failed without leaving a message in the log. */
+  private reportMissedFailure(): void {
+    const { ledger, log, failedPost, tab } = this.context;
+    const awaitsReply = ledger.owed.turn.length > 0 && lastOf(log.transcript)?.role === "user";
+    if (!awaitsReply || failedPost) return;
+    ledger.record({ turn: [] });
+    if (this.hasReplyFailed) return;
+    const error = new Error("The reply failed.");
+    tab.chat.showError(error);
+    tab.options.onError?.(error);
   }
 
   private forgetWhatIsOver(step: Step, replying: boolean): void {

@@ -22,6 +22,8 @@ export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored
   poll_ms?: number | undefined;
   /** Renders a streaming reply at most this often, in milliseconds. */
   throttle?: number | undefined;
+  /** The name of `throttle` in AI SDK 6. If both are given, `throttle` applies. */
+  experimental_throttle?: number | undefined;
   /** Called after each later load of the chat. `isChanged` says that the transcript has replaced the page's messages. */
   onLoad?: ((stored: Stored, load: { isChanged: boolean }) => void) | undefined;
 }

@@ -10,6 +10,8 @@ import { isSame } from "./messages.js";
 export class Outbox<Message extends UIMessage> {
   /** By ID. Any other message of the ledger is unsent, such as one from before a reload. */
   private readonly places = new Map<string, "page" | "queue">();
+  /** The IDs of the messages whose last request the route rejected. */
+  private readonly rejectedIds = new Set<string>();
 
   constructor(private readonly ledger: () => Ledger) {}
 
@@ -27,7 +29,18 @@ export class Outbox<Message extends UIMessage> {
 
   add(message: Message, place: "page" | "queue", isEdit = false): void {
     this.places.set(message.id, place);
+    this.rejectedIds.delete(message.id);
     this.ledger().addMessage(message, isEdit);
+  }
+
+  /** Marks every unstored message of a rejected request, because any of them may have caused the rejection. */
+  reject(posted: Message[]): void {
+    for (const message of posted) if (isSame(this.find(message.id)?.message, message)) this.rejectedIds.add(message.id);
+  }
+
+  /** The rejected messages that the page still shows. No request may include them unless the user resends them. */
+  get rejected(): Message[] {
+    return this.shown.filter(({ id }) => this.rejectedIds.has(id));
   }
 
   /** Moves a message to `unsent`. */

@@ -35,11 +35,11 @@ export interface Situation {
 }
 
 export function plan<Message extends UIMessage>(context: Context<Message>, now: Situation): Step {
-  const { log, outbox, post, tab } = context;
+  const { log, post, tab } = context;
   const shown = lastOf(tab.chat.messages);
   if (now.replying && now.owesStop) return "stop";
   // No reply belongs after a message that the log lacks.
-  if (outbox.shown.some(({ id }) => id === shown?.id)) return "rest";
+  if (context.unstoredMessage) return "rest";
   if (now.replying) return now.hasReplyFailed ? "rest" : "resume";
 
   const request = requestFor(context, now);

@@ -29,8 +29,14 @@ export interface Post {
   /** Counts the equal requests in a row, from 1. */
   attempt: number;
   outcome: Outcome;
-  hasResponse?: boolean;
+  /** The HTTP status of the response, if one has arrived. */
+  status?: number;
   endedAt?: number;
+}
+
+/** Whether the route has declined the request's messages. Unlike for `isRejection`, a rate limit counts too. */
+export function wasDeclined({ status }: Post): boolean {
+  return status !== undefined && (isRejection(status) || status === 429);
 }
 
 export function outcomeOf({ ok, status }: Response): Outcome {

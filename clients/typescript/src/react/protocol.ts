@@ -42,6 +42,8 @@ export interface Update<Message, Stored> {
   queued?: Queued<Message>[];
   due?: boolean;
   replying: boolean;
+  /** Whether the last reply failed before its first token. The cause is omitted, since it may not be meant for users. */
+  failed?: boolean;
   /** Changes with each chunk of an open reply. */
   progress?: string;
   /** How long the route lets a poll wait. */

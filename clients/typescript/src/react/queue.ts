@@ -21,11 +21,12 @@ export async function partsOf(given: NewMessage): Promise<object[]> {
 export async function enqueue<Message extends UIMessage>(context: Context<Message>, message: Message): Promise<void> {
   const { routes, log, outbox, ledger, tab } = context;
   // Only `turn` creates a chat.
-  if (tab.chat.messages.length === 0) return void tab.chat.sendMessage(message as never);
+  if (tab.chat.messages.length === outbox.rejected.length) return void tab.chat.sendMessage(message as never);
   outbox.add(message, "queue");
   try {
     // The message must not overtake the one before it.
     while (context.isUploading) await pause(UPLOAD_POLL_MS);
+    context.moveToUnsent(outbox.rejected);
     const { messages } = context.posted([...tab.chat.messages, message]);
     const body = JSON.stringify(await routes.body({ messages, trigger: "queue-message" }));
     const send = (signal: AbortSignal) => routes.post({ body, signal });

@@ -28,9 +28,12 @@ export class Requests<Message extends UIMessage> {
     return this.postList(lastOf(this.context.tab.chat.messages)?.id);
   }
 
-  repeat({ trigger, messageId }: Post): Promise<void> {
+  repeat({ trigger, messageId, message }: Post): Promise<void> {
     const { tab, ledger } = this.context;
     if (trigger === FOR_QUEUE) return this.replyToQueue();
+    // The list must end with the message, so remove any error notice that the application has added after it.
+    const { messages } = tab.chat;
+    tab.chat.messages = messages.slice(0, messages.map(({ id }) => id).lastIndexOf(message.id) + 1);
     return trigger === "submit-message" ? this.postList(messageId) : tab.chat.regenerate(ledger.options);
   }
 

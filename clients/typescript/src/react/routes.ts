@@ -15,6 +15,8 @@ export interface RouteOptions {
 
 export type Query = Record<string, string | number | string[] | undefined>;
 
+type Send = (signal: AbortSignal) => Promise<Response>;
+
 export class Routes {
   constructor(
     private readonly id: string,
@@ -54,11 +56,7 @@ export class Routes {
  * The JSON of a response that is complete in time. As in `useChat`, the message of an error is the body of the response.
  * The wait ends when `connection` is aborted, even if the application's `fetch` ignores that.
  */
-export async function jsonWithin<T>(
-  limitMs: number,
-  send: (signal: AbortSignal) => Promise<Response>,
-  connection = new AbortController(),
-): Promise<T> {
+export async function jsonWithin<T>(limitMs: number, send: Send, connection = new AbortController()): Promise<T> {
   const read = async (): Promise<T> => {
     const response = await send(connection.signal);
     if (response.ok) return response.json();
@@ -66,6 +64,36 @@ export async function jsonWithin<T>(
   };
   const timer = setTimeout(() => connection.abort(lostConnection()), limitMs);
   return Promise.race([read(), whenAborted(connection.signal)]).finally(() => clearTimeout(timer));
+}
+
+/**
+ * Wraps a read so that it is sent again if no response has begun after `delayMs`, and again each time the total wait
+ * doubles. The first response wins. Earlier attempts stay open, because a slow route looks like a dead connection.
+ */
+export function hedged(delayMs: number, send: Send): Send {
+  return async (signal) => {
+    const attempts: AbortController[] = [];
+    let winner: AbortController | undefined;
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const attempt = (waitedMs: number): Promise<Response> =>
+      new Promise((resolve, reject) => {
+        const connection = new AbortController();
+        attempts.push(connection);
+        signal.addEventListener("abort", () => connection.abort(signal.reason));
+        send(connection.signal).then((response) => {
+          winner ??= connection;
+          if (winner === connection) resolve(response);
+        }, reject);
+        const pauseMs = Math.max(delayMs, waitedMs);
+        timer = setTimeout(() => attempt(waitedMs + pauseMs).then(resolve, reject), pauseMs);
+      });
+    try {
+      return await Promise.race([whenAborted(signal), attempt(0)]);
+    } finally {
+      clearTimeout(timer);
+      for (const connection of attempts) if (connection !== winner) connection.abort();
+    }
+  };
 }
 
 export function whenAborted(signal: AbortSignal): Promise<never> {

@@ -13,27 +13,33 @@ export function show<Message extends UIMessage>(context: Context<Message>, readi
   const { chat, options } = context.tab;
   const { stored, update } = reading;
   const { gone = [], arrived = gone } = update;
-  const [page, previous] = [chat.messages, log.stored];
+  const previous = log.stored;
   log.adopt(reading);
-  outbox.settle(page, log.allMessages, arrived);
+  outbox.settle(chat.messages, log.allMessages, arrived);
   answers.settle(log.transcript);
+  const skipped = skippedMessages(context);
+  context.moveToUnsent(skipped);
 
-  const isOverruled = post?.outcome === "overruled" || isBuried(page, outbox.shown);
-  if (post?.outcome === "overruled") {
+  const page = chat.messages;
+  const isOverruled = post?.outcome === "overruled";
+  // If the chat has not changed, as after a 413, the application's notice about the error still belongs at its end.
+  const notices = isOverruled && !update.stored ? noticesAfter(context.unstoredMessage, page) : [];
+  if (isOverruled) {
     post.outcome = "withdrawn";
     answers.keep(({ wasPosted }) => !wasPosted);
   }
   const shownGone = gone.filter((id) => page.some((message) => message.id === id));
   const merged = (update.stored || isOverruled) && merge(page, { previous, stored, gone: shownGone, isOverruled });
-  const messages = answers.shownIn(merged ? merged.messages : page);
+  const messages = answers.shownIn(merged ? [...merged.messages, ...notices] : page);
   if (messages !== page) chat.messages = messages;
   if (!merged) return;
 
   const displaced = merged.displaced.filter(({ id }) => !arrived.includes(id));
   const unsent = merged.isChanged ? [...outbox.shown, ...displaced] : [];
   for (const message of unsent) outbox.displace(message);
+  const isAllStored = unsent.length === 0 && skipped.length === 0;
   const last = lastOf(log.transcript);
-  if (update.stored && unsent.length === 0 && isWholeReply(last) && isSame(last, lastOf(messages))) chat.clearError();
+  if (update.stored && isAllStored && isWholeReply(last) && isSame(last, lastOf(messages))) chat.clearError();
   options.onLoad?.(stored, { isChanged: merged.isChanged });
 }
 
@@ -47,8 +53,14 @@ export function showOwed<Message extends UIMessage>({ log, outbox, answers, ledg
   log.needsLoad = mayOwnCalls || outbox.unsent.length > 0;
 }
 
-/** `turn` would never store a message that a reply follows. */
-function isBuried(page: UIMessage[], unstored: UIMessage[]): boolean {
-  const replied = page.slice(0, page.map(({ role }) => role).lastIndexOf("assistant") + 1);
-  return unstored.some((message) => replied.some(({ id }) => id === message.id));
+/** Returns the page's unstored messages that a stored reply follows. `turn` would never store those. */
+function skippedMessages<Message extends UIMessage>({ log, outbox, tab }: Context<Message>): Message[] {
+  const storedReplies = new Set(log.allMessages.filter(({ role }) => role === "assistant").map(({ id }) => id));
+  const ids = tab.chat.messages.map(({ id }) => id);
+  const lastReplyAt = ids.map((id) => storedReplies.has(id)).lastIndexOf(true);
+  return outbox.shown.filter(({ id }) => ids.indexOf(id) < lastReplyAt);
+}
+
+function noticesAfter<Message>(unstored: Message | undefined, page: Message[]): Message[] {
+  return unstored ? page.slice(page.indexOf(unstored) + 1) : [];
 }

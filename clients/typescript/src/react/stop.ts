@@ -29,9 +29,11 @@ export class Stop<Message extends UIMessage> {
   /** The user has stopped the reply. */
   begin(): Promise<void> {
     const { lines, ledger, tab } = this.context;
-    for (const line of lines) line.stoppedAt = Date.now();
+    for (const line of lines) line.stop();
+    this.context.isReplyRunning = false;
     const request = this.send();
     ledger.record({ stop: lastUserMessage(tab.chat.messages)?.id ?? "" });
+    tab.publish();
     return request;
   }
 
@@ -64,7 +66,7 @@ export class Stop<Message extends UIMessage> {
       if (stopped === 0 && mayBeEarly) continue;
       // A request that was lost may still arrive, and the user may have stopped a newer one meanwhile.
       const mayBeginLater = stopped === 0 && this.context.failedPost?.outcome === "lost";
-      const hasNewer = [...lines].some((line) => line.stoppedAt !== undefined && !covered.includes(line));
+      const hasNewer = [...lines].some((line) => line.isStopped && !covered.includes(line));
       if (!mayBeginLater && !hasNewer) ledger.record({ stop: undefined });
       return;
     }

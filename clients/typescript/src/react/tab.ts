@@ -4,10 +4,11 @@
 // (`outbox.ts`), answers to calls (`answers.ts`) and a stop (`stop.ts`). One `loop.ts` polls the log, and does whatever
 // is still owed. So a failed request, a dead stream, a visit to another chat and a reload all end in the same way.
 
-import { Chat } from "@ai-sdk/react";
+import type { Chat } from "@ai-sdk/react";
 import type { ChatInit, UIMessage } from "ai";
 
 import { pause } from "./alarm.js";
+import { StoredChat } from "./chat.js";
 import { Context } from "./context.js";
 import { isShallowEqual } from "./ledger.js";
 import { Loop } from "./loop.js";
@@ -24,10 +25,10 @@ import { Transport } from "./transport.js";
 type Presence = "new" | "shown" | "left";
 
 /** `failure` is an error that the SDK does not know of, such as a rejected poll. */
-type State<Message> = TabState<Message> & { failure?: Error };
+type State<Message> = TabState<Message> & { failure?: Error; isReplyRunning: boolean };
 
 export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
-  readonly chat: Chat<Message>;
+  readonly chat: StoredChat<Message>;
   private readonly context: Context<Message>;
   private readonly tools: Tools<Message>;
   private readonly stop: Stop<Message>;
@@ -43,11 +44,10 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     this.stop = new Stop(context);
     this.loop = new Loop(context, tools, this.stop, (error) => this.onPoll(error));
     this.transport = new Transport(context, tools, this.stop, () => this.hangUpIfLeft());
-    // `@ai-sdk/react` may have a copy of `ai` of its own, whose types then differ in name.
-    this.chat = new Chat<Message>(this.chatInit() as never);
+    this.chat = new StoredChat(this.chatInit(), () => this.transport.isResumed);
     const { queued, stored } = context.log;
     const hasOlder = cursorOf(stored) !== undefined;
-    this.state = { queued, unsent: [], pending: undefined, hasCaughtUp: false, hasOlder };
+    this.state = { queued, unsent: [], pending: undefined, hasCaughtUp: false, hasOlder, isReplyRunning: false };
   }
 
   readonly getState = (): State<Message> => this.state;
@@ -135,7 +135,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   }
 
   publish(changes: Partial<State<Message>> = {}): void {
-    const { log, outbox } = this.context;
+    const { log, outbox, isReplyRunning } = this.context;
     const before = this.state;
     const queued = log.queued.filter(({ message }) => !log.seen.has(message.id));
     const { unsent } = outbox;
@@ -146,6 +146,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       queued: numbersOf(queued) === numbersOf(before.queued) ? before.queued : queued,
       unsent: isShallowEqual(unsent, before.unsent) ? before.unsent : unsent,
       pending: this.pending,
+      isReplyRunning,
       hasOlder: cursorOf(log.stored) !== undefined,
     };
     if (Object.entries(state).every(([name, value]) => value === before[name as keyof State<Message>])) return;
@@ -178,6 +179,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       },
       onFinish: (event) => {
         context.log.see(event.messages);
+        if (!event.isAbort) context.isReplyRunning = false;
         this.wake();
         this.options.onFinish?.(event);
       },

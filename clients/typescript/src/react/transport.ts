@@ -7,7 +7,7 @@ import type { Context } from "./context.js";
 import { Line, silentEnd } from "./line.js";
 import { REQUESTER_CHUNK } from "./markers.js";
 import { countSteps, isSame } from "./messages.js";
-import { FOR_QUEUE, outcomeOf, Post } from "./post.js";
+import { FOR_QUEUE, outcomeOf, Post, wasDeclined } from "./post.js";
 import type { Stop } from "./stop.js";
 import type { Source, Tools } from "./tools.js";
 import { ResponseTap } from "./tap.js";
@@ -33,6 +33,11 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     return this.newest?.hasStreamed ?? false;
   }
 
+  /** Whether the newest request resumes a reply. */
+  get isResumed(): boolean {
+    return this.newest?.posted === undefined;
+  }
+
   /** Ends every connection but the uploads. */
   hangUp(): void {
     this.tap?.dismiss();
@@ -44,10 +49,13 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const { routes, log, ledger, outbox, answers } = context;
     const post = this.record(sent);
     const { trigger, messageId, message } = post;
+    // A retry repeats the whole request, because the user has asked for that.
+    if (post.attempt === 1) context.moveToUnsent(outbox.rejected.filter(({ id }) => id !== message.id));
+    const { messages } = context.tab.chat;
     const requester = generateId();
     // A route's schema may reject a field that its page has not opted into.
     const token = context.tab.options.post && { fastpaca_requester: requester };
-    const fields = { ...context.posted(sent.messages), trigger, messageId, ...token };
+    const fields = { ...context.posted(messages), trigger, messageId, ...token };
     const confirmAnswers = answers.post(message);
     const wasInTurn = ledger.owed.turn.includes(message.id);
     const { postedSteps, proof } = ledger.owed;
@@ -55,7 +63,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const outgoing = outbox.find(message.id);
     ledger.record({ postedSteps: countSteps(message), proof: outgoing?.isEdit === false ? message.id : undefined });
     // This request supersedes a stop of its own turn. An earlier reply ends only if the request arrives.
-    if (this.stop.isFor(sent.messages)) ledger.record({ stop: undefined });
+    if (this.stop.isFor(messages)) ledger.record({ stop: undefined });
     const earlierStop = ledger.owed.stop;
     // A stream that is still to begin would put its reply after this request's message.
     for (const line of context.lines) if (!line.posted && line.state === "connecting") line.close();
@@ -81,8 +89,9 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     } catch (error) {
       // The application's `body` may throw before there is a request.
       if (post.outcome === "sending") post.outcome = "rejected";
+      if (wasDeclined(post)) outbox.reject(messages);
       // After any response with an error, the next reply may well be another tab's.
-      const mayGetReply = post.outcome === "accepted" || (post.outcome === "lost" && !post.hasResponse);
+      const mayGetReply = post.outcome === "accepted" || (post.outcome === "lost" && post.status === undefined);
       if (!mayGetReply && !wasInTurn) ledger.record({ turn: ledger.owed.turn.filter((id) => id !== message.id) });
       if (!mayGetReply && post === context.post) ledger.record({ postedSteps, proof });
       post.endedAt = Date.now();
@@ -139,7 +148,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       throw error;
     });
     post.outcome = outcomeOf(response);
-    post.hasResponse = true;
+    post.status = response.status;
     if (post.trigger !== FOR_QUEUE || response.status !== 409) return response;
     post.outcome = "rejected";
     if ((await response.clone().text()).includes("over_budget")) return response;
@@ -170,6 +179,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const transform = (chunk: UIMessageChunk, stream: TransformStreamDefaultController<UIMessageChunk>) => {
       if (chunk.type === "start" && chunk.messageId) this.onStart(line, chunk.messageId);
       if (chunk.type === "tool-input-available") this.tools.expect(chunk.toolCallId, source);
+      if (chunk.type === "start-step" || chunk.type === "finish") line.hasFinished = chunk.type === "finish";
       if (chunk.type === "finish" && line === this.newest && line.posted) this.context.isBehind = false;
       if (chunk.type !== REQUESTER_CHUNK) stream.enqueue(chunk);
       else source = { isResumed: true, requester: (chunk.data as string | null) ?? undefined };
