@@ -12,8 +12,10 @@ export function restoreApproved(messages: ModelMessage[], stored: UIMessage): vo
   const parts: any[] = messages.flatMap(partsOf);
   for (const approvalId of pendingApprovals(messages)) {
     const call = callsOf(stored.parts).find(({ approval }) => Object(approval).id === approvalId);
-    const asked = parts.find((part) => part.type === "tool-approval-request" && part.approvalId === approvalId);
-    const sent = parts.find((part) => part.type === "tool-call" && part.toolCallId === asked?.toolCallId);
+    const approvalRequest = parts.find(
+      (part) => part.type === "tool-approval-request" && part.approvalId === approvalId,
+    );
+    const sent = parts.find((part) => part.type === "tool-call" && part.toolCallId === approvalRequest?.toolCallId);
     if (!call || !sent) throw new Error(`the approval ${approvalId} is not that of a call in the continued message`);
     sent.toolName = toolNameOf(call);
     sent.input = copy(call.input);

@@ -133,10 +133,10 @@ export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
 }
 
 function withApproval(call: Part, response: Part): Part {
-  const asked = Object(call.approval);
+  const requested = Object(call.approval);
   const { id, approved, reason } = Object(response.approval);
-  if (call.state !== "approval-requested" || id !== asked.id || typeof approved !== "boolean") return call;
-  const approval = { ...asked, approved, reason: typeof reason === "string" ? reason : undefined };
+  if (call.state !== "approval-requested" || id !== requested.id || typeof approved !== "boolean") return call;
+  const approval = { ...requested, approved, reason: typeof reason === "string" ? reason : undefined };
   return { ...call, state: "approval-responded", approval };
 }
 

@@ -64,8 +64,8 @@ function asRecords(messages: ModelMessage[]): ModelMessage[] {
   return messages.flatMap((message): ModelMessage[] => {
     const records = partsOf(message).filter(isOfRound).map(recordOf);
     const rest = withEachPart(message, (part) => (isOfRound(part) ? [] : part));
-    const said: ModelMessage[] = [rest, { role: "user", content: records.join("\n\n") }];
-    return said.filter(({ content }) => content.length > 0);
+    const rewritten: ModelMessage[] = [rest, { role: "user", content: records.join("\n\n") }];
+    return rewritten.filter(({ content }) => content.length > 0);
   });
 }
 

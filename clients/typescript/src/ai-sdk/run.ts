@@ -251,11 +251,11 @@ export class Run {
   }
 
   private read(query: RequestOptions): Promise<NextRequest> {
-    return this.patiently(() => this.context.read({ ...query, ...this.retry }, this.tools));
+    return this.retryAfterOutage(() => this.context.read({ ...query, ...this.retry }, this.tools));
   }
 
   /** The reply waits out an outage, so a read between its steps must too. */
-  private async patiently<T>(read: () => Promise<T>): Promise<T> {
+  private async retryAfterOutage<T>(read: () => Promise<T>): Promise<T> {
     try {
       return await read();
     } catch (error) {
@@ -282,7 +282,7 @@ export class Run {
     // Until a reply is stored, the server knows only the alias.
     const model = this.window.roles === "joined" ? this.servedBy : undefined;
     const { binds_reasoning } = model
-      ? await this.patiently(() => client.window(id, { model, at_version: 0 }))
+      ? await this.retryAfterOutage(() => client.window(id, { model, at_version: 0 }))
       : this.window;
     if (binds_reasoning) this.tail.messages = withoutReasoning(this.tail.messages);
   }
@@ -402,7 +402,9 @@ export class Run {
       context_tokens: COUNT_TOKENS_MAX,
       at_version: 0,
     };
-    const { reserved_tokens = 0 } = await this.patiently(() => this.context.client.window(this.context.id, query));
+    const { reserved_tokens = 0 } = await this.retryAfterOutage(() =>
+      this.context.client.window(this.context.id, query),
+    );
     return reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) + tokens;
   }
 

@@ -4,7 +4,7 @@
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
 import { isRefused, path, Refused } from "../http/transport.js";
-import { cut } from "../react/delta.js";
+import { omitOffered } from "../react/delta.js";
 import { callsOf } from "../react/messages.js";
 import { endOf, Loaded, messagesOf, numbersOf, Update } from "../react/protocol.js";
 import type { EventPage, FormattedEvent } from "../types.js";
@@ -72,7 +72,7 @@ async function updateFor(
   const isCurrent = query.get("version") === String(version) && !isRestored;
   const stored = isCurrent ? undefined : await readFrom(Number(query.get("from")), read);
   const changes = stored && {
-    ...cut(stored, query.get("have") ?? ""),
+    ...omitOffered(stored, query.get("have") ?? ""),
     ...(await lookUp(client, id, query.getAll("unloaded"), stored)),
     requester: query.has("have") ? await requesterOf(client, id, stored) : undefined,
     history,

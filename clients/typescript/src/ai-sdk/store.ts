@@ -81,7 +81,7 @@ export class Store {
       sent,
       body: { trigger },
     } = this;
-    if (trigger === "reply-to-queue") return this.unanswered();
+    if (trigger === "reply-to-queue") return this.awaitingReply();
     const last = sent.at(-1);
     if (!isMessage(last)) throw invalid("the last message needs an id and parts");
     if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
@@ -116,7 +116,7 @@ export class Store {
   }
 
   /** The user message that ends the transcript, if its reply has failed or not begun. This stops and rewinds nothing. */
-  private async unanswered(): Promise<Stored> {
+  private async awaitingReply(): Promise<Stored> {
     const { http } = this.client;
     const { id } = this.body;
     const { queue, messages } = await this.queue();
@@ -125,8 +125,8 @@ export class Store {
     // The version was read first, so the reply begins only if all of this still holds.
     const version = this.conversation?.version;
     if (version === undefined) throw changed();
-    const isSaid = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
-    const newest = await this.newest(isSaid);
+    const isPartOfTurn = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
+    const newest = await this.newest(isPartOfTurn);
     // A message that had nothing to wait for is never due.
     if (newest?.message.role !== "user" || !(queue === "due" || (await this.lastAttempt()) !== "begun"))
       throw movedOn("no queued message awaits a reply");
@@ -247,13 +247,14 @@ export class Store {
     if (rewound) throw movedOn("the page has a message that was rewound");
     const before = sent.at(-2);
     const query = { order: "desc", limit: 1, include_taken_back: false } as const;
-    const asked = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
+    const preceding = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
     // The page copies its previous message into the reply to a queued one that its results have let join.
-    if (asked?.message.role === "assistant" && !asked.taken_back && (await this.isFollowedByDue(asked)))
-      return { ...(await this.unanswered()), messageId: failed.id };
+    if (preceding?.message.role === "assistant" && !preceding.taken_back && (await this.isFollowedByDue(preceding)))
+      return { ...(await this.awaitingReply()), messageId: failed.id };
     if (!isEmptyReply(failed)) throw invalid("a new message must have the role user");
-    if (asked?.message.role !== "user" || asked.taken_back) throw movedOn("there is no user message to reply to");
-    return { ...(await this.syncFrom(asked, [asked.message])), messageId: failed.id };
+    if (preceding?.message.role !== "user" || preceding.taken_back)
+      throw movedOn("there is no user message to reply to");
+    return { ...(await this.syncFrom(preceding, [preceding.message])), messageId: failed.id };
   }
 
   /** A stored message of the assistant, usually with approvals or results. */
@@ -272,7 +273,7 @@ export class Store {
       if (interrupted === "stopped" && !isEmptyReply(stored)) throw movedOn("the reply was stopped");
       if (callsOf(sent.parts).length < callsOf(stored.parts).length) throw movedOn("this message was continued before");
       // Its results have let queued messages join. To continue it would move it after them.
-      if (await this.isFollowedByDue(known)) return this.unanswered();
+      if (await this.isFollowedByDue(known)) return this.awaitingReply();
     }
     const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
     const { version, appended } = await this.sync([message, ...later], { if_replying: "reject" });

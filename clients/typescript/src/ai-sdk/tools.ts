@@ -40,12 +40,12 @@ export function checkNames(tools?: Tools): void {
  * Makes each tool wait until its call is stored, so that whatever ran is in the log, and nothing starts after a stop.
  * `isStored` rejects if the reply has ended.
  */
-export function guarded<T extends Tools>(
+export function waitingUntilStored<T extends Tools>(
   tools: T,
   isStored: (toolCallId: string) => Promise<void>,
   warn: (message: string) => void,
 ): T {
-  const guard = (tool: any) => {
+  const wrap = (tool: any) => {
     if (typeof tool?.execute !== "function") return tool;
     const start = async (input: unknown, options: { toolCallId: string }) => {
       if (typeof options?.toolCallId !== "string") throw unsupported("a tool is not told the ID of its call");
@@ -61,7 +61,7 @@ export function guarded<T extends Tools>(
       : async (...call: Parameters<typeof start>) => lastOf(await start(...call), warn);
     return { ...tool, execute };
   };
-  return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, guard(tool)])) as T;
+  return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, wrap(tool)])) as T;
 }
 
 async function lastOf(result: any, warn: (message: string) => void): Promise<unknown> {

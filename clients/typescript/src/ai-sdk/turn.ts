@@ -19,7 +19,7 @@ import type { Chunk, Tools } from "./sdk.js";
 import { Shortcut } from "./shortcut.js";
 import { Callbacks, Steps, unfitted } from "./steps.js";
 import { requesterOf, Store, Stored, TurnBody } from "./store.js";
-import { checkNames, guarded } from "./tools.js";
+import { checkNames, waitingUntilStored } from "./tools.js";
 import { Streamed, Writer } from "./writer.js";
 
 /** How often a turn starts again because another write came first. */
@@ -182,7 +182,7 @@ export async function turn<T extends Tools | undefined = undefined>(
         .then(() => writer.drained)
         .then(() => chat.summariseOrWarn({ ...steps.room, ...converting(steps.tools) }));
       client.track(`turn ${reply.id}`, done);
-      const waiting = tools && guarded(tools, (id) => writer.isStored(reply, id), warn);
+      const waiting = tools && waitingUntilStored(tools, (id) => writer.isStored(reply, id), warn);
       // An agent of AI SDK 6 ignores `system`.
       const forAgent = agent && !agent.settings.instructions && { instructions: prompt.system };
       const request = {

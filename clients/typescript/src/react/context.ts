@@ -2,17 +2,17 @@
 
 import type { UIMessage } from "ai";
 
-import { Answers } from "./answers.js";
 import type { StoredChat } from "./chat.js";
 import { Ledger } from "./ledger.js";
-import type { Line } from "./line.js";
 import { Log } from "./log.js";
 import { isSame, lastOf, lastUserMessage } from "./messages.js";
 import type { StoredChatOptions } from "./options.js";
 import { Outbox } from "./outbox.js";
 import { FOR_QUEUE, Post } from "./post.js";
 import { Routes } from "./routes.js";
+import type { StreamRequest } from "./stream-request.js";
 import { Posted, tailOf } from "./tail.js";
+import { ToolResponses } from "./tool-responses.js";
 
 interface Owner<Message extends UIMessage> {
   readonly options: StoredChatOptions<Message, any>;
@@ -27,8 +27,8 @@ export class Context<Message extends UIMessage> {
   readonly routes: Routes;
   readonly log: Log<Message>;
   readonly outbox = new Outbox<Message>(() => this.ledger);
-  readonly answers = new Answers(() => this.ledger);
-  readonly lines = new Set<Line>();
+  readonly toolResponses = new ToolResponses(() => this.ledger);
+  readonly openRequests = new Set<StreamRequest>();
   /** The newest request to `turn`. */
   post?: Post;
   /** The page may lack a part of the last reply, or has only watched it. It sends no answer until it has seen the log. */
@@ -51,7 +51,7 @@ export class Context<Message extends UIMessage> {
   }
 
   get isUploading(): boolean {
-    return [...this.lines].some((line) => line.isUploading);
+    return [...this.openRequests].some((request) => request.isUploading);
   }
 
   /** The newest request, if it has failed and the page still ends as it did then. */

@@ -37,7 +37,7 @@ export function offer(load: Load, shown: number): string {
 }
 
 /** On the route: the load without the blocks that the page has offered. */
-export function cut<Stored extends Load>(load: Stored, offered: string): { stored: Stored; kept?: Kept[] } {
+export function omitOffered<Stored extends Load>(load: Stored, offered: string): { stored: Stored; kept?: Kept[] } {
   if (!offered) return { stored: load };
   const digests = digestsOf(load);
   const blocks = blocksOf(offered);

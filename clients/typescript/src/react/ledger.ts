@@ -33,14 +33,14 @@ export interface CallName {
 }
 
 /** A decision on a call, or its result. */
-export interface Answer extends CallName {
+export interface ToolResponse extends CallName {
   fields: Partial<Call> & { state: string };
   wasPosted?: boolean;
 }
 
-export interface Owed {
+export interface PendingWork {
   messages: Outgoing[];
-  answers: Answer[];
+  answers: ToolResponse[];
   /** The ID of the user message whose reply the user has stopped. */
   stop?: string;
   /** The ID of a queued message that may have had nothing to wait for. The log never calls its reply due. */
@@ -59,7 +59,7 @@ export interface Owed {
   ran: CallName[];
 }
 
-const NO_WORK: Owed = { messages: [], answers: [], tokens: [], turn: [], ran: [] };
+const NO_WORK: PendingWork = { messages: [], answers: [], tokens: [], turn: [], ran: [] };
 
 const ledgers = new Map<string, Ledger>();
 
@@ -72,7 +72,7 @@ export class Ledger {
   options: ChatRequestOptions = {};
   /** The ledger that took over when the page learned its `user`. Requests and tools that finish later write there. */
   successor?: Ledger;
-  private state: Owed;
+  private state: PendingWork;
 
   /** A second component for a chat that is on the page already counts as another tab. */
   static of(api: string, chatId: string, user?: string): Ledger {
@@ -100,12 +100,12 @@ export class Ledger {
     this.ranBeforeReload = this.state.ran;
   }
 
-  get owed(): Readonly<Owed> {
+  get pending(): Readonly<PendingWork> {
     return this.state;
   }
 
-  record(changes: Partial<Owed>): void {
-    const entries = Object.entries(changes) as [keyof Owed, unknown][];
+  record(changes: Partial<PendingWork>): void {
+    const entries = Object.entries(changes) as [keyof PendingWork, unknown][];
     if (entries.every(([name, value]) => isShallowEqual(value, this.state[name]))) return;
     this.state = { ...this.state, ...changes };
     if (this.key) save(this.key, this.hasUser ? this.state : withoutUserInput(this.state));
@@ -165,7 +165,7 @@ export function isShallowEqual(one: unknown, other: unknown): boolean {
   return one.length === other.length && one.every((item, at) => item === other[at]);
 }
 
-function restore(key: string): Partial<Owed> | undefined {
+function restore(key: string): Partial<PendingWork> | undefined {
   try {
     return JSON.parse(sessionStorage.getItem(key) ?? "null") ?? undefined;
   } catch {
@@ -173,20 +173,20 @@ function restore(key: string): Partial<Owed> | undefined {
   }
 }
 
-function save(key: string, owed: Owed): void {
-  const messages = owed.messages.map((outgoing) => ({ ...outgoing, message: withoutLargeFiles(outgoing.message) }));
+function save(key: string, pending: PendingWork): void {
+  const messages = pending.messages.map((outgoing) => ({ ...outgoing, message: withoutLargeFiles(outgoing.message) }));
   try {
     // If the storage is full, no copy is better than an outdated one.
     sessionStorage.removeItem(key);
-    sessionStorage.setItem(key, JSON.stringify({ ...owed, messages }));
+    sessionStorage.setItem(key, JSON.stringify({ ...pending, messages }));
   } catch {
     // A sandboxed frame and React Native have no session storage.
   }
 }
 
 /** A tool's result stays, or its turn would hang. It shows only in its own message, to a user who may load that. */
-function withoutUserInput(owed: Owed): Owed {
-  return { ...owed, messages: [], answers: owed.answers.filter(({ fields }) => fields.approval === undefined) };
+function withoutUserInput(pending: PendingWork): PendingWork {
+  return { ...pending, messages: [], answers: pending.answers.filter(({ fields }) => fields.approval === undefined) };
 }
 
 /** The name of each file takes its place, so that the user sees what to attach again. */

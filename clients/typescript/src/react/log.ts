@@ -14,7 +14,7 @@ const SLOW_MS = 4_000;
 const LOOKUPS_MAX = 50;
 
 /** The log as a poll has found it. `stored` and `queued` are whole, whatever the route has omitted. */
-export interface Reading<Message> {
+export interface PollResult<Message> {
   update: Update<Message, unknown>;
   stored: Loaded<Message>;
   queued: Queued<Message>[];
@@ -74,7 +74,7 @@ export class Log<Message extends UIMessage> {
     for (const { id } of messages) if (id) this.seen.add(id);
   }
 
-  async poll({ waits, isStreaming }: Poll): Promise<Reading<Message> | Failure> {
+  async poll({ waits, isStreaming }: Poll): Promise<PollResult<Message> | Failure> {
     const { stored, queued } = this;
     const query = { wait: waits ? "" : undefined, streaming: isStreaming ? "" : undefined, ...this.position() };
     const connection = new AbortController();
@@ -105,7 +105,7 @@ export class Log<Message extends UIMessage> {
     this.polling?.connection.abort();
   }
 
-  adopt({ update, stored, queued }: Reading<Message>): void {
+  adopt({ update, stored, queued }: PollResult<Message>): void {
     this.stored = stored;
     this.queued = queued;
     this.waitSeconds = update.wait_seconds;

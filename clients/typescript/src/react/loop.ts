@@ -4,14 +4,14 @@
 
 import type { UIMessage } from "ai";
 
-import { Alarm, pause } from "./alarm.js";
 import type { Context } from "./context.js";
-import type { Failure, Reading } from "./log.js";
+import type { Failure, PollResult } from "./log.js";
 import { lastOf } from "./messages.js";
 import { plan, Step } from "./plan.js";
+import { PollScheduler, pause } from "./poll-scheduler.js";
 import { Requests } from "./requests.js";
 import { show } from "./show.js";
-import { GRACE_MS, Silence } from "./silence.js";
+import { GRACE_MS, StallDetector } from "./stall-detector.js";
 import type { Stop } from "./stop.js";
 import type { Tools } from "./tools.js";
 
@@ -26,8 +26,8 @@ export class Loop<Message extends UIMessage> {
   lastStep?: Step | "outage";
   /** See `Situation`. */
   hasReplyFailed = false;
-  readonly alarm = new Alarm(() => this.context.log.interrupt());
-  private readonly silence: Silence<Message>;
+  readonly scheduler = new PollScheduler(() => this.context.log.interrupt());
+  private readonly stallDetector: StallDetector<Message>;
   private readonly requests: Requests<Message>;
 
   /** @param report Is called after each poll of an idle tab, and if a missed tool throws. */
@@ -37,21 +37,21 @@ export class Loop<Message extends UIMessage> {
     private readonly stop: Stop<Message>,
     private readonly report: (error?: Error) => void,
   ) {
-    this.silence = new Silence(context);
+    this.stallDetector = new StallDetector(context);
     this.requests = new Requests(context);
   }
 
   get phase(): Phase {
     const { status } = this.context.tab.chat;
     const isAtWork = status === "submitted" || status === "streaming";
-    return isAtWork || this.context.lines.size > 0 || this.stop.request ? "connected" : "idle";
+    return isAtWork || this.context.openRequests.size > 0 || this.stop.request ? "connected" : "idle";
   }
 
   async run(closed: AbortSignal): Promise<void> {
     await pause(0);
-    if (!closed.aborted) this.alarm.listen(closed);
+    if (!closed.aborted) this.scheduler.listen(closed);
     while (!closed.aborted) {
-      await (this.phase === "idle" ? this.catchUp(closed) : this.silence.check()).catch((error) =>
+      await (this.phase === "idle" ? this.catchUp(closed) : this.stallDetector.check()).catch((error) =>
         console.error(error),
       );
       if (!closed.aborted) await this.untilNextPoll();
@@ -59,27 +59,27 @@ export class Loop<Message extends UIMessage> {
   }
 
   private untilNextPoll(): Promise<void> {
-    const { alarm, context } = this;
-    const { poll_ms = alarm.pollMs } = context.tab.options;
-    if (this.phase === "connected") return alarm.wait(GRACE_MS, true);
-    const isOwing = context.isBehind || this.stop.isPending || this.lastStep === "retry-later";
-    if (isOwing) return alarm.wait(Math.min(poll_ms, alarm.pollMs), true);
+    const { scheduler, context } = this;
+    const { poll_ms = scheduler.pollMs } = context.tab.options;
+    if (this.phase === "connected") return scheduler.wait(GRACE_MS, true);
+    const hasPendingWork = context.isBehind || this.stop.isPending || this.lastStep === "retry-later";
+    if (hasPendingWork) return scheduler.wait(Math.min(poll_ms, scheduler.pollMs), true);
     // A poll that has waited has used up this interval. One that was cut short must not repeat immediately.
-    return alarm.wait(poll_ms, context.log.queued.length > 0);
+    return scheduler.wait(poll_ms, context.log.queued.length > 0);
   }
 
   private async catchUp(closed: AbortSignal): Promise<void> {
     const { context } = this;
     const { changes } = context.log;
-    const reading = await this.poll();
+    const result = await this.poll();
     if (closed.aborted || changes !== context.log.changes || this.phase !== "idle") {
       this.lastStep = undefined;
-    } else if ("update" in reading) {
-      await this.actOn(reading);
+    } else if ("update" in result) {
+      await this.actOn(result);
     } else {
-      this.lastStep = reading.wasInterrupted ? undefined : "outage";
-      if (reading.rejection) context.isReplyRunning = false;
-      if (!reading.wasInterrupted) this.report(this.mayBeNew(reading) ? undefined : reading.rejection);
+      this.lastStep = result.wasInterrupted ? undefined : "outage";
+      if (result.rejection) context.isReplyRunning = false;
+      if (!result.wasInterrupted) this.report(this.mayBeNew(result) ? undefined : result.rejection);
     }
   }
 
@@ -91,27 +91,27 @@ export class Loop<Message extends UIMessage> {
     );
   }
 
-  private async poll(): Promise<Reading<Message> | Failure> {
+  private async poll(): Promise<PollResult<Message> | Failure> {
     const { log, isBehind, tab } = this.context;
-    const isAtRest = this.lastStep === "rest" && !this.alarm.hasWoken && !isBehind && !log.needsLoad;
+    const isAtRest = this.lastStep === "rest" && !this.scheduler.hasWoken && !isBehind && !log.needsLoad;
     const isAllowed = log.waitSeconds !== undefined && tab.options.poll_ms !== Infinity;
     if (!isAtRest || !isAllowed || isWaiting || globalThis.document?.hasFocus?.() === false) return log.poll({});
     isWaiting = true;
     return log.poll({ waits: true }).finally(() => (isWaiting = false));
   }
 
-  private async actOn(reading: Reading<Message>): Promise<void> {
+  private async actOn(result: PollResult<Message>): Promise<void> {
     const { context, tools, requests } = this;
     const { chat, options } = context.tab;
-    const { stored, replying, failed, due = false } = reading.update;
-    if (stored || replying) this.alarm.endRest();
-    show(context, reading);
+    const { stored, replying, failed, due = false } = result.update;
+    if (stored || replying) this.scheduler.recordActivity();
+    show(context, result);
     context.isBehind = replying;
     if (failed) this.reportMissedFailure();
     this.hasReplyFailed &&= replying;
-    const owesStop = this.stop.isFor(context.log.transcript);
+    const hasPendingStop = this.stop.isFor(context.log.transcript);
     const { hasReplyFailed } = this;
-    const step = plan(context, { replying, due, owesStop, ownsLastReply: tools.ownsLastReply, hasReplyFailed });
+    const step = plan(context, { replying, due, hasPendingStop, ownsLastReply: tools.ownsLastReply, hasReplyFailed });
     this.forgetWhatIsOver(step, replying);
     this.lastStep = step;
     context.isReplyRunning = step === "resume";
@@ -121,11 +121,11 @@ export class Loop<Message extends UIMessage> {
     if (step === "stop") this.stop.repeat();
     if (step === "resume") requests.resume();
     if (step === "reply-to-queue") void requests.replyToQueue();
-    if (step === "repeat-answer") void requests.answer();
+    if (step === "repeat-tool-responses") void requests.postToolResponses();
     if (step === "continue") {
       const { messages } = chat;
       const isWanted = await options.sendAutomaticallyWhen?.({ messages });
-      if (isWanted && this.phase === "idle" && chat.messages === messages) void requests.answer();
+      if (isWanted && this.phase === "idle" && chat.messages === messages) void requests.postToolResponses();
       else this.lastStep = "rest";
     }
   }
@@ -133,7 +133,7 @@ export class Loop<Message extends UIMessage> {
   /** Shows an error, once, if the reply that this tab requested has failed without leaving a message in the log. */
   private reportMissedFailure(): void {
     const { ledger, log, failedPost, tab } = this.context;
-    const awaitsReply = ledger.owed.turn.length > 0 && lastOf(log.transcript)?.role === "user";
+    const awaitsReply = ledger.pending.turn.length > 0 && lastOf(log.transcript)?.role === "user";
     if (!awaitsReply || failedPost) return;
     ledger.record({ turn: [] });
     if (this.hasReplyFailed) return;
@@ -146,7 +146,7 @@ export class Loop<Message extends UIMessage> {
     const { ledger, log, failedPost } = this.context;
     const { transcript } = log;
     const last = lastOf(transcript);
-    const { unanswered } = ledger.owed;
+    const { unanswered } = ledger.pending;
     // A request that was lost may still arrive.
     if (step !== "stop" && failedPost?.outcome !== "lost") ledger.record({ stop: undefined });
     // Any later reply to the same message is another tab's.

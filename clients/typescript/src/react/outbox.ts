@@ -76,6 +76,6 @@ export class Outbox<Message extends UIMessage> {
   }
 
   private get all(): Outgoing[] {
-    return this.ledger().owed.messages;
+    return this.ledger().pending.messages;
   }
 }

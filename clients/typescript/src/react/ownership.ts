@@ -14,7 +14,7 @@ export type Ownership = "own" | "in-doubt" | "other";
 /** For the reply with which the log ends. */
 export function ownershipOfLastReply<Message extends UIMessage>(context: Context<Message>): Ownership {
   const { transcript, requester, stored } = context.log;
-  const { tokens, proof, postedSteps = 0 } = context.ledger.owed;
+  const { tokens, proof, postedSteps = 0 } = context.ledger.pending;
   const reply = lastOf(transcript);
   if (reply === undefined || !isWholeReply(reply)) return "other";
   if (requester !== undefined) return tokens.includes(requester) ? "own" : "other";
@@ -34,7 +34,7 @@ export function ownsOpenReply<Message extends UIMessage>(
   replyId: string,
   requester?: string,
 ): boolean {
-  const { tokens, postedSteps = 0 } = context.ledger.owed;
+  const { tokens, postedSteps = 0 } = context.ledger.pending;
   if (requester !== undefined) return tokens.includes(requester);
   const continued = context.log.transcript.find(({ id }) => id === replyId);
   return countSteps(continued) <= postedSteps && followsOwnRequest(context, context.tab.chat.messages, replyId);
@@ -45,7 +45,7 @@ function followsOwnRequest<Message extends UIMessage>(
   messages: UIMessage[],
   replyId: string,
 ): boolean {
-  const { turn, replaced } = ledger.owed;
+  const { turn, replaced } = ledger.pending;
   return turn.includes(replyId) || (turn.includes(idBefore(messages, replyId)) && replyId !== replaced);
 }
 

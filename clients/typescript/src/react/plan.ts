@@ -16,7 +16,7 @@ export type Step =
   /** Shows the open reply. */
   | "resume"
   /** Posts the last message again, because the log lacks its answers. */
-  | "repeat-answer"
+  | "repeat-tool-responses"
   /** Posts the last message if the application's `sendAutomaticallyWhen` says so. */
   | "continue"
   | "reply-to-queue"
@@ -28,7 +28,7 @@ export interface Situation {
   replying: boolean;
   /** A queued message has joined the transcript, and awaits its reply. */
   due: boolean;
-  owesStop: boolean;
+  hasPendingStop: boolean;
   ownsLastReply: boolean;
   /** The open reply has reported its own failure. To resume it would repeat or clear that error. */
   hasReplyFailed: boolean;
@@ -37,7 +37,7 @@ export interface Situation {
 export function plan<Message extends UIMessage>(context: Context<Message>, now: Situation): Step {
   const { log, post, tab } = context;
   const shown = lastOf(tab.chat.messages);
-  if (now.replying && now.owesStop) return "stop";
+  if (now.replying && now.hasPendingStop) return "stop";
   // No reply belongs after a message that the log lacks.
   if (context.unstoredMessage) return "rest";
   if (now.replying) return now.hasReplyFailed ? "rest" : "resume";
@@ -50,12 +50,12 @@ export function plan<Message extends UIMessage>(context: Context<Message>, now: 
 }
 
 function requestFor<Message extends UIMessage>(context: Context<Message>, now: Situation): Step {
-  const { answers, turn, unanswered } = context.ledger.owed;
+  const { answers, turn, unanswered } = context.ledger.pending;
   const stored = lastOf(context.log.transcript);
   // The page may show another branch.
   if (stored === undefined || stored.id !== lastOf(context.tab.chat.messages)?.id) return "rest";
   if (stored.role === "user") return now.due || stored.id === unanswered ? "reply-to-queue" : "rest";
-  if (context.failedPost || answers.some(({ wasPosted }) => wasPosted)) return "repeat-answer";
+  if (context.failedPost || answers.some(({ wasPosted }) => wasPosted)) return "repeat-tool-responses";
   // The SDK asks `sendAutomaticallyWhen` only at the end of the tab's own stream, which the tab may have missed.
   const isOwnTurn = answers.length > 0 || (turn.length > 0 && now.ownsLastReply);
   return isWholeReply(stored) && isOwnTurn ? "continue" : "rest";

@@ -2,12 +2,12 @@
 
 import { convertFileListToFileUIParts, type UIMessage } from "ai";
 
-import { pause } from "./alarm.js";
 import type { Context } from "./context.js";
-import { uploadMs } from "./line.js";
 import type { NewMessage } from "./options.js";
+import { pause } from "./poll-scheduler.js";
 import { jsonWithin } from "./routes.js";
-import { PATIENCE_MS } from "./silence.js";
+import { SILENCE_MAX_MS } from "./stall-detector.js";
+import { uploadMs } from "./stream-request.js";
 
 const UPLOAD_POLL_MS = 50;
 
@@ -31,10 +31,10 @@ export async function enqueue<Message extends UIMessage>(context: Context<Messag
     const body = JSON.stringify(await routes.body({ messages, trigger: "queue-message" }));
     const send = (signal: AbortSignal) => routes.post({ body, signal });
     ledger.record({ unanswered: message.id });
-    const { queued } = await jsonWithin<{ queued?: number }>(PATIENCE_MS + uploadMs(body), send);
+    const { queued } = await jsonWithin<{ queued?: number }>(SILENCE_MAX_MS + uploadMs(body), send);
     if (queued !== undefined) {
       log.queued = [...log.queued.filter((other) => other.queued !== queued), { queued, message }];
-      if (ledger.owed.unanswered === message.id) ledger.record({ unanswered: undefined });
+      if (ledger.pending.unanswered === message.id) ledger.record({ unanswered: undefined });
     }
     outbox.remove(message);
   } catch (error) {

@@ -24,7 +24,7 @@ export class Requests<Message extends UIMessage> {
     return this.context.tab.chat.regenerate({ metadata: FOR_QUEUE });
   }
 
-  answer(): Promise<void> {
+  postToolResponses(): Promise<void> {
     return this.postList(lastOf(this.context.tab.chat.messages)?.id);
   }
 

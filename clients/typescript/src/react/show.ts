@@ -4,19 +4,19 @@
 import type { UIMessage } from "ai";
 
 import type { Context } from "./context.js";
-import type { Reading } from "./log.js";
+import type { PollResult } from "./log.js";
 import { merge } from "./merge.js";
 import { callsOf, isSame, isWholeReply, lastOf } from "./messages.js";
 
-export function show<Message extends UIMessage>(context: Context<Message>, reading: Reading<Message>): void {
-  const { log, outbox, answers, post } = context;
+export function show<Message extends UIMessage>(context: Context<Message>, result: PollResult<Message>): void {
+  const { log, outbox, toolResponses, post } = context;
   const { chat, options } = context.tab;
-  const { stored, update } = reading;
+  const { stored, update } = result;
   const { gone = [], arrived = gone } = update;
   const previous = log.stored;
-  log.adopt(reading);
+  log.adopt(result);
   outbox.settle(chat.messages, log.allMessages, arrived);
-  answers.settle(log.transcript);
+  toolResponses.settle(log.transcript);
   const skipped = skippedMessages(context);
   context.moveToUnsent(skipped);
 
@@ -26,11 +26,11 @@ export function show<Message extends UIMessage>(context: Context<Message>, readi
   const notices = isOverruled && !update.stored ? noticesAfter(context.unstoredMessage, page) : [];
   if (isOverruled) {
     post.outcome = "withdrawn";
-    answers.keep(({ wasPosted }) => !wasPosted);
+    toolResponses.keep(({ wasPosted }) => !wasPosted);
   }
   const shownGone = gone.filter((id) => page.some((message) => message.id === id));
   const merged = (update.stored || isOverruled) && merge(page, { previous, stored, gone: shownGone, isOverruled });
-  const messages = answers.shownIn(merged ? [...merged.messages, ...notices] : page);
+  const messages = toolResponses.shownIn(merged ? [...merged.messages, ...notices] : page);
   if (messages !== page) chat.messages = messages;
   if (!merged) return;
 
@@ -44,12 +44,18 @@ export function show<Message extends UIMessage>(context: Context<Message>, readi
 }
 
 /** Shows what an earlier component, or the page before a reload, still owes. */
-export function showOwed<Message extends UIMessage>({ log, outbox, answers, ledger, tab }: Context<Message>): void {
+export function showPendingWork<Message extends UIMessage>({
+  log,
+  outbox,
+  toolResponses,
+  ledger,
+  tab,
+}: Context<Message>): void {
   const { chat } = tab;
   outbox.settle(chat.messages, log.allMessages);
-  if (answers.all.length > 0) chat.messages = answers.shownIn(chat.messages);
+  if (toolResponses.all.length > 0) chat.messages = toolResponses.shownIn(chat.messages);
   // Only a load says who has requested the last reply, and whether a message is stored beyond the `limit`.
-  const mayOwnCalls = ledger.owed.tokens.length > 0 && callsOf(lastOf(log.transcript)).length > 0;
+  const mayOwnCalls = ledger.pending.tokens.length > 0 && callsOf(lastOf(log.transcript)).length > 0;
   log.needsLoad = mayOwnCalls || outbox.unsent.length > 0;
 }
 

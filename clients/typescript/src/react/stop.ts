@@ -3,9 +3,9 @@
 
 import type { UIMessage } from "ai";
 
-import { pause } from "./alarm.js";
 import type { Context } from "./context.js";
 import { lastUserMessage } from "./messages.js";
+import { pause } from "./poll-scheduler.js";
 import { jsonWithin } from "./routes.js";
 
 const REQUEST_MAX_MS = 10_000;
@@ -23,23 +23,23 @@ export class Stop<Message extends UIMessage> {
 
   /** Whether the tab owes a stop that is not under way. */
   get isPending(): boolean {
-    return this.context.ledger.owed.stop !== undefined && this.request === undefined;
+    return this.context.ledger.pending.stop !== undefined && this.request === undefined;
   }
 
   /** The user has stopped the reply. */
   begin(): Promise<void> {
-    const { lines, ledger, tab } = this.context;
-    for (const line of lines) line.stop();
+    const { openRequests, ledger, tab } = this.context;
+    for (const request of openRequests) request.stop();
     this.context.isReplyRunning = false;
-    const request = this.send();
+    const sending = this.send();
     ledger.record({ stop: lastUserMessage(tab.chat.messages)?.id ?? "" });
     tab.publish();
-    return request;
+    return sending;
   }
 
   /** Whether the tab owes a stop for the reply that follows this transcript. It must never hit a later turn. */
   isFor(transcript: UIMessage[]): boolean {
-    return this.context.ledger.owed.stop === (lastUserMessage(transcript)?.id ?? "");
+    return this.context.ledger.pending.stop === (lastUserMessage(transcript)?.id ?? "");
   }
 
   /** A failure leaves the stop pending. */
@@ -57,16 +57,16 @@ export class Stop<Message extends UIMessage> {
   }
 
   private async sendUntilInTime(): Promise<void> {
-    const { routes, ledger, lines } = this.context;
-    const covered = [...lines];
+    const { routes, ledger, openRequests } = this.context;
+    const covered = [...openRequests];
     const send = (signal: AbortSignal) => routes.request({}, { method: "DELETE", signal });
     for (; ; await pause(OVERTAKEN_POLL_MS)) {
-      const mayBeEarly = covered.some((line) => line.isUploading);
+      const mayBeEarly = covered.some((request) => request.isUploading);
       const { stopped } = await jsonWithin<{ stopped: number }>(REQUEST_MAX_MS, send);
       if (stopped === 0 && mayBeEarly) continue;
       // A request that was lost may still arrive, and the user may have stopped a newer one meanwhile.
       const mayBeginLater = stopped === 0 && this.context.failedPost?.outcome === "lost";
-      const hasNewer = [...lines].some((line) => line.isStopped && !covered.includes(line));
+      const hasNewer = [...openRequests].some((request) => request.isStopped && !covered.includes(request));
       if (!mayBeginLater && !hasNewer) ledger.record({ stop: undefined });
       return;
     }

@@ -7,16 +7,16 @@
 import type { Chat } from "@ai-sdk/react";
 import type { ChatInit, UIMessage } from "ai";
 
-import { pause } from "./alarm.js";
 import { StoredChat } from "./chat.js";
 import { Context } from "./context.js";
 import { isShallowEqual } from "./ledger.js";
 import { Loop } from "./loop.js";
 import type { NewMessage, StoredChatOptions, TabState } from "./options.js";
+import { pause } from "./poll-scheduler.js";
 import { cursorOf, Loaded, numbersOf } from "./protocol.js";
 import { enqueue, partsOf } from "./queue.js";
 import { Requests } from "./requests.js";
-import { showOwed } from "./show.js";
+import { showPendingWork } from "./show.js";
 import { Stop } from "./stop.js";
 import { Tools } from "./tools.js";
 import { Transport } from "./transport.js";
@@ -43,7 +43,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const tools = (this.tools = new Tools(context));
     this.stop = new Stop(context);
     this.loop = new Loop(context, tools, this.stop, (error) => this.onPoll(error));
-    this.transport = new Transport(context, tools, this.stop, () => this.hangUpIfLeft());
+    this.transport = new Transport(context, tools, this.stop, () => this.closeStreamsIfLeft());
     this.chat = new StoredChat(this.chatInit(), () => this.transport.isResumed);
     const { queued, stored } = context.log;
     const hasOlder = cursorOf(stored) !== undefined;
@@ -61,7 +61,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   open(): () => void {
     const { ledger } = this.context;
     const closed = new AbortController();
-    if (this.presence === "new") showOwed(this.context);
+    if (this.presence === "new") showPendingWork(this.context);
     this.presence = "shown";
     ledger.holder = this;
     this.publish();
@@ -70,7 +70,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       this.presence = "left";
       if (ledger.holder === this) ledger.holder = undefined;
       closed.abort();
-      void pause(0).then(() => this.hangUpIfLeft());
+      void pause(0).then(() => this.closeStreamsIfLeft());
     };
   }
 
@@ -109,15 +109,15 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     },
 
     addToolOutput: (async (result) => {
-      this.context.answers.addResult(this.chat.messages, result as never);
+      this.context.toolResponses.addResult(this.chat.messages, result as never);
       await this.chat.addToolOutput(result);
-      this.afterAnswer();
+      this.afterToolResponse();
     }) as Chat<Message>["addToolOutput"],
 
     addToolApprovalResponse: (async (decision) => {
-      this.context.answers.addDecision(this.chat.messages, decision);
+      this.context.toolResponses.addDecision(this.chat.messages, decision);
       await this.chat.addToolApprovalResponse(decision);
-      this.afterAnswer();
+      this.afterToolResponse();
     }) as Chat<Message>["addToolApprovalResponse"],
 
     clearError: (): void => {
@@ -131,7 +131,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const { holder } = this.context.ledger;
     if (holder !== this) holder?.wake();
     this.publish();
-    this.loop.alarm.ring();
+    this.loop.scheduler.requestPoll();
   }
 
   publish(changes: Partial<State<Message>> = {}): void {
@@ -155,11 +155,11 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   }
 
   private get pending(): TabState<Message>["pending"] {
-    const { failedPost, isBehind, answers } = this.context;
+    const { failedPost, isBehind, toolResponses } = this.context;
     if (failedPost) return failedPost.message.role === "user" ? "message" : "answer";
     if (this.stop.isPending) return "stop";
     if (this.tools.held.length > 0) return "tool";
-    return isBehind && this.loop.lastStep === "outage" && answers.all.length > 0 ? "answer" : undefined;
+    return isBehind && this.loop.lastStep === "outage" && toolResponses.all.length > 0 ? "answer" : undefined;
   }
 
   private chatInit(): ChatInit<Message> {
@@ -191,13 +191,13 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   }
 
   /** If the SDK may not send the answer, the loop must. */
-  private afterAnswer(): void {
+  private afterToolResponse(): void {
     if (this.context.isBehind || this.presence === "left") this.wake();
   }
 
   /** Without a component, uploads go on, but nobody reads a stream. */
-  private hangUpIfLeft(): void {
-    if (this.presence === "left") this.transport.hangUp();
+  private closeStreamsIfLeft(): void {
+    if (this.presence === "left") this.transport.closeStreams();
   }
 
   private onPoll(error?: Error): void {

@@ -4,24 +4,24 @@
 import type { UIMessage, UIMessageChunk } from "ai";
 
 import type { CallName } from "./ledger.js";
-import type { Line } from "./line.js";
 import { callsOf } from "./messages.js";
+import type { StreamRequest } from "./stream-request.js";
 
 export class ResponseTap {
   private readonly connection = new AbortController();
-  private lineSignal?: AbortSignal | null;
+  private requestSignal?: AbortSignal | null;
   private isDismissed = false;
 
   constructor(
-    private readonly line: Line,
+    private readonly request: StreamRequest,
     private readonly onEnd: (calls: CallName[]) => void,
   ) {}
 
   /** Makes the line's request, and returns a copy of the response for the line. */
   async open(init: RequestInit, send: (init: RequestInit) => Promise<Response>): Promise<Response> {
-    this.lineSignal = init.signal;
+    this.requestSignal = init.signal;
     init.signal?.addEventListener("abort", () => {
-      if (this.isDismissed || !this.line.hasArrived) this.connection.abort();
+      if (this.isDismissed || !this.request.hasArrived) this.connection.abort();
     });
     const response = await send({ ...init, signal: this.connection.signal });
     const { ok, status, headers } = response;
@@ -35,13 +35,13 @@ export class ResponseTap {
   /** Lets the connection end with its line, since a dead one would stay open for ever. */
   dismiss(): void {
     this.isDismissed = true;
-    if (this.lineSignal?.aborted) this.connection.abort();
+    if (this.requestSignal?.aborted) this.connection.abort();
   }
 
   private async read(reader: ReadableStreamDefaultReader<string>): Promise<void> {
     let events = "";
     for (let step = await reader.read(); !step.done; step = await reader.read()) events += step.value;
-    if (!this.isDismissed) this.onEnd(callsIn(events, this.line.posted!.message));
+    if (!this.isDismissed) this.onEnd(callsIn(events, this.request.posted!.message));
   }
 }
 

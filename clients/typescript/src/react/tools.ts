@@ -7,11 +7,11 @@
 
 import type { ChatInit, UIMessage } from "ai";
 
-import { callIn, findCall, isSameCall, nameOf } from "./answers.js";
 import type { Context } from "./context.js";
 import type { CallName } from "./ledger.js";
 import { Call, callsOf, isWholeReply, lastOf } from "./messages.js";
 import { Ownership, ownershipOfLastReply, ownsOpenReply } from "./ownership.js";
+import { callIn, findCall, isSameCall, nameOf } from "./tool-responses.js";
 
 type ToolCallEvent<Message extends UIMessage> = Parameters<NonNullable<ChatInit<Message>["onToolCall"]>>[0];
 
@@ -41,10 +41,10 @@ export class Tools<Message extends UIMessage> {
 
   /** The held calls that the page shows without a result. */
   get held(): CallName[] {
-    const { log, answers, tab, isBehind } = this.context;
+    const { log, toolResponses, tab, isBehind } = this.context;
     const names = isBehind ? [] : this.openCalls.map((call) => nameOf(lastOf(log.transcript)!, call));
     const isShownOpen = (name: CallName) => callIn(lastOf(tab.chat.messages), name)?.state === "input-available";
-    return names.filter((name) => isShownOpen(name) && !answers.to(name) && this.isHeld(name));
+    return names.filter((name) => isShownOpen(name) && !toolResponses.to(name) && this.isHeld(name));
   }
 
   /** Lets `runMissed` run the tools of the held calls. */
@@ -74,9 +74,9 @@ export class Tools<Message extends UIMessage> {
     if (!source.isResumed) return this.run(event, name);
     if (name === undefined) return;
 
-    const answer = this.context.answers.to(name);
-    if (answer?.fields.state.startsWith("output-"))
-      void chat.addToolOutput({ ...answer.fields, tool: toolName, toolCallId } as never);
+    const response = this.context.toolResponses.to(name);
+    if (response?.fields.state.startsWith("output-"))
+      void chat.addToolOutput({ ...response.fields, tool: toolName, toolCallId } as never);
     const isStored = this.context.log.transcript.some((message) => callIn(message, name));
     if (isStored || !ownsOpenReply(this.context, name.messageId, source.requester)) return;
     // A page without `post` may predate `resend`, and relies on this stream to restart its tool.
@@ -117,8 +117,8 @@ export class Tools<Message extends UIMessage> {
   }
 
   private isNew(name: CallName): boolean {
-    const { answers, ledger } = this.context;
-    return answers.to(name) === undefined && !includes(ledger.owed.ran, name);
+    const { toolResponses, ledger } = this.context;
+    return toolResponses.to(name) === undefined && !includes(ledger.pending.ran, name);
   }
 
   /** Makes a call count as new if a reload has ended its tool. */
@@ -127,7 +127,7 @@ export class Tools<Message extends UIMessage> {
     if (!includes(ledger.ranBeforeReload, name)) return;
     const isOther = (other: CallName) => !isSameCall(other, name);
     ledger.ranBeforeReload = ledger.ranBeforeReload.filter(isOther);
-    ledger.record({ ran: ledger.owed.ran.filter(isOther) });
+    ledger.record({ ran: ledger.pending.ran.filter(isOther) });
   }
 }
 

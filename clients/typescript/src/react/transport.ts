@@ -4,20 +4,20 @@
 import { type ChatTransport, DefaultChatTransport, generateId, type UIMessage, type UIMessageChunk } from "ai";
 
 import type { Context } from "./context.js";
-import { Line, silentEnd } from "./line.js";
 import { REQUESTER_CHUNK } from "./markers.js";
 import { countSteps, isSame } from "./messages.js";
 import { FOR_QUEUE, outcomeOf, Post, wasDeclined } from "./post.js";
 import type { Stop } from "./stop.js";
-import type { Source, Tools } from "./tools.js";
+import { StreamRequest, abortError } from "./stream-request.js";
 import { ResponseTap } from "./tap.js";
+import type { Source, Tools } from "./tools.js";
 
 type Sent<Message extends UIMessage> = Parameters<ChatTransport<Message>["sendMessages"]>[0];
 type Chunks = ReadableStream<UIMessageChunk>;
 
 export class Transport<Message extends UIMessage> implements ChatTransport<Message> {
   readonly resumeStreamIsReplay = true;
-  private newest?: Line;
+  private newest?: StreamRequest;
   /** For the newest request to `turn`, if the page has tools and sends no token. */
   private tap?: ResponseTap;
 
@@ -25,7 +25,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     private readonly context: Context<Message>,
     private readonly tools: Tools<Message>,
     private readonly stop: Stop<Message>,
-    private readonly onLineChange: () => void,
+    private readonly onRequestChange: () => void,
   ) {}
 
   /** Whether the newest request has got a stream. */
@@ -39,14 +39,14 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
   }
 
   /** Ends every connection but the uploads. */
-  hangUp(): void {
+  closeStreams(): void {
     this.tap?.dismiss();
-    for (const line of this.context.lines) if (!line.isUploading) line.close();
+    for (const request of this.context.openRequests) if (!request.isUploading) request.close();
   }
 
   async sendMessages(sent: Sent<Message>): Promise<Chunks> {
     const { context } = this;
-    const { routes, log, ledger, outbox, answers } = context;
+    const { routes, log, ledger, outbox, toolResponses } = context;
     const post = this.record(sent);
     const { trigger, messageId, message } = post;
     // A retry repeats the whole request, because the user has asked for that.
@@ -56,18 +56,18 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     // A route's schema may reject a field that its page has not opted into.
     const token = context.tab.options.post && { fastpaca_requester: requester };
     const fields = { ...context.posted(messages), trigger, messageId, ...token };
-    const confirmAnswers = answers.post(message);
-    const wasInTurn = ledger.owed.turn.includes(message.id);
-    const { postedSteps, proof } = ledger.owed;
+    const confirmResponses = toolResponses.post(message);
+    const wasInTurn = ledger.pending.turn.includes(message.id);
+    const { postedSteps, proof } = ledger.pending;
     ledger.addRequest(requester, message.id);
     const outgoing = outbox.find(message.id);
     ledger.record({ postedSteps: countSteps(message), proof: outgoing?.isEdit === false ? message.id : undefined });
     // This request supersedes a stop of its own turn. An earlier reply ends only if the request arrives.
     if (this.stop.isFor(messages)) ledger.record({ stop: undefined });
-    const earlierStop = ledger.owed.stop;
+    const earlierStop = ledger.pending.stop;
     // A stream that is still to begin would put its reply after this request's message.
-    for (const line of context.lines) if (!line.posted && line.state === "connecting") line.close();
-    const line = this.addLine({ message, isEdit: outgoing?.isEdit ?? false });
+    for (const request of context.openRequests) if (!request.posted && request.state === "connecting") request.close();
+    const request = this.addRequest({ message, isEdit: outgoing?.isEdit ?? false });
     log.outdate();
     context.tab.wake();
 
@@ -75,41 +75,41 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const stopped = this.stop.request?.catch(() => {});
     const transport = new DefaultChatTransport<Message>({
       prepareSendMessagesRequest: async ({ body }) => ({
-        body: await line.unlessCut(routes.body({ ...body, ...fields })),
+        body: await request.unlessAborted(routes.body({ ...body, ...fields })),
       }),
-      fetch: (_, init = {}) => this.send(post, line, init, stopped),
+      fetch: (_, init = {}) => this.send(post, request, init, stopped),
     });
     try {
       const chunks = await transport.sendMessages(sent);
-      confirmAnswers();
-      if (ledger.owed.stop === earlierStop) ledger.record({ stop: undefined });
+      confirmResponses();
+      if (ledger.pending.stop === earlierStop) ledger.record({ stop: undefined });
       if (trigger === FOR_QUEUE) ledger.record({ unanswered: undefined });
       else outbox.remove(message);
-      return this.observed(chunks, line, { isResumed: false });
+      return this.observed(chunks, request, { isResumed: false });
     } catch (error) {
       // The application's `body` may throw before there is a request.
       if (post.outcome === "sending") post.outcome = "rejected";
       if (wasDeclined(post)) outbox.reject(messages);
       // After any response with an error, the next reply may well be another tab's.
       const mayGetReply = post.outcome === "accepted" || (post.outcome === "lost" && post.status === undefined);
-      if (!mayGetReply && !wasInTurn) ledger.record({ turn: ledger.owed.turn.filter((id) => id !== message.id) });
+      if (!mayGetReply && !wasInTurn) ledger.record({ turn: ledger.pending.turn.filter((id) => id !== message.id) });
       if (!mayGetReply && post === context.post) ledger.record({ postedSteps, proof });
       post.endedAt = Date.now();
-      line.end();
+      request.end();
       throw error;
     }
   }
 
   async reconnectToStream(options: { chatId: string }): Promise<Chunks | null> {
     const { routes, log, tab } = this.context;
-    const line = this.addLine();
+    const request = this.addRequest();
     const send = (init: RequestInit) => {
       const last = tab.chat.messages.filter(({ id, role }) => id && role !== "system").at(-1);
       return routes.request({ requester: "", version: log.stored.version, last: last?.id ?? "" }, init);
     };
-    const transport = new DefaultChatTransport<Message>({ fetch: (_, init = {}) => line.open(init, send) });
+    const transport = new DefaultChatTransport<Message>({ fetch: (_, init = {}) => request.open(init, send) });
     const chunks = await transport.reconnectToStream(options);
-    return chunks && this.observed(chunks, line, { isResumed: true });
+    return chunks && this.observed(chunks, request, { isResumed: true });
   }
 
   /** Makes this the newest request, and puts a user's message into the outbox. */
@@ -137,14 +137,19 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     return this.context.post;
   }
 
-  private async send(post: Post, line: Line, init: RequestInit, stopped?: Promise<void>): Promise<Response> {
+  private async send(
+    post: Post,
+    request: StreamRequest,
+    init: RequestInit,
+    stopped?: Promise<void>,
+  ): Promise<Response> {
     const send = async (given: RequestInit) => {
       await stopped;
       return this.context.routes.post(given);
     };
-    const tap = this.replaceTap(line);
-    const response = await line.open(init, tap ? (given) => tap.open(given, send) : send).catch((error) => {
-      post.outcome = line.hasArrived ? "accepted" : "lost";
+    const tap = this.replaceTap(request);
+    const response = await request.open(init, tap ? (given) => tap.open(given, send) : send).catch((error) => {
+      post.outcome = request.hasArrived ? "accepted" : "lost";
       throw error;
     });
     post.outcome = outcomeOf(response);
@@ -153,52 +158,52 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     post.outcome = "rejected";
     if ((await response.clone().text()).includes("over_budget")) return response;
     // Another tab has got the turn.
-    throw silentEnd();
+    throw abortError();
   }
 
-  private replaceTap(line: Line): ResponseTap | undefined {
+  private replaceTap(request: StreamRequest): ResponseTap | undefined {
     const { post, onToolCall } = this.context.tab.options;
     this.tap?.dismiss();
-    this.tap = onToolCall && !post ? new ResponseTap(line, (calls) => this.tools.claim(calls)) : undefined;
+    this.tap = onToolCall && !post ? new ResponseTap(request, (calls) => this.tools.claim(calls)) : undefined;
     return this.tap;
   }
 
-  private addLine(posted?: Line["posted"]): Line {
+  private addRequest(posted?: StreamRequest["posted"]): StreamRequest {
     const { context } = this;
-    const line: Line = new Line(posted, () => {
-      if (line.state === "ended") context.lines.delete(line);
-      this.onLineChange();
+    const request: StreamRequest = new StreamRequest(posted, () => {
+      if (request.state === "ended") context.openRequests.delete(request);
+      this.onRequestChange();
     });
-    context.lines.add(line);
+    context.openRequests.add(request);
     context.isBehind = true;
-    return (this.newest = line);
+    return (this.newest = request);
   }
 
   /** Notes what the chunks say about their reply, before the SDK reads them. */
-  private observed(chunks: Chunks, line: Line, source: Source): Chunks {
+  private observed(chunks: Chunks, request: StreamRequest, source: Source): Chunks {
     const transform = (chunk: UIMessageChunk, stream: TransformStreamDefaultController<UIMessageChunk>) => {
-      if (chunk.type === "start" && chunk.messageId) this.onStart(line, chunk.messageId);
+      if (chunk.type === "start" && chunk.messageId) this.onStart(request, chunk.messageId);
       if (chunk.type === "tool-input-available") this.tools.expect(chunk.toolCallId, source);
-      if (chunk.type === "start-step" || chunk.type === "finish") line.hasFinished = chunk.type === "finish";
-      if (chunk.type === "finish" && line === this.newest && line.posted) this.context.isBehind = false;
+      if (chunk.type === "start-step" || chunk.type === "finish") request.hasFinished = chunk.type === "finish";
+      if (chunk.type === "finish" && request === this.newest && request.posted) this.context.isBehind = false;
       if (chunk.type !== REQUESTER_CHUNK) stream.enqueue(chunk);
       else source = { isResumed: true, requester: (chunk.data as string | null) ?? undefined };
     };
     return chunks.pipeThrough(new TransformStream({ transform }));
   }
 
-  private onStart(line: Line, messageId: string): void {
+  private onStart(request: StreamRequest, messageId: string): void {
     const { log, ledger } = this.context;
-    const isFirst = line.replyId === undefined;
-    line.replyId ??= messageId;
+    const isFirst = request.replyId === undefined;
+    request.replyId ??= messageId;
     log.see([{ id: messageId }]);
-    if (line.posted === undefined || !isFirst) return;
-    const { role, id } = line.posted.message;
+    if (request.posted === undefined || !isFirst) return;
+    const { role, id } = request.posted.message;
     // Another reply to that message is another tab's, unless this tab has posted the message again.
-    ledger.addToTurn(messageId, line === this.newest ? id : undefined);
+    ledger.addToTurn(messageId, request === this.newest ? id : undefined);
     ledger.record({ proof: messageId, ...(id !== messageId && { postedSteps: 0 }) });
     // An answer has let queued messages join, and this is the reply to them. The SDK would begin it with the parts of
     // the answered message. So the tab loads the queued messages first, and then resumes the reply.
-    if (role === "assistant" && id !== messageId) throw silentEnd();
+    if (role === "assistant" && id !== messageId) throw abortError();
   }
 }

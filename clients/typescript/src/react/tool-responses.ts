@@ -3,18 +3,18 @@
 
 import type { UIMessage } from "ai";
 
-import type { Answer, CallName, Ledger } from "./ledger.js";
+import type { ToolResponse, CallName, Ledger } from "./ledger.js";
 import { Call, callsOf, lacks, lastOf } from "./messages.js";
 
-export class Answers {
+export class ToolResponses {
   constructor(private readonly ledger: () => Ledger) {}
 
-  get all(): Answer[] {
-    return this.ledger().owed.answers;
+  get all(): ToolResponse[] {
+    return this.ledger().pending.answers;
   }
 
-  to(call: CallName): Answer | undefined {
-    return this.all.find((answer) => isSameCall(answer, call));
+  to(call: CallName): ToolResponse | undefined {
+    return this.all.find((response) => isSameCall(response, call));
   }
 
   addResult(page: UIMessage[], { toolCallId, ...given }: { toolCallId: string } & Partial<Call>): void {
@@ -24,9 +24,9 @@ export class Answers {
     const name =
       shown?.name ??
       this.ledger()
-        .owed.ran.filter((call) => call.toolCallId === toolCallId)
+        .pending.ran.filter((call) => call.toolCallId === toolCallId)
         .at(-1);
-    if (name) this.add(name, { ...this.to(name)?.fields, state, output, errorText } as Answer["fields"]);
+    if (name) this.add(name, { ...this.to(name)?.fields, state, output, errorText } as ToolResponse["fields"]);
   }
 
   addDecision(page: UIMessage[], { id, approved, reason }: { id: string; approved: boolean; reason?: string }): void {
@@ -38,47 +38,47 @@ export class Answers {
   /** The list, with the answers that its last message lacks. */
   shownIn<Message extends UIMessage>(messages: Message[]): Message[] {
     const last = lastOf(messages);
-    const missing = this.all.filter((answer) => isMissingIn(last, answer));
+    const missing = this.all.filter((response) => isMissingIn(last, response));
     if (last === undefined || missing.length === 0) return messages;
     const parts = last.parts.map((part) => {
-      const answer = missing.find((each) => callIn(last, each) === part);
-      return answer ? { ...part, ...answer.fields } : part;
+      const response = missing.find((each) => callIn(last, each) === part);
+      return response ? { ...part, ...response.fields } : part;
     });
     return messages.map((message) => (message === last ? { ...last, parts } : message));
   }
 
   /** Marks the answers that a request carries, and returns the function that confirms them. */
   post(message: UIMessage): () => void {
-    const isCarried = (answer: Answer) => callIn(message, answer)?.state === answer.fields.state;
-    const answers = this.all.map((answer) => (isCarried(answer) ? { ...answer, wasPosted: true } : answer));
+    const isCarried = (response: ToolResponse) => callIn(message, response)?.state === response.fields.state;
+    const answers = this.all.map((response) => (isCarried(response) ? { ...response, wasPosted: true } : response));
     this.ledger().record({ answers });
-    return () => this.keep((answer) => !isCarried(answer));
+    return () => this.keep((response) => !isCarried(response));
   }
 
   /** Forgets the answers that the log has, or can no longer take. */
   settle(transcript: UIMessage[]): void {
     const last = lastOf(transcript);
-    this.keep((answer) => {
-      const stored = transcript.find(({ id }) => id === answer.messageId);
+    this.keep((response) => {
+      const stored = transcript.find(({ id }) => id === response.messageId);
       // The call may be part of a reply that is still open.
       if (stored === undefined) return last?.role === "user";
-      return stored === last && (callIn(stored, answer) === undefined || isMissingIn(stored, answer));
+      return stored === last && (callIn(stored, response) === undefined || isMissingIn(stored, response));
     });
   }
 
-  keep(isKept: (answer: Answer) => boolean): void {
+  keep(isKept: (response: ToolResponse) => boolean): void {
     this.ledger().record({ answers: this.all.filter(isKept) });
   }
 
-  private add(name: CallName, fields: Answer["fields"]): void {
-    const others = this.all.filter((answer) => !isSameCall(answer, name));
+  private add(name: CallName, fields: ToolResponse["fields"]): void {
+    const others = this.all.filter((response) => !isSameCall(response, name));
     this.ledger().record({ answers: [...others, { ...name, fields }] });
   }
 }
 
 export function nameOf(message: UIMessage, call: Call): CallName {
   const { toolCallId } = call;
-  return { messageId: message.id, toolCallId, nth: namesakesIn(message, toolCallId).indexOf(call) };
+  return { messageId: message.id, toolCallId, nth: callsWithId(message, toolCallId).indexOf(call) };
 }
 
 export function isSameCall(one: CallName, other: CallName): boolean {
@@ -86,7 +86,7 @@ export function isSameCall(one: CallName, other: CallName): boolean {
 }
 
 export function callIn(message: UIMessage | undefined, { messageId, toolCallId, nth }: CallName): Call | undefined {
-  return message?.id === messageId ? namesakesIn(message, toolCallId)[nth] : undefined;
+  return message?.id === messageId ? callsWithId(message, toolCallId)[nth] : undefined;
 }
 
 /** The newest call of the page that fits. */
@@ -98,11 +98,11 @@ export function findCall(page: UIMessage[], fits: (call: Call) => boolean): { ca
   return undefined;
 }
 
-function isMissingIn(message: UIMessage | undefined, answer: Answer): boolean {
-  const call = callIn(message, answer);
-  return call !== undefined && lacks(call, answer.fields.state);
+function isMissingIn(message: UIMessage | undefined, response: ToolResponse): boolean {
+  const call = callIn(message, response);
+  return call !== undefined && lacks(call, response.fields.state);
 }
 
-function namesakesIn(message: UIMessage, toolCallId: string): Call[] {
+function callsWithId(message: UIMessage, toolCallId: string): Call[] {
   return callsOf(message).filter((call) => call.toolCallId === toolCallId);
 }

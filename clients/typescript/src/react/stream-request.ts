@@ -10,10 +10,10 @@ const UPLOAD_CHARACTERS_PER_MS = 10;
 const STOP_MAX_MS = 5_000;
 const STOP_MIN_MS = 1_500;
 
-export class Line {
+export class StreamRequest {
   state: "connecting" | "streaming" | "ended" = "connecting";
   /** When the last byte came, or the request began. */
-  heardAt = Date.now();
+  lastByteAt = Date.now();
   /** Whether the user has stopped the reply. */
   isStopped = false;
   /** How far the open reply was at the first poll since the last byte. */
@@ -30,7 +30,7 @@ export class Line {
   /** How long the body may take. */
   uploadMs = 0;
   private readonly connection = new AbortController();
-  private readonly wasCut = whenAborted(this.connection.signal);
+  private readonly aborted = whenAborted(this.connection.signal);
   // React Native's `abort` takes no reason.
   private reason?: Error;
   private stopTimer?: ReturnType<typeof setTimeout>;
@@ -41,7 +41,7 @@ export class Line {
     private readonly onChange: () => void,
   ) {
     this.hasArrived = posted === undefined;
-    this.wasCut.catch(() => {});
+    this.aborted.catch(() => {});
   }
 
   get isUploading(): boolean {
@@ -50,18 +50,18 @@ export class Line {
 
   /** Ends the line without an error, because the log has all that it would bring. */
   close(): void {
-    this.cut(silentEnd());
+    this.abort(abortError());
   }
 
   /** Ends the line as a lost connection, which the page shows as an error. */
   lose(): void {
-    this.cut(lostConnection());
+    this.abort(lostConnection());
   }
 
   /** Gives the stream a moment to deliver the end of a stopped reply. Then ends it, which frees even an offline page. */
   stop(): void {
     this.isStopped = true;
-    const waitMs = Math.max(STOP_MIN_MS, this.heardAt + STOP_MAX_MS - Date.now());
+    const waitMs = Math.max(STOP_MIN_MS, this.lastByteAt + STOP_MAX_MS - Date.now());
     this.stopTimer ??= setTimeout(() => (this.isUploading ? this.lose() : this.close()), waitMs);
   }
 
@@ -69,8 +69,8 @@ export class Line {
     this.uploadMs = uploadMs(String(init.body ?? ""));
     init.signal?.addEventListener("abort", () => this.close());
     try {
-      const response = await this.unlessCut(send({ ...init, signal: this.connection.signal }));
-      if (!response.ok) return new Response(await this.unlessCut(response.text()), response);
+      const response = await this.unlessAborted(send({ ...init, signal: this.connection.signal }));
+      if (!response.ok) return new Response(await this.unlessAborted(response.text()), response);
       if (response.status === 204 || !response.body) return response;
       const reader = response.body.getReader();
       const start = (stream: ReadableStreamDefaultController) => void this.pump(reader, stream);
@@ -83,8 +83,8 @@ export class Line {
   }
 
   /** Also rejects if the application's `fetch`, `headers` or `body` ignores the signal. */
-  unlessCut<T>(work: Promise<T>): Promise<T> {
-    return Promise.race([this.wasCut, work]).catch((error) => Promise.reject(this.reason ?? error));
+  unlessAborted<T>(work: Promise<T>): Promise<T> {
+    return Promise.race([this.aborted, work]).catch((error) => Promise.reject(this.reason ?? error));
   }
 
   end(): void {
@@ -98,13 +98,13 @@ export class Line {
     this.state = "streaming";
     this.hasArrived = true;
     this.hasStreamed = true;
-    this.hear();
+    this.recordActivity();
     this.onChange();
     // This ends a read that is waiting.
-    this.wasCut.catch(() => reader.cancel()).catch(() => {});
+    this.aborted.catch(() => reader.cancel()).catch(() => {});
     try {
       for (let step = await reader.read(); !step.done; step = await reader.read()) {
-        this.hear();
+        this.recordActivity();
         this.hasBytes = true;
         stream.enqueue(step.value);
       }
@@ -116,12 +116,12 @@ export class Line {
     this.end();
   }
 
-  private hear(): void {
-    this.heardAt = Date.now();
+  private recordActivity(): void {
+    this.lastByteAt = Date.now();
     this.progress = undefined;
   }
 
-  private cut(reason: Error): void {
+  private abort(reason: Error): void {
     this.reason ??= reason;
     this.connection.abort(reason);
   }
@@ -132,6 +132,6 @@ export function uploadMs(body: string): number {
 }
 
 /** The SDK takes an `AbortError` for the user's wish, and shows no error. */
-export function silentEnd(): Error {
+export function abortError(): Error {
   return Object.assign(new Error("the log has the rest"), { name: "AbortError" });
 }
