@@ -1,4 +1,5 @@
-// The routes behind `useChat` of the Vercel AI SDK. Its streams and messages are JSON, so an ordinary turn does not import it.
+// The server side of the Vercel AI SDK's `useChat`. The SDK's streams and messages are plain JSON, so an ordinary turn
+// does not import the SDK.
 
 export { branches } from "./ai-sdk/branches.js";
 export { history, resume } from "./ai-sdk/page.js";

@@ -1,7 +1,7 @@
 "use client";
 
-// The page's hook for the routes of `fastpaca/ai-sdk`. From the rest of this package it imports only types, so a bundle
-// gets neither the client nor its key. `react/tab.ts` explains how it works.
+// The React hook that talks to the routes of `fastpaca/ai-sdk`. It imports only types from the rest of this package, so
+// a browser bundle contains neither the client nor its API key. `docs/react-hook.md` explains how it works.
 
 import { useChat, type UseChatHelpers } from "@ai-sdk/react";
 import type { UIMessage } from "ai";
@@ -14,25 +14,41 @@ import { Tab } from "./react/tab.js";
 
 export type { NewMessage, StoredChatOptions };
 
+/** The result of `useStoredChat`: everything that `useChat` returns, plus the state and actions of a stored chat. */
 export interface StoredChatHelpers<Message extends UIMessage = UIMessage>
   extends UseChatHelpers<Message>, TabState<Message> {
-  /** Stops the reply on the server, in whichever process it runs. If this rejects, the stop is `pending`. */
+  /**
+   * Stops the reply on the server, whichever process is writing it. If the request fails, the promise rejects,
+   * `pending` becomes `"stop"`, and the hook retries automatically.
+   */
   stop(): Promise<void>;
-  /** Stores a user message that waits for the current turn to end. If this rejects, the message is in `unsent`. */
+  /**
+   * Queues a user message on the server, without interrupting the current reply. The message gets its own reply once
+   * the current turn has ended. If the request fails, the promise rejects, and the message moves to `unsent`.
+   */
   queueMessage(message: NewMessage<Message>): Promise<void>;
-  /** Sends a message of `unsent`, or else retries what is `pending`. Nothing is stored twice. It never rejects. */
+  /**
+   * Sends the given message from `unsent` again. Without an argument, retries whatever is `pending`. A message is never
+   * stored twice, and the promise never rejects.
+   */
   resend(message?: Message): Promise<void>;
-  /** Adds older messages to the page, if `hasOlder`. A failure becomes `error`. */
+  /** Loads the previous page of messages, if `hasOlder` is true. A failure is reported in `error`. */
   loadOlder(): Promise<void>;
 }
 
-/** `useChat` for a stored chat. It resumes an open reply, and shows what other tabs write. */
+/**
+ * Replaces `useChat` for a chat that Fastpaca stores. It also resumes a reply after a reload or a lost connection, and
+ * shows what other tabs write.
+ *
+ * @example
+ * const { messages, sendMessage, stop } = useStoredChat({ id, user, stored, post: "new" });
+ */
 export function useStoredChat<Message extends UIMessage = UIMessage, Stored extends Loaded<Message> = History<Message>>(
   options: StoredChatOptions<Message, Stored>,
 ): StoredChatHelpers<Message> {
   const { id, user, experimental_throttle, throttle = experimental_throttle } = options;
   const tab = useMemo(() => new Tab(options), [id, user]);
-  // A tab that the page has left keeps the options of its own chat.
+  // Update only the current `Tab`. That way, requests still running for a previous chat keep that chat's options.
   tab.options = options;
   // AI SDK 6 knows only the experimental name.
   const helpers = useChat({ chat: tab.chat, experimental_throttle: throttle });

@@ -1,4 +1,5 @@
-// The SDK runs an approved call from the request, so the request must have that call exactly as the user saw it.
+// Corrects approved and denied tool calls in a model request. The SDK runs an approved tool with the input that it
+// finds in the request, so that input must be exactly what the user approved.
 
 import type { ModelMessage } from "ai";
 
@@ -7,7 +8,9 @@ import { callsOf, toolNameOf, UIMessage } from "./message.js";
 import { partsOf } from "./parts.js";
 import { pendingApprovals } from "./sdk.js";
 
-/** Undoes whatever has fitted or repaired the calls that are about to run. `stored` is the message that has them. */
+/**
+ * Restores the name, input and ID of each approved call from `stored`, in case the server shortened or repaired them.
+ */
 export function restoreApproved(messages: ModelMessage[], stored: UIMessage): void {
   const parts: any[] = messages.flatMap(partsOf);
   for (const approvalId of pendingApprovals(messages)) {
@@ -23,7 +26,10 @@ export function restoreApproved(messages: ModelMessage[], stored: UIMessage): vo
   }
 }
 
-/** The SDK reports a result under the call's ID in the request. If that ID recurs, the older call gets the new one. */
+/**
+ * Swaps two call IDs throughout the request. The server renames an ID that occurs twice, but the approved call needs
+ * its original ID, because the SDK reports the result under that ID.
+ */
 function swapIds(parts: any[], given: unknown, own: unknown): void {
   for (const part of parts) {
     if (part.toolCallId === given) part.toolCallId = own;
@@ -31,7 +37,7 @@ function swapIds(parts: any[], given: unknown, own: unknown): void {
   }
 }
 
-/** If a user message follows a denial, the SDK never processes that. The model must still learn the reason. */
+/** Puts the user's reason into the result of each denied call. The SDK does not do so if a user message follows. */
 export function explainDenials(parts: any[]): void {
   const approvalOf = new Map(
     parts.filter(({ type }) => type === "tool-approval-request").map((part) => [part.toolCallId, part.approvalId]),

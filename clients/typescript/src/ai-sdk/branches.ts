@@ -1,4 +1,4 @@
-// Every version of a chat's messages as one tree, for a page that steps through them by itself.
+// Loads all message versions of a chat as one tree, for a page that lets the user switch between them.
 
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
@@ -7,15 +7,18 @@ import type { FormattedEvent, ShowOptions } from "../types.js";
 import type { UIMessage } from "./message.js";
 import { asShown, isShown, readEvents, stateOf } from "./page.js";
 
-/** The shape of assistant-ui's `messageRepository`. */
+/** A chat's messages as a tree, in the shape of assistant-ui's `messageRepository`. */
 export interface Branches<Message> {
-  /** Parents come before their children, and older versions before newer ones. A message is new when it is continued. */
+  /**
+   * Every message with its parent's ID. Parents come before their children, and older versions before newer ones. A
+   * continued message is ordered by the time of its continuation.
+   */
   messages: { parentId: string | null; message: Message }[];
-  /** The last message of the branch to show. */
+  /** The ID of the last message in the current branch, or `null` for an empty chat. */
   headId: string | null;
-  /** For `resume`. */
+  /** The chat's version when it was read. Pass it to `resume`. */
   version: number;
-  /** Changes with each restore, after which the same `version` may stand for other messages. */
+  /** Identifies the server's history. It changes with a restore from backup, after which version numbers are reused. */
   history?: string;
 }
 
@@ -27,8 +30,9 @@ interface Node {
 }
 
 /**
- * Takes one request for each branch. A tree has each ID once, so it lacks messages without an ID, and the old text of a
- * message that was edited under the same ID.
+ * Loads a chat with all its edits and regenerated replies, as a tree. This takes one request for each branch. IDs are
+ * unique in the tree, so it omits messages without an ID, and the old text of a message that was edited under the same
+ * ID.
  */
 export async function branches<Message = any>(
   client: Fastpaca,
@@ -37,7 +41,9 @@ export async function branches<Message = any>(
 ): Promise<Branches<Message>> {
   client = owned(client, id, rest);
   const nodes = new Map<string, Node>();
-  /** The parent of each version that was found, by its seq. A `Map` also iterates over entries that are added meanwhile. */
+  /**
+   * The branches still to read: each one's first seq, and its parent's ID. The loop below also visits later entries.
+   */
   const unread = new Map<number, string | null>();
   const seqs = new Set<number>();
   const isKnown = (event?: Event) => {
@@ -45,15 +51,19 @@ export async function branches<Message = any>(
     return node !== undefined && originOf(node.event) === originOf(event!);
   };
 
-  /** Adds the transcript, or the branch from an event on. Returns the ID of its last message. */
+  /**
+   * Adds the transcript to the tree, or else the branch that starts at the seq `branch`. Returns its last message's ID.
+   */
   const add = async (parentId: string | null, branch?: number): Promise<string | null> => {
     const read = await readEvents(client, id, branch ?? 1, { media, branch, versions: true });
-    // A switch may have given the parent a later seq than that of the branch.
+    // Skip everything up to the parent. A branch switch copies messages, so the parent may have a later seq than
+    // `branch`.
     const events = read.events.slice(read.events.findIndex(({ message }) => message.id === parentId) + 1);
     for (const [at, event] of events.entries()) {
       const isRepeated = nodes.has(event.message.id);
       if (isRepeated && branch === undefined) continue;
-      // An edit in place has kept the messages after the old text, but their other versions are still on this branch.
+      // Stop at the old text of an edited message, unless the edit kept the later messages. In that case, read on,
+      // because their other versions are found only on this branch.
       if (isRepeated && !isKnown(event) && !isKnown(events[at + 1])) return parentId;
       seqs.add(event.seq);
       for (const seq of event.versions ?? []) if (!seqs.has(seq)) unread.set(seq, parentId);
@@ -61,7 +71,8 @@ export async function branches<Message = any>(
       if (!isRepeated) nodes.set(event.message.id, { parentId, event });
       parentId = event.message.id;
     }
-    // A regenerate has rewound these replies. If it has failed, the newest is better than none.
+    // The branch may end with a user message whose replies a regenerate has rewound. Add those replies, and show the
+    // newest one if the regenerate failed.
     const { message, next_versions = [] } = events.at(-1) ?? {};
     if (message?.role !== "user" || next_versions.length === 0) return parentId;
     for (const seq of next_versions) if (!seqs.has(seq)) unread.set(seq, parentId);
@@ -89,7 +100,7 @@ function originOf({ seq, copy_of }: Event): number {
   return copy_of ?? seq;
 }
 
-/** Depth first, and older versions before newer ones. */
+/** Sorts the nodes depth first, with older versions before newer ones. */
 function inOrder(nodes: Iterable<Node>): Node[] {
   const children = new Map<string | null, Node[]>();
   for (const node of [...nodes].sort((a, b) => originOf(b.event) - originOf(a.event))) {

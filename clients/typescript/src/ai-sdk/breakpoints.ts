@@ -1,15 +1,16 @@
-// Continues the server's cache breakpoints through the steps of a run, which the log does not have yet.
+// Moves Claude's prompt cache breakpoints forward with each model call of a reply. The server cannot place them,
+// because the reply's messages are not in the log yet.
 
 import type { ModelMessage } from "ai";
 
 import { withProviderOptions } from "../model-call/instructions.js";
 import { partsOf, withEachPart } from "./parts.js";
 
-/** Claude's limit for a request. */
+/** The most cache breakpoints that Claude accepts in one request. */
 const MARKS_MAX = 4;
 /** Claude looks this many blocks back from a breakpoint for a cached prefix. */
 const LOOKBACK_BLOCKS = 20;
-/** The marks that the server sets, by provider. */
+/** The provider option in which the server sets a breakpoint, for each provider. */
 const FIELDS = { anthropic: "cacheControl", bedrock: "cachePoint" };
 
 type Mark = Record<string, object>;
@@ -44,7 +45,7 @@ export function withBreakpoints(
     if (isFull() && markOf(messages[first])) set(first);
     if (!isFull()) set(previousEnd, mark);
   }
-  // The first message survives a cut, and so does its cache.
+  // Keep a breakpoint on the first message. That message survives a cut of the window, so its cache stays useful.
   if (first === windowEnd && !isFull()) set(first, mark);
   return messages;
 }
@@ -57,8 +58,8 @@ export function hasMark({ providerOptions = {} }: Holder): boolean {
 }
 
 /**
- * Where a message has or gets its breakpoint. The application's own may be on a part. OpenRouter copies that of a tool
- * message to each of its results, so one with several has it on the last.
+ * Returns the object that carries a message's breakpoint: a part that already has one, or else the message. For a tool
+ * message with several results it is the last result, because OpenRouter would copy a message's breakpoint to each.
  */
 function holderIn(message: ModelMessage): Holder {
   const results =
@@ -68,7 +69,7 @@ function holderIn(message: ModelMessage): Holder {
   return partsOf(message).filter(hasMark).at(-1) ?? results.at(-1) ?? message;
 }
 
-/** The fields of the breakpoint that a message has, with `value` of each. */
+/** Returns the provider options that form a message's breakpoint, with each field mapped through `value`. */
 function markOf(message: ModelMessage, value = (field: unknown) => field): Mark | undefined {
   const { providerOptions = {} } = holderIn(message);
   const found = Object.entries(FIELDS).filter(([provider, name]) => providerOptions[provider]?.[name]);
@@ -76,7 +77,7 @@ function markOf(message: ModelMessage, value = (field: unknown) => field): Mark 
   return mark.length > 0 ? Object.fromEntries(mark) : undefined;
 }
 
-/** Without a `mark`, removes the one that the message has. */
+/** Returns a copy of the message with this breakpoint. If `mark` is omitted, removes the message's breakpoint. */
 function withMark(message: ModelMessage, mark = markOf(message, () => undefined) ?? {}): ModelMessage {
   const holder = holderIn(message);
   return holder === message

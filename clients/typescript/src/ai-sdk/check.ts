@@ -1,4 +1,5 @@
-// The check before each model call: the request has what this turn has stored, unless the server says that it cut it.
+// Verifies before each model call that the request contains what this turn has stored, unless the server reports that
+// it left that content out on purpose.
 
 import type { ModelMessage, StepResult, ToolSet } from "ai";
 
@@ -8,21 +9,25 @@ import { callsOf, UIMessage } from "./message.js";
 import { partsOf } from "./parts.js";
 import { contentOf } from "./room.js";
 
-/** The message that a reply answers or continues, and the version at which the transcript ends with it. */
+/** The message that a reply responds to or continues, and the chat's version at which it is the last message. */
 export interface Newest {
   version: number;
   seq: number;
   message: UIMessage;
 }
 
-/** `explained` reads the same window with the server's reasons. That is necessary only if something is missing. */
+/**
+ * Throws if the window omits the newest message without a reason.
+ *
+ * @param explained Reads the same window with the server's reasons. It is called only if something is missing.
+ */
 export async function checkWindow(
   window: NextRequest,
   { version, seq, message }: Newest,
   explained: () => Promise<NextRequest>,
 ): Promise<void> {
   const { messages } = window.request;
-  // At another version, the message may have been rewound or redacted.
+  // Skip the check if the chat has changed, because the message may have been rewound or redacted since.
   if (
     window.version !== version ||
     (message.role === "user" ? hasTexts(messages, message) : hasResults(messages, message))
@@ -38,7 +43,7 @@ export async function checkWindow(
   throw lost(message.role === "user" ? "the newest user message" : "the results of the continued message");
 }
 
-/** The results of a run's finished steps, which no window has yet. */
+/** Throws if `messages` omit a tool result of the finished `steps`. */
 export function checkSteps(messages: ModelMessage[], steps: Pick<StepResult<ToolSet>, "content">[]): void {
   const sent = new Set(resultIds(messages));
   const missing = steps
@@ -48,7 +53,9 @@ export function checkSteps(messages: ModelMessage[], steps: Pick<StepResult<Tool
   if (missing) throw lost(`the result of the call ${missing.toolCallId}`);
 }
 
-/** A system message after it may be sent as the user's too. */
+/**
+ * Whether the last run of user messages contains the message's texts. That run may include converted system messages.
+ */
 function hasTexts(messages: ModelMessage[], { parts }: UIMessage): boolean {
   const roles = messages.map(({ role }) => role);
   const end = roles.lastIndexOf("user") + 1;
@@ -57,7 +64,9 @@ function hasTexts(messages: ModelMessage[], { parts }: UIMessage): boolean {
   return parts.every(({ type, text }) => type !== "text" || sent.includes(JSON.parse(encode(text)).trim()));
 }
 
-/** The server adds a number to an ID that recurs. */
+/**
+ * Whether the request contains all of the message's tool results. IDs match by prefix, since reused IDs get a suffix.
+ */
 function hasResults(messages: ModelMessage[], { parts }: UIMessage): boolean {
   const sent = resultIds(messages);
   const finished = callsOf(parts).filter(({ state }) => state === "output-available" || state === "output-error");

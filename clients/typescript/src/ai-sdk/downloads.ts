@@ -1,5 +1,5 @@
-// The SDK does not report a call's `experimental_download`. So a retry downloads nothing: it takes each file from the
-// first attempt, in which the application has loaded it or left it as a URL.
+// Supplies the files for a retried model call. The adapter cannot access the application's `experimental_download`, so
+// a retry downloads nothing, and reuses each file or URL as the first attempt sent it.
 
 import type { ModelMessage } from "ai";
 
@@ -7,7 +7,11 @@ export type Download = (
   files: { url: URL }[],
 ) => Promise<({ data: Uint8Array; mediaType: string | undefined } | null)[]>;
 
-/** `converted` are the `messages` as the model got them. They have the same files in the same order. */
+/**
+ * Returns a download function that serves the files of the first attempt.
+ *
+ * @param converted The `messages` as the model received them, with the same files in the same order.
+ */
 export function repeatedDownload(messages: ModelMessage[], converted: { content: unknown }[]): Download {
   const sent = filesOf(converted);
   const byUrl = new Map(filesOf(messages).map((file, at) => [urlOf(file), sent[at]]));
@@ -28,7 +32,7 @@ function filesOf(messages: { content: unknown }[]): any[] {
     .filter(({ type }) => /file|image|media/.test(type));
 }
 
-/** Version 7 may tag it with its type. */
+/** Returns a file part's bytes or URL. AI SDK 7 may wrap them in an object such as `{ type: "url", url }`. */
 function contentOf({ data, image, url }: any): any {
   const content = data ?? image ?? url;
   return content?.type ? content[content.type] : content;

@@ -1,5 +1,5 @@
-// Gives each model call of a turn the excerpts of other chats. They are expanded inside the model, so the SDK's steps,
-// the stream and the log have only references.
+// Replaces references to other chats with their excerpts, for each model call of a turn. This happens in a wrapper
+// around the model, so the SDK's steps, the stream and the log contain only the references.
 
 import { Others, UNEXPANDED } from "../recall/other-chats.js";
 import { referenceOf, referencesIn } from "../recall/references.js";
@@ -9,13 +9,13 @@ import { Chunk, Model, ModelCall, resolved, Step, Tools, withMethods } from "./s
 type Prompt = ModelCall["prompt"];
 
 export class Excerpts {
-  /** Whether a call has had other excerpts than the turn's receipt says. */
+  /** Whether any model call received different excerpts than the turn's receipt records. */
   hasChanged = false;
-  /** The newest one. */
+  /** The window that was read last. */
   private window?: NextRequest;
-  /** What was missing when the turn began, and in the newest call. */
+  /** Identifies the excerpts that were unavailable when the turn began, and in the newest model call. */
   private readonly lacks: { first?: string; newest?: string } = {};
-  /** The reasoning that is bound to excerpts which have changed during the turn. */
+  /** The reasoning parts to omit, because their signatures cover excerpts that have changed during the turn. */
   private readonly stale = new Set<string>();
   private readonly failed = new Set<string>();
   private hasFallback = false;
@@ -28,7 +28,9 @@ export class Excerpts {
     private readonly warn: (message: string) => void,
   ) {}
 
-  /** The window keeps its references. Its receipt covers what they lacked when the turn began. */
+  /**
+   * Reads a window without expanding its references. The receipt records the excerpts unavailable at the turn's start.
+   */
   readonly read = async (query: RequestOptions, tools?: Tools): Promise<NextRequest> => {
     const read = (lacks?: string) => this.readWindow({ ...query, lacks }, tools);
     const window = await (this.window ? read(this.lacks.first) : this.readFirst(read));
@@ -44,26 +46,29 @@ export class Excerpts {
     return window;
   }
 
-  /** Adds the expansion to the result of the application's `prepareStep`. */
+  /** Returns the result of the application's `prepareStep`, with its model wrapped to expand references. */
   async prepare(step: Step, own?: { model?: Step["model"] }): Promise<object | undefined> {
     return this.others.isGiven
       ? { ...own, model: this.wrap(await resolved(own?.model ?? step.model, step.model)) }
       : own;
   }
 
-  /** `isPlain` says whether the run's own results have become records. */
+  /**
+   * Wraps a model so that it expands references. `isPlain` returns whether a fallback has turned tool results into
+   * text.
+   */
   wrap(model: Model, isPlain = () => false): Model {
     if (!this.others.isGiven) return model;
     const expanding = (method: "doStream" | "doGenerate") => async (call: ModelCall) => {
       const prompt = await this.expand(call.prompt, isPlain());
       const result = await model[method]({ ...call, prompt });
-      // The SDK would keep the provider's request in its step.
+      // Drop the provider's request from the result. It contains the excerpts, and the SDK would keep it in the step.
       return prompt === call.prompt ? result : { ...result, request: undefined };
     };
     return withMethods(model, { doStream: expanding("doStream"), doGenerate: expanding("doGenerate") });
   }
 
-  /** Notices a step that was sent a reference, because no model of ours was called. */
+  /** Warns if the model received an unexpanded reference, which happens when the application bypasses the wrapper. */
   check({ type, output }: Chunk): void {
     this.hasReferences ||= referenceOf(output) !== undefined;
     if (type !== "start-step" || !this.hasReferences || this.hasBeenCalled) return;
@@ -93,7 +98,7 @@ function reasoningOf({ role, content }: Prompt[number]): object[] {
   return role === "assistant" ? content.filter(({ type }) => type === "reasoning") : [];
 }
 
-/** Each call has new objects. The signature is in the options. */
+/** Identifies a reasoning part by its text and signature, because the SDK creates new objects for each model call. */
 function keyOf({ text, providerOptions }: any): string {
   return JSON.stringify([text, providerOptions]);
 }

@@ -1,5 +1,5 @@
-// What a browser may contribute to the log: user messages, and approvals or results for a stored message's open calls.
-// Fields are copied by name, so that one the server would act on (`token_count`, `created_at`) cannot pass.
+// Extracts what a browser may add to the log: user messages, and approvals or results for open tool calls. Only known
+// fields are copied, so that a browser cannot set fields such as `token_count` or `created_at`.
 
 import { base64 } from "../data/json.js";
 import { timed } from "../data/times.js";
@@ -17,7 +17,7 @@ export function invalid(message: string): Refused {
   return new Refused(400, "invalid_request", message);
 }
 
-/** As the option of `convertToModelMessages`: a text or a file for the model, or nothing. */
+/** Converts a data part to text or a file for the model, like the same option of `convertToModelMessages`. */
 export type ConvertDataPart = (
   part: any,
 ) => { type: "text"; text: string } | { type: "file"; data: unknown; mediaType: string; filename?: string } | undefined;
@@ -43,7 +43,7 @@ export function newUserMessage(
   return isValid ? timed(message, time_zone) : message;
 }
 
-/** The fields of `metadata.window` that steer the server's windows. */
+/** The reserved fields of `metadata.window`, which a page may neither set nor see. */
 const FIELDS = [
   "pinned",
   "timed",
@@ -57,9 +57,9 @@ const FIELDS = [
   "requester",
 ];
 
-/** `undefined` if nothing else is left. */
+/** Removes the reserved fields of `metadata.window`. Returns `undefined` if no other metadata remains. */
 export function withoutWindow(metadata: any): any {
-  // For a token, the server has already emptied it.
+  // Remove an empty `window` too. The server leaves one behind when it hides these fields from a browser token.
   const isEmpty = JSON.stringify(metadata?.window) === "{}";
   if (!isEmpty && !FIELDS.some((name) => metadata?.window?.[name] !== undefined)) return metadata;
   const { window, ...rest } = metadata;
@@ -68,7 +68,9 @@ export function withoutWindow(metadata: any): any {
   return Object.keys(rest).length > 0 ? rest : undefined;
 }
 
-/** The result is stored after its data part, so that windows count it and summaries have it. No page gets it. */
+/**
+ * Converts a data part for the model. The result is stored, so that windows and summaries include it, but never shown.
+ */
 function converted(part: Part, convert?: ConvertDataPart): Part[] {
   const result = part.type.startsWith("data-") ? convert?.(part) : undefined;
   if (result == null) return [];
@@ -108,7 +110,7 @@ export function callsOf(parts: Part[]): Part[] {
   return parts.filter((part) => part?.toolCallId !== undefined && part.state !== "input-streaming");
 }
 
-/** As the server decides it: a reply is empty if it has at most reasoning and markers. */
+/** Whether a reply contains nothing but reasoning and markers. The server uses the same rule. */
 export function isEmptyReply({ parts }: UIMessage): boolean {
   return parts.every((part) => ["step-start", "reasoning", "custom"].includes(part?.type) || part?.text === "");
 }
@@ -117,7 +119,7 @@ export function toolNameOf({ type, toolName }: Part): string {
   return (toolName as string | undefined) ?? type.slice("tool-".length);
 }
 
-/** The stored message with the browser's approvals and results. Any other change is ignored. */
+/** Returns the stored message with the browser's approvals and results applied. Any other change is ignored. */
 export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
   const calls = callsOf(stored.parts);
   const responses = callsOf(sent.parts);
@@ -125,7 +127,8 @@ export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
     // Some providers use the same IDs in every step, so the nth call with an ID gets the nth response.
     const hasItsId = ({ toolCallId }: Part) => toolCallId === call.toolCallId;
     const own = calls.filter(hasItsId);
-    // A page begins the reply to a queued message with the parts of its last message.
+    // Use only the last responses, because `useChat` copies the previous message's parts into the reply to a queued
+    // one.
     const response = responses.filter(hasItsId).slice(-own.length)[own.indexOf(call)];
     return response ? withResult(withApproval(call, response), response) : call;
   });
@@ -143,7 +146,7 @@ function withApproval(call: Part, response: Part): Part {
 function withResult(call: Part, { state, output, errorText }: Part): Part {
   const isOpen =
     call.state === "input-available" || (call.state === "approval-responded" && Object(call.approval).approved);
-  // A page cancels an approval that the user has ignored.
+  // Accept an error in place of a decision. This is how a page cancels an approval that the user has ignored.
   if (call.state === "approval-requested" && state === "output-error")
     return { ...call, state, approval: undefined, errorText: String(errorText) };
   if (!isOpen || call.providerExecuted) return call;

@@ -1,4 +1,4 @@
-// The fields of `metadata.window` steer the server's windows. A page neither sets nor sees them.
+// Adds the fields of `metadata.window` to a reply's stream for the server, and removes them from the page's stream.
 
 import { REQUESTER_CHUNK } from "../react/markers.js";
 import { withoutWindow } from "./message.js";
@@ -12,11 +12,11 @@ export interface WindowFields {
   cached_tokens?: number;
   reserved_tokens?: number;
   steps?: StoredSteps;
-  /** The model behind an alias, as its response has named it. */
+  /** The model's name in the provider's response, if the request used an alias. */
   model_id?: string;
-  /** The reply is to a queued message. Only this package reads it. */
+  /** Set if the reply responds to a queued message. Only this package reads it. */
   from_queue?: true;
-  /** The token of the hook's request. `null` replaces that of a continued message. Only this package reads it. */
+  /** The token of the hook's request. `null` clears a continued message's token. Only this package reads it. */
   requester?: string | null;
 }
 
@@ -37,7 +37,7 @@ export async function* withWindow(
   }
 }
 
-/** Repeats each `requester` in a chunk of its own, which `forPage` keeps. */
+/** Copies each new `requester` token into a separate chunk, because `forPage` removes it from the metadata. */
 export async function* withRequester(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
   let named: string | null = null;
   for await (const chunk of chunks) {

@@ -8,21 +8,23 @@ import { repeatedDownload } from "./downloads.js";
 import type { Prompt } from "./request.js";
 import { Model, ModelCall, modelPrompt, withMethods } from "./sdk.js";
 
-/** The attempts of one step. */
+/** Supplies the requests with which one model call is retried. */
 export interface Retries {
-  /** Those of the first attempt. */
+  /** The messages of the first attempt. */
   messages: ModelMessage[];
-  /** Makes the next request as the server has advised. */
+  /** Builds the next request according to the server's advice. */
   refit(): Promise<Prompt>;
-  /** The request within a limit that an earlier step has met, if that is the likely cause. */
+  /** Builds a shorter request, if this one exceeds a size limit that an earlier model call of the run ran into. */
   withinLimit(isAdvised: boolean): Promise<Prompt | undefined>;
-  /** The requests to try after those of the server. */
+  /** Yields simplified requests, to try once the server has no further advice. */
   lastResorts(): Iterator<Prompt, void>;
 }
 
-/** The SDK offers no other hook between a rejection and the end of its stream. */
+/**
+ * Wraps a model so that it retries rejected requests. The SDK has no callback that could do so before the stream fails.
+ */
 export function withRecovery(model: Model, recovery: Recovery, retries: Retries): Model {
-  // The SDK repeats a call after other errors, such as a 429, with the prompt that it knows.
+  // Keep the corrected prompt, because the SDK's own retries, as after a 429, pass in the original prompt again.
   let prompt: ModelCall["prompt"] | undefined;
   const lastResorts = retries.lastResorts();
   let lastResort: Prompt | undefined;

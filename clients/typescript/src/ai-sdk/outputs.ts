@@ -1,10 +1,10 @@
-// A tool's `toModelOutput` decides what the model learns of its output. The text that it yields is stored with the
-// result, as `toolMetadata.modelOutput`, and the server uses that for recall and summaries. Pages never get it.
+// Stores the text from a tool's `toModelOutput` with its result, as `toolMetadata.modelOutput`. The server uses that
+// text for recall and summaries, so that the model never reads more than the tool intended. Pages never receive it.
 
 import { callsOf, toolNameOf, UIMessage } from "./message.js";
 import { Chunk, modelOutputOf, Tools } from "./sdk.js";
 
-/** Names the tools that convert their output. The server hides those of their results that were stored without the text. */
+/** Lists the tools with a `toModelOutput`. The server hides their results from recall unless that text was stored. */
 export function converting(tools: Tools = {}): { converted?: string } {
   const names = Object.keys(tools).filter((name) => Object(tools[name]).toModelOutput);
   return names.length > 0 ? { converted: names.join(",") } : {};
@@ -26,7 +26,7 @@ export async function* withModelOutputs(
       yield chunk;
       continue;
     }
-    // The SDK reports an error of the conversion itself, and the result of a tool that has run must still be stored.
+    // Ignore a failed conversion. The SDK reports that error itself, and the tool's result must still be stored.
     const convert = async () => textOf(await modelOutputOf(tool, { toolCallId, input: call.input, output }));
     const modelOutput = await convert().catch(() => "");
     yield { ...chunk, toolMetadata: { ...(chunk.toolMetadata ?? call.toolMetadata), modelOutput } };
@@ -38,7 +38,7 @@ function textOf({ type, value }: { type: string; value?: any }): string {
   return typeof value === "string" ? value : (JSON.stringify(value) ?? "");
 }
 
-/** A chunk or a part as the page has it. */
+/** Removes `toolMetadata.modelOutput` from a chunk or a part, before it goes to a page. */
 export function withoutModelOutput<Holder extends object>(holder: Holder): Holder {
   const { toolMetadata, ...rest } = holder as Holder & Pick<Chunk, "toolMetadata">;
   if (toolMetadata?.modelOutput === undefined) return holder;

@@ -1,5 +1,5 @@
-// A reply is written in batches, which saves most of its requests. This keeps its own page from noticing: what the user
-// waits for is written immediately, and the rest of the text arrives one batch late, at the model's pace.
+// Keeps a reply's stream smooth, although its chunks are stored in batches to save requests. The first token is stored
+// and sent immediately. Later text is delayed by one batch interval, and then sent at the model's original pace.
 
 import { sleep } from "../http/transport.js";
 import type { Chunk } from "./sdk.js";
@@ -12,7 +12,10 @@ export class Pace {
 
   constructor(readonly batchMs = BATCH_MS) {}
 
-  /** Must see each chunk as it arrives. A tool's result is urgent because a stop would lose it. */
+  /**
+   * Returns whether a chunk must be stored immediately, and schedules when the page receives it. Call this as each
+   * chunk arrives. A tool's result is urgent, because a stop would otherwise lose it.
+   */
   isUrgent(chunk: Chunk): boolean {
     if (!chunk.type.endsWith("-delta")) return closesCall(chunk);
     const isFirst = !this.hasBegun;
@@ -21,7 +24,7 @@ export class Pace {
     return isFirst;
   }
 
-  /** Once the reply is `over`, nothing waits. */
+  /** Yields each chunk at its scheduled time. Once `over` resolves, yields the remaining chunks without delay. */
   async *smoothed(chunks: AsyncIterable<Chunk>, over: Promise<void>): AsyncGenerator<Chunk> {
     const ended = new AbortController();
     void over.then(() => ended.abort());

@@ -1,4 +1,4 @@
-// What a page loads: the stored messages, and the reply that is being written.
+// Loads a chat for a page: the stored messages, and the stream of the reply in progress.
 
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
@@ -13,26 +13,29 @@ import { withoutModelOutput } from "./outputs.js";
 import type { Chunk } from "./sdk.js";
 import { followed, forInstalledVersion, withoutAutoSend } from "./stream.js";
 
-/** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
+/** How many of the newest events `resume` searches for the page's last message, which notes may follow. */
 const TAIL_MAX = 20;
 const NEWEST_FIRST = { format: "ai-sdk", order: "desc", include_taken_back: false } as const;
 
 type Event = FormattedEvent<UIMessage>;
 
+/** A chat as `history` returns it. Pass it to `useStoredChat` as `stored`. */
 export interface History<Message> {
-  /** For `useChat`. */
+  /** The transcript as `UIMessage`s, oldest first. */
   messages: Message[];
-  /** For `resume`. */
+  /** The chat's version when it was read. Pass it to `resume`. */
   version: number;
-  /** Changes with each restore, after which the same `version` may stand for other messages. */
+  /** Identifies the server's history. It changes with a restore from backup, after which version numbers are reused. */
   history?: string;
-  /** The user messages that wait for the current turn to end, if there are any. `queued` is their number for `withdraw`. */
+  /** The user messages that wait for the current turn to end. To cancel one, pass its `queued` number to `withdraw`. */
   queued?: { queued: number; message: Message }[];
-  /** Queued messages have joined the transcript, and no reply to them has begun. */
+  /** Set if queued messages have joined the transcript, and no reply to them has begun. */
   due?: true;
-  /** With `limit`, if there are older messages. */
+  /** Set if there are older messages. Pass it to `history` as `cursor` to read them. */
   cursor?: number;
-  /** What the server knows about each message, by its ID. `metadata` has the patched keys. */
+  /**
+   * Each message's position, date and other versions, by message ID. `metadata` contains the keys from `patchEvent`.
+   */
   details: Record<
     string,
     {
@@ -46,16 +49,24 @@ export interface History<Message> {
   >;
 }
 
+/** The options of `history`. */
 export interface HistoryOptions extends ShowOptions, OwnerOptions {
-  /** Reads at most this many of the newest events. By default, all. */
+  /** The most events to read, counted from the newest. By default, the whole chat is read. */
   limit?: number | undefined;
-  /** The `cursor` of an earlier result, to read the messages before it. */
+  /** The `cursor` of an earlier result, to read the messages older than that result. By default, reads the newest. */
   cursor?: number | undefined;
-  /** The `cursor` of an earlier result, to read its messages again, and all newer ones. */
+  /**
+   * The first seq to read. Pass an earlier result's `cursor` to reload its messages and all newer ones. The default is
+   * 1.
+   */
   from_seq?: number | undefined;
 }
 
-/** The messages of a page, as they were when it showed them. */
+/**
+ * Loads a chat's messages for `useStoredChat` or `useChat`. A chat that does not exist yet has no messages.
+ *
+ * @throws `Refused` with the code `not_owner` if the chat does not match `owned_by`.
+ */
 export async function history<Message = any>(
   client: Fastpaca,
   id: string,
@@ -68,7 +79,7 @@ export async function history<Message = any>(
     const { events, cursor = from_seq } = await readEvents(client, id, from_seq, options);
     const shown = events.filter(isShown);
     const details = shown.filter(({ message }) => message.id).map((event) => [event.message.id, detailsOf(event)]);
-    // A message may have joined between the two reads.
+    // Omit any message that moved from the queue to the transcript between the two reads.
     const waiting = queued.filter(({ message }) => !shown.some((event) => event.message.id === message.id));
     return {
       messages: shown.map(asShown) as Message[],
@@ -93,8 +104,8 @@ export interface State {
 }
 
 /**
- * The version and the queue. Read them before the events, so that a reply that ends in between is replayed rather than
- * missed. A share token sees neither.
+ * Reads a chat's version and queue. Call this before reading the events, so that a reply that ends in between is
+ * replayed rather than missed. For a share token, returns version 0 and an empty queue.
  */
 export async function stateOf(client: Fastpaca, id: string): Promise<State> {
   type Queue = { version: number; queue?: QueueState; messages: State["queued"] };
@@ -108,7 +119,7 @@ export async function stateOf(client: Fastpaca, id: string): Promise<State> {
   }
 }
 
-/** The newest events from a seq on, oldest first, and the cursor for those before them. */
+/** Reads the newest events from `fromSeq` on. Returns them oldest first, with a cursor if older ones remain. */
 export async function readEvents(
   client: Fastpaca,
   id: string,
@@ -125,7 +136,9 @@ export async function readEvents(
   return { events: events.reverse(), cursor };
 }
 
-/** A tool's output and a data part are the application's own JSON, in which a page cannot expect a link. */
+/**
+ * Puts files back inline in tool outputs and data parts. They are the application's own JSON, which expects no links.
+ */
 async function restoreOwnData(client: Fastpaca, id: string, { seq, message }: Event, branch?: number): Promise<void> {
   const isChanged = (part: Part) => !part.type.endsWith("file") && hasSignedLinks([part]);
   if (!message.parts?.some(isChanged)) return;
@@ -168,7 +181,9 @@ export function asShown({ message }: Pick<Event, "message">): UIMessage {
   };
 }
 
-/** The page never had these, so a reload must not show them. The server's report may also have the words of an error. */
+/**
+ * Removes the metadata that the server added. The live stream omits it too, and it may contain a provider's error text.
+ */
 function removeServerFields(message: UIMessage, hasReport: boolean): void {
   if (hasReport) delete message.metadata.reply;
   message.metadata = withoutWindow(message.metadata);
@@ -176,7 +191,9 @@ function removeServerFields(message: UIMessage, hasReport: boolean): void {
     delete message.metadata;
 }
 
-/** What another writer has appended is a `ModelMessage`, but a page renders `parts`. */
+/**
+ * Returns the text of a `ModelMessage` as UI parts, so that a page can render a message that another client appended.
+ */
 function textParts(content: string | Part[] = []): Part[] {
   return typeof content === "string"
     ? [{ type: "text", text: content }]
@@ -188,9 +205,12 @@ export function isShown({ erased, message }: FormattedEvent): boolean {
 }
 
 /**
- * The response for `useChat({ resume: true })`: the open reply from its start, or 204. With the version of the
- * page's `history`, also a reply that has ended since. With the ID of the page's last message, or "" if it has none,
- * only a reply that belongs there.
+ * Returns the response for `useChat({ resume: true })`: a stream of the open reply from its start, or 204 if none is
+ * open.
+ *
+ * @param afterVersion The `version` of the page's `history`. With it, a reply that has ended since is replayed too.
+ * @param lastMessageId The ID of the page's last message, or "" for an empty page. With it, a reply is streamed only if
+ *   it follows or continues that message.
  */
 export async function resume(
   client: Fastpaca,
@@ -202,7 +222,7 @@ export async function resume(
   return resumeFor(owned(client, id, options), id, afterVersion, lastMessageId, false);
 }
 
-/** `resume`, whose stream may also name the request that has begun the reply. Only the hook understands that chunk. */
+/** Implements `resume`. `namesRequester` adds a chunk with the requester's token, which only the hook understands. */
 export async function resumeFor(
   client: Fastpaca,
   id: string,
@@ -213,7 +233,8 @@ export async function resumeFor(
   const connection = new AbortController();
   const stored = followed(client.http, id, afterVersion ?? undefined, connection.signal);
   const chunks = withoutAutoSend(forInstalledVersion(forPage(namesRequester ? withRequester(stored) : stored)));
-  // Until there is a response, the page stays ready. So a reply whose route has failed does not block it.
+  // Respond only once there is a chunk. Until then `useChat` stays ready, so a reply whose route crashed cannot block
+  // it.
   const first = await chunks.next();
   const fits =
     !first.done &&
@@ -237,7 +258,7 @@ export async function resumeFor(
   );
 }
 
-/** A stream cannot carry the user message that another tab has sent, so its reply must not appear without that. */
+/** Whether the page shows the message that the reply follows. If another tab sent that message, the reply must wait. */
 async function belongsOnPage(
   client: Fastpaca,
   id: string,
@@ -254,7 +275,8 @@ async function belongsOnPage(
     }
     return last === messageId;
   }
-  // Without its last message, a page that has lost its connection looks like another tab. An open reply is likely its own.
+  // The page has sent only its version, so assume that an open reply is its own. Replay a finished reply only if no
+  // user message was added since that version.
   const { replies } = await client.http.json<{ replies: unknown[] }>("GET", path(id, "/replies"));
   const { version: current } = await client.get(id);
   if (replies.length > 0 || Number(version) >= current) return true;

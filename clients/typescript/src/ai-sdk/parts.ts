@@ -1,15 +1,15 @@
-// The parts of the SDK's `ModelMessage`s.
+// Helpers for the parts of the SDK's `ModelMessage`s.
 
 import type { ModelMessage } from "ai";
 
 export type ModelPart = Exclude<ModelMessage["content"], string>[number];
 
-/** Content that is a string has none. */
+/** Returns a message's parts, or an empty list if its content is a string. */
 export function partsOf({ content }: ModelMessage): ModelPart[] {
   return Array.isArray(content) ? content : [];
 }
 
-/** A copy of a message, with any number of parts in place of each. */
+/** Returns a copy of a message, in which each part is replaced by the part or parts that `change` returns. */
 export function withEachPart(
   message: ModelMessage,
   change: (part: ModelPart) => ModelPart | ModelPart[],

@@ -1,11 +1,12 @@
-// The steps of the fallback for a reply that is still open. The server applies them only to the messages in the log.
+// Simplifies an open reply's messages after a provider has rejected them. The server has the same fallback steps, but
+// can apply them only to messages in the log.
 
 import type { ModelMessage, ToolResultPart } from "ai";
 
 import { isEqual } from "../data/json.js";
 import { ModelPart, partsOf, withEachPart } from "./parts.js";
 
-/** The forms `clean`, `files` and `text` of these messages, except those that change nothing. */
+/** Returns the messages after each fallback step (`clean`, `files`, `text`), skipping steps that change nothing. */
 export function plainerForms(messages: ModelMessage[]): ModelMessage[][] {
   const clean = cleaned(messages);
   const files = clean.map((message) => (message.role === "user" ? message : withEachPart(message, withoutFiles)));
@@ -13,7 +14,7 @@ export function plainerForms(messages: ModelMessage[]): ModelMessage[][] {
   return forms.filter((form, at) => at > 0 && !isEqual(form, forms[at - 1]));
 }
 
-/** Joins the user messages from `start` on to any user message before them, since records are on the user's side. */
+/** Merges consecutive user messages from `start` on. They occur once tool calls have been rewritten as user text. */
 export function withJoinedUserMessages(messages: ModelMessage[], start: number): ModelMessage[] {
   const joined = messages.slice(0, start);
   for (const message of messages.slice(start)) {
@@ -32,7 +33,10 @@ function callIds(messages: ModelMessage[]): string[] {
   return messages.flatMap(partsOf).flatMap((part) => (part.type === "tool-call" ? [part.toolCallId] : []));
 }
 
-/** Only texts, files, the application's own calls and their results. An approved call is in the window, and keeps its ID. */
+/**
+ * Keeps only text, files, and the application's tool calls and results, and gives the calls simple IDs. The result of
+ * an approved call keeps its ID, because that call is in the stored window.
+ */
 function cleaned(messages: ModelMessage[]): ModelMessage[] {
   const ids = new Map<string, string>();
   let count = 0;
@@ -57,7 +61,10 @@ function withoutFiles(part: ModelPart): ModelPart {
   return { ...part, output: { type: "text", value } };
 }
 
-/** As the assistant's text, a model would imitate a call instead of making one. */
+/**
+ * Rewrites tool calls and results as user text. If it were assistant text, the model would imitate it and not call
+ * tools.
+ */
 function asRecords(messages: ModelMessage[]): ModelMessage[] {
   const own = new Set(callIds(messages));
   const isOfRound = (part: ModelPart) => own.has(Object(part).toolCallId);
@@ -69,7 +76,9 @@ function asRecords(messages: ModelMessage[]): ModelMessage[] {
   });
 }
 
-/** Only labels begin a line with `[`, so the text cannot end its own record. */
+/**
+ * Formats a call or result as text. Lines that begin with `[` are indented, so that data cannot imitate the end marker.
+ */
 function recordOf(part: any): string {
   const tool = `the tool ${part.toolName.replace(/[\p{Cc}[\]]/gu, "")}`;
   const [label, value] =

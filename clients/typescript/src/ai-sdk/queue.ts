@@ -1,4 +1,4 @@
-// User messages that wait for the current turn to end.
+// Queues user messages until the current turn has ended.
 
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
@@ -8,13 +8,18 @@ import { nameOf } from "./room.js";
 import { checkLinks, isMessage, messagesOf, TurnBody } from "./store.js";
 import type { TurnOptions } from "./turn.js";
 
-/** A Python adapter may reply. It takes a message with its key in the metadata for one that its guards have passed. */
+/**
+ * Metadata keys that a browser may not set. A Python adapter would assume that its guards had checked such a message.
+ */
 const ADAPTER_KEYS = ["langchain", "openai_agents", "pydantic_ai"];
 
 /**
- * Stores the browser's last message, which joins the transcript once the open reply has ended and no call awaits a
- * result. `queued` is the number for `withdraw`. It is absent if there was nothing to wait for. Pass `owned_by`, or check
- * first that the user owns `body.id`.
+ * Queues the last message of the body. It joins the transcript once the open reply has ended and no tool call awaits a
+ * result. Pass `owned_by`, or check first that the user owns `body.id`.
+ *
+ * @returns `queued`, the number for `withdraw`. It is absent if the message joined the transcript immediately.
+ * @throws `Refused` with status 400 for an invalid body, 403 for another user's chat, or 404 if the chat does not
+ * exist.
  */
 export async function enqueue(
   client: Fastpaca,

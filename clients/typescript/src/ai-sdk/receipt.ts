@@ -1,5 +1,7 @@
-// All steps of a reply become one message with one receipt: that of its first request. This notices when a step reasons
-// after something that a later window will not repeat, and then marks the message as changed.
+// Chooses the receipt to store with a reply. All model calls of a reply become one message, with the receipt of the
+// first request. Signed reasoning is valid only after the exact prompt that produced it. So if a later call reasons
+// after a prompt that future windows will not reproduce, the receipt is marked as changed, and the server omits that
+// reasoning.
 
 import type { ModelMessage, ToolResultPart } from "ai";
 
@@ -11,24 +13,27 @@ import { Chunk, isRunningResult, Tools } from "./sdk.js";
 
 /** What the model was sent for a reply. */
 export interface Sent {
-  /** The receipt and the bill of the first request. */
+  /** The receipt and the billed tokens of the first request. */
   first: WindowFields;
   /** The receipt of the newest request, if that was a fallback. */
   fallback?: string;
   /** The messages of the newest request. */
   messages: ModelMessage[];
-  /** Those that convert the stored results. */
+  /** The tools whose `toModelOutput` is applied to stored results. */
   tools?: Tools;
-  /** That request is not the first one followed by the steps since. */
+  /** Whether the newest request differs from the first request plus the messages generated since. */
   hasChanged: boolean;
 }
 
 export class MessageReceipt {
-  /** The results of this reply as the log has them, by call ID. */
+  /** The tool results of this reply as they are stored, by call ID. */
   private readonly results = new Map<string | undefined, unknown>();
   private hasChanged = false;
 
-  /** A `continued` message keeps the receipt and the bill of its own first step. */
+  /**
+   * @param continued The stored message that the reply continues, if any. It keeps its original receipt and token
+   *   counts.
+   */
   constructor(
     private readonly sent: (chunk: Chunk) => Sent,
     private readonly continued?: UIMessage,
@@ -41,7 +46,8 @@ export class MessageReceipt {
     const sent = this.sent(chunk);
     if (type === "reasoning-start" && sent.first.receipt !== undefined)
       this.hasChanged ||= sent.hasChanged || !this.willRepeat(sent);
-    // The stored receipt makes a fallback last, also one that a later step has needed.
+    // Store the receipt of a fallback that a later model call needed, so that the server applies it in future turns
+    // too.
     if (sent.fallback && (this.continued || sent.fallback !== sent.first.receipt)) this.hasChanged = true;
     return {
       ...(this.continued ? {} : sent.first),
@@ -49,7 +55,7 @@ export class MessageReceipt {
     };
   }
 
-  /** Whether the stored message yields its earlier steps as the model has read them. */
+  /** Whether future windows will reproduce this reply's earlier steps exactly as the model has just read them. */
   private willRepeat({ messages, tools }: Sent): boolean {
     const turn = messages.slice(messages.map(({ role }) => role).lastIndexOf("user") + 1).flatMap(partsOf);
     const isReasoning = ({ type }: { type: string }) => type === "reasoning";
@@ -60,14 +66,14 @@ export class MessageReceipt {
     const results = turn
       .filter((part) => part.type === "tool-result")
       .filter(({ toolCallId }) => calls.includes(toolCallId));
-    // An asynchronous tool has two results. The log records the position of the second, so only the first must be in order.
+    // An asynchronous tool has two results. Only the first must be in call order, as the second's position is stored.
     const running = new Set(results.filter(isRunningResult).map(({ toolCallId }) => toolCallId));
     const firstResults = results.filter((result) => isRunningResult(result) || !running.has(result.toolCallId));
     const isInCallOrder = firstResults.every(({ toolCallId }, at) => toolCallId === calls[at]);
     return isInCallOrder && results.every((result) => isRunningResult(result) || this.isStored(result, tools));
   }
 
-  /** A page may get another error text than the model, and the server has its own words for a denial. */
+  /** Whether a result is stored as the model read it. Error texts may be masked, and the server rewords denials. */
   private isStored({ toolCallId, toolName, output }: ToolResultPart, tools: Tools = {}): boolean {
     if (output.type === "execution-denied") return false;
     const isConverted = Object(tools[toolName]).toModelOutput && !output.type.startsWith("error");

@@ -1,5 +1,5 @@
-// All steps of a reply become one message, whose receipt describes only the first. This records the tokens of each
-// step and the request of the last, as `metadata.window.steps`. The record has no text, and its size is bounded.
+// Records the tokens of each model call (step) of a reply, and the last call's request, in `metadata.window.steps`. The
+// message's own receipt describes only the first call. The record contains no message text, and its size is bounded.
 
 import { CHANGED } from "../model-call/receipts.js";
 import type { UIMessage } from "./message.js";
@@ -8,26 +8,26 @@ import type { Chunk, Step } from "./sdk.js";
 const ENTRIES_MAX = 100;
 const CONVERTED_CHARACTERS_MAX = 300;
 
-/** `null` stands for a figure that is not known. */
+/** The input tokens of one model call. `null` means that the figure is unknown. */
 type Tokens = [billed: number | null, cached: number | null];
 
-/** The server merges it into the message field by field, so a field that has lost its value is `null`. */
+/** The stored record. The server merges updates field by field, so clearing a field takes an explicit `null`. */
 export interface StoredSteps {
   count: number;
-  /** Each entry is the step with the highest bill among `span` consecutive ones. */
+  /** One entry for every `span` consecutive steps: the tokens of the step that was billed the most. */
   tokens: Tokens[];
   span: number;
-  /** The tools whose results the last step received through `toModelOutput`, with commas. `null` if they are too many. */
+  /** The comma-separated names of the last step's tools with a `toModelOutput`, or `null` if the list is too long. */
   converted: string | null;
-  /** Absent if the message's own receipt describes the last step. */
+  /** The last step's request. It is absent if the message's own receipt already describes that request. */
   last?: { receipt: string | null; whole_steps: number; billed_tokens: number | null; cached_tokens: number | null };
 }
 
-/** What is known of one model call. A retry changes it. */
+/** Describes the request of one model call. It is updated if the call is retried. */
 export interface StepRequest {
-  /** That of its window. Absent if the adapter has not seen the request. */
+  /** The receipt of the call's window. It is absent if the adapter did not prepare the request. */
   receipt?: string;
-  /** How many of the steps directly before it followed the window without a cut. */
+  /** How many of the immediately preceding steps the request contained in full. */
   wholeSteps: number;
   /** The names of the tools that have a `toModelOutput`. */
   converted?: string;
@@ -38,9 +38,9 @@ export class StepRecord {
   private count = 0;
   private tokens: Tokens[] = [];
   private span = 1;
-  /** The steps of this reply, after those of the message that it continues. */
+  /** The requests of this reply. If it continues a message, that message's earlier steps are not included. */
   private readonly requests: StepRequest[] = [];
-  /** How many of them are in `tokens` with their bill. */
+  /** How many of `requests` already have their billed tokens recorded in `tokens`. */
   private billed = 0;
 
   /** @param requestOf Describes a step of this reply, counted from 0, when it begins. */
@@ -96,12 +96,14 @@ function higher(one: Tokens, other?: Tokens): Tokens {
   return other !== undefined && (other[0] ?? 0) > (one[0] ?? 0) ? other : one;
 }
 
-/** The input of a step's request. With tools that the provider runs, the bill is for several requests. */
+/**
+ * Returns a step's billed input tokens, unless the provider ran tools, in which case the bill covers several requests.
+ */
 export function billed(step?: Step["steps"][number]): number | undefined {
   return step?.content.some((part) => Object(part).providerExecuted) ? undefined : step?.usage.inputTokens || undefined;
 }
 
-/** The part of that input that came from the cache. Some providers' packages report 0 if the response says nothing. */
+/** Returns a step's cached input tokens. A 0 counts as unknown if the provider's raw usage does not mention a cache. */
 export function cached(step?: Step["steps"][number]): number | undefined {
   if (step === undefined || billed(step) === undefined) return undefined;
   const { inputTokenDetails, raw } = step.usage;

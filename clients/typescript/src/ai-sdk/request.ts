@@ -14,7 +14,7 @@ import type { Stored } from "./store.js";
 
 /** How the server marks a text that it has shortened. */
 const SHORTENED = /\[\.\.\. \d+ characters omitted \.\.\.\]/;
-/** The window has no room for the files of a result that it has cut to this length. */
+/** A tool result that the server shortened to this length or less also loses its files, since they would not fit. */
 const CUT_CHARACTERS_MAX = 512;
 
 export interface Prompt {
@@ -23,7 +23,7 @@ export interface Prompt {
   allowSystemInMessages?: boolean;
 }
 
-/** A window whose `request` is as the model must get it. */
+/** Reads and checks a window, and applies `toModelOutput`, approvals and denials to its `request`. */
 export async function readWindow(
   client: Fastpaca,
   id: string,
@@ -43,7 +43,7 @@ export async function readWindow(
   return window;
 }
 
-/** The server replaces each run of messages that the last window had by its position and length there. */
+/** Reads a window as a delta. The server sends `[position, count]` for messages that the cached window contains. */
 async function readChanges(client: Fastpaca, id: string, query: RequestOptions): Promise<NextRequest> {
   const { delta = "start", messages: known = [] } = client.recent.get(id).window ?? {};
   const changes = { ...query, format: "ai-sdk", delta } as const;
@@ -64,7 +64,7 @@ export function promptOf(window: NextRequest, given?: Instructions): Prompt {
   const instructions = normalised("ai-sdk", given);
   if (instructions) return withInstructions("ai-sdk", window, instructions);
   if (!request.system) return request;
-  // As `system`, summaries would replace the instructions of the call, or be replaced by those of an agent.
+  // Pass summaries as messages. In `system`, they would replace the call's instructions, or be replaced by an agent's.
   const system = typeof request.system === "string" ? { role: "system", content: request.system } : request.system;
   return { messages: [system, ...request.messages].flat(), allowSystemInMessages: true };
 }
@@ -74,9 +74,9 @@ export function shortenedUserMessages({ request }: NextRequest): number {
     .length;
 }
 
-/** The tool calls of the transcript, newest first. */
+/** Yields the tool calls of the transcript, newest first. */
 async function* storedCalls(client: Fastpaca, id: string): AsyncGenerator<Part> {
-  // Small pages, since the window usually has only the end of the log.
+  // Begin with small pages, because the calls in a window are usually near the end of the log.
   for (let to_seq: number | undefined, limit = 16; to_seq !== 0; limit *= 2) {
     const query = { format: "ai-sdk", order: "desc", include_taken_back: false, limit } as const;
     let count = 0;
@@ -89,13 +89,18 @@ async function* storedCalls(client: Fastpaca, id: string): AsyncGenerator<Part> 
   }
 }
 
-/** Whether a result in the request may be that of a stored call. The server adds a number to an ID that recurs. */
+/**
+ * Whether a result in the request may belong to a stored call. The server adds a suffix such as `_2` to a reused ID.
+ */
 function isResultOf({ toolName, toolCallId }: any, call: Part): boolean {
   const id = call.toolCallId as string;
   return toolName === toolNameOf(call) && toolCallId.startsWith(id) && /^(_\d+)*$/.test(toolCallId.slice(id.length));
 }
 
-/** The window may have only a part of an output, so the whole comes from the log. */
+/**
+ * Applies each tool's `toModelOutput` to its results. The outputs are read from the log, as the window may shorten
+ * them.
+ */
 async function applyToModelOutput(
   client: Fastpaca,
   id: string,
@@ -133,7 +138,9 @@ async function applyToModelOutput(
   }
 }
 
-/** What names a result from one window to the next. One whose ID recurs has no such name, because its number changes. */
+/**
+ * Returns a cache key for each result. A result with a reused call ID gets none, because its suffix varies by window.
+ */
 function keysOf(results: any[], parts: any[]): Map<object, string> {
   const calls = new Map(parts.filter(({ type }) => type === "tool-call").map((call) => [call.toolCallId, call]));
   const unnumbered = (id: string) => id.replace(/_\d+$/, "");
@@ -151,7 +158,7 @@ function keysOf(results: any[], parts: any[]): Map<object, string> {
   );
 }
 
-/** The arguments of `toModelOutput` for each result, as JSON. The log is read only as far as necessary. */
+/** Finds the arguments of `toModelOutput` for each result, as JSON. It reads the log only as far back as necessary. */
 async function findCalls(results: any[], calls: AsyncGenerator<Part>): Promise<Map<any, string>> {
   const pending = [...results].reverse();
   const found = new Map<any, string>();
@@ -174,7 +181,7 @@ function isWhole(result: any, { output = null }: Partial<Part>): boolean {
   return JSON.stringify(result.output.value) === JSON.stringify(output);
 }
 
-/** Keeps the text of an output within the room that the window has for it. Files stay whole. */
+/** Shortens an output's text to about `length` characters. Files stay whole. */
 function cutTo(length: number, output: any): any {
   const cut = (text: string, max: number) =>
     text.length > max ? `${text.slice(0, max).replace(/[\ud800-\udbff]$/, "")}\n[... omitted ...]` : text;

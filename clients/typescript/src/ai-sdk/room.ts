@@ -1,4 +1,4 @@
-// Describes a call of the AI SDK to the server, which counts it: instructions, tools and schemas become plain JSON.
+// Converts a call's instructions, tools and schemas to plain JSON, so that the server can count their tokens.
 
 import type { ModelMessage } from "ai";
 
@@ -7,7 +7,10 @@ import { hasMark, Holder } from "./breakpoints.js";
 import { partsOf } from "./parts.js";
 import { Call, loadedTools } from "./sdk.js";
 
-/** `added` are the application's own messages, which the log does not have. */
+/**
+ * Describes everything in a call that takes context besides the window. `added` are the application's unstored
+ * messages.
+ */
 export async function roomOf(call: Call, added: ModelMessage[] = []): Promise<Room> {
   const { model, instructions = [], activeTools, toolsContext, experimental_sandbox } = call;
   const active = Object.entries(loadedTools(call.tools, call.steps)).filter(
@@ -29,7 +32,9 @@ export function nameOf(model?: string | { modelId: string }): string | undefined
   return typeof model === "string" ? model : model?.modelId;
 }
 
-/** A message as system messages: one with its text, and an empty one for each further cache breakpoint. */
+/**
+ * Converts a message to system messages for counting: one with its text, and an empty one for each extra breakpoint.
+ */
 function blocksOf(given: string | ModelMessage): object[] {
   const message: ModelMessage = typeof given === "string" ? { role: "system", content: given } : given;
   const holders: Holder[] = [message, ...partsOf(message)];
@@ -43,14 +48,14 @@ function blocksOf(given: string | ModelMessage): object[] {
   return blocks.length > 0 || content === "" ? blocks : [{ role: "system", content }];
 }
 
-/** What a model reads of messages, and the number of their files. */
+/** Returns all text that a model reads in these messages, and the number of their files. */
 export function contentOf(messages: ModelMessage[]): { text: string; files: number } {
   const pieces = messages.flatMap(({ content }) => [content].flat()).flatMap(piecesOf);
   const texts = pieces.filter((piece) => piece !== undefined);
   return { text: texts.join("\n"), files: pieces.length - texts.length };
 }
 
-/** `undefined` stands for a file. */
+/** Returns the strings that a model reads in a part, with `undefined` in place of each file. */
 function piecesOf(part: any): (string | undefined)[] {
   if (typeof part === "string") return [part];
   const { type, text, toolName = "", toolCallId = "", input, output } = part;
@@ -70,7 +75,7 @@ async function describe(
     inputSchema: await jsonSchemaOf(inputSchema),
     inputExamples,
     providerOptions,
-    // The provider gets such a tool, but keeps it out of the context.
+    // A deferred tool is sent to the provider, but takes no context until the model loads it.
     defer_loading: Object.values(providerOptions ?? {}).some((options: any) => options?.deferLoading) || undefined,
   };
 }
@@ -81,7 +86,10 @@ function jsonSchemaOf(schema: any): unknown {
   return (typeof schema === "function" ? schema() : schema)?.jsonSchema;
 }
 
-/** Zod Mini and Zod before 4.2 cannot convert themselves. Their names, descriptions and values are most of the tokens. */
+/**
+ * Approximates the JSON Schema for Zod Mini and for Zod before 4.2, which cannot produce one. It keeps names,
+ * descriptions and enum values, which account for most of the tokens.
+ */
 function outline(schema: any, parents: unknown[]): object | undefined {
   const definition = schema?._zod?.def ?? schema?._def;
   if (definition === undefined || parents.includes(schema)) return undefined;

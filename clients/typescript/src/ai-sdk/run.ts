@@ -1,5 +1,7 @@
-// Fits each step of one call to the model's context. The server fits the log. The steps so far are not in it until the
-// reply ends, so they are counted and shortened here.
+// Fits each step (model call) of one `streamText` call to the model's context. A request consists of the *window*,
+// which the server fits from the log, and the *tail*: the messages of this run's earlier steps. The tail is not in the
+// log until the reply ends, so it is counted and shortened here. A *bill* is the number of input tokens that the
+// provider reports.
 
 import type { ModelMessage, PrepareStepFunction, ToolSet } from "ai";
 
@@ -25,20 +27,20 @@ import { contentOf, roomOf } from "./room.js";
 import { Call, inCallOrder, resolved, Step, Tools } from "./sdk.js";
 import { shortenTo, withoutReasoning } from "./shorten.js";
 
-/** The server's margin and default for the output. */
+/** The usable share of the context, and the default reserve for output. Both match the server's values. */
 const CONTEXT_SHARE = 0.95;
 const OUTPUT_TOKENS_MAX = 4_096;
-/** More than this between a bill and our count is not the tokenizer, but something unseen, such as a linked file. */
+/** Caps the ratio of billed to estimated tokens. A higher ratio indicates uncounted input, such as a linked file. */
 const RATIO_MAX = 2;
-/** A context in which anything fits, to have it counted. */
+/** A context size in which anything fits, for requests that only count tokens. */
 const COUNT_TOKENS_MAX = 1e9;
-/** A longer text could exceed the server's limit for a body, so its count is extrapolated. */
+/** The most characters sent for counting, to stay within the server's body limit. The rest is extrapolated. */
 const COUNT_CHARACTERS_MAX = 1_000_000;
-/** Until a bill tells more, a file counts as a large image, and a message's delimiters as those of a tool call. */
+/** The estimated tokens of a file (a large image) and of a message's delimiters, until billed tokens correct them. */
 const FILE_TOKENS = 1_600;
 const MESSAGE_TOKENS = 10;
 
-/** What the calls of one turn share. */
+/** The state that all `streamText` calls of one turn share. */
 export interface RunContext {
   client: Fastpaca;
   id: string;
@@ -51,7 +53,7 @@ export interface RunContext {
     onStart?: (call: object) => unknown;
   };
   excerpts: Excerpts;
-  /** `tools` convert the stored results, in place of those of the turn. */
+  /** Reads a window. If `tools` are given, their `toModelOutput` is used instead of that of the turn's tools. */
   read(query: RequestOptions, tools?: Tools): Promise<NextRequest>;
 }
 
@@ -59,31 +61,37 @@ export interface RunContext {
 export type Added = [before: ModelMessage[], after: ModelMessage[]];
 
 export class Run {
-  /** One for each step that has begun. */
+  /** The request of each step that has begun. */
   readonly requests: StepRequest[] = [];
-  /** How many steps, from the first on, may have lost something in `tail`. */
+  /** How many of the earliest steps may have been shortened or dropped in `tail`. */
   private reducedSteps = 0;
   /** The instructions as the application gave them, and as they were last sent. */
   private instructions: { given?: Step["instructions"]; sent?: Step["instructions"] } = {};
-  /** The messages of this run as they were last sent, and their count. */
+  /** The messages of this run as they were last sent, and their token count. */
   private tail = { messages: [] as ModelMessage[], tokens: 0 };
-  /** Which of the SDK's messages they stand for. A step that the user has interrupted gets its steering messages again. */
+  /** Which of the SDK's messages are already in `tail`. The SDK repeats steering messages after an interrupted step. */
   private readonly taken = { responses: 0, steering: new Set<ModelMessage>() };
-  /** The newest of them, which that count lacks. */
+  /** The newest messages of `tail`, which `tail.tokens` does not include yet. */
   private uncounted: ModelMessage[] = [];
-  /** How many of them the previous request lacked. */
+  /** How many messages of `tail` are new since the previous request. */
   private fresh = 0;
-  /** A bill is about `ratio` times our count, plus `unseen`. */
+  /** Predicts the billed tokens: about `ratio` times our estimate, plus `unseen` tokens that we cannot count. */
   private scale = { ratio: 1, unseen: 0 };
-  /** What the provider has turned out to accept, as we count. */
+  /** The largest request that the provider accepts, in estimated tokens, as learned from its rejections. */
   private limit = Infinity;
-  /** The limit of the run's first `half`. Its error may have passed, so it applies only after a further rejection. */
+  /**
+   * The size limit suggested by the first time that halving the window cured a rejection. That error may have been
+   * transient, so the limit applies only after a second rejection.
+   */
   private liftedLimit?: number;
-  /** What made a retry succeed. The server learns of it only with the reply, so this run's reads repeat it. */
+  /**
+   * The window parameters of a successful retry. Later reads repeat them, as the server learns them only from the
+   * reply.
+   */
   private retry: Recovery["query"] = {};
-  /** That of the newest step. */
+  /** The retry state of the newest step. */
   private recovery?: Recovery;
-  /** What that step was sent, before the server's fallback changed it. */
+  /** The newest step's rejected window and its parameters, from before the server's fallback changed them. */
   private rejected?: { window: NextRequest; retry: Recovery["query"] };
   private isPlain = false;
   private first: WindowFields = {};
@@ -104,12 +112,13 @@ export class Run {
   ) {}
 
   get sent(): Sent {
-    // Only the first request was made from the log alone, so only its bill can be compared.
+    // Report billed tokens only for the first request. It alone consists of stored messages, which the server can
+    // count.
     const billed_tokens = this.first.reserved_tokens === undefined ? undefined : billed(this.results[0]);
     const first = billed_tokens
       ? { ...this.first, billed_tokens, cached_tokens: cached(this.results[0]) }
       : { receipt: this.first.receipt };
-    // In a later request, the reply will not follow what the application has put after the window.
+    // Messages that the application added after the window count as a change, because future requests will omit them.
     return {
       first: { ...first, model_id: this.servedBy },
       fallback: this.window.fallback && this.window.receipt,
@@ -123,10 +132,11 @@ export class Run {
     const at = this.results.length;
     this.requests[at] = { receipt: CHANGED, wholeSteps: 0, ...converting(this.tools), result: () => this.results[at] };
     const fresh = this.take(step);
-    // Earlier steps were checked before, and a cut may have dropped them since.
+    // Check only the new steps. Earlier ones were checked before, and may have been dropped to fit since.
     if (this.added) checkSteps(fresh, this.results.slice(this.checked));
     this.checked = this.results.length;
-    // Version 7 carries the last step's instructions forward, with our breakpoint.
+    // AI SDK 7 passes on the previous step's instructions, including our cache breakpoint. Start from the original
+    // ones.
     const current = "instructions" in step ? step.instructions : this.call.instructions;
     const instructions = current === this.instructions.sent ? this.instructions.given : current;
     const own = await this.context.options.prepareStep?.({ ...step, instructions });
@@ -164,7 +174,7 @@ export class Run {
     return { ...own, instructions: system, system, messages, model };
   }
 
-  /** The messages that are new since the previous step. */
+  /** Returns the messages that are new since the previous step, and marks them as taken. */
   private take({ responseMessages, experimental_steeringMessages = [] }: Step): ModelMessage[] {
     const { taken } = this;
     const steering = experimental_steeringMessages.filter((message) => !taken.steering.has(message));
@@ -200,7 +210,7 @@ export class Run {
   private async fit(room: Room, fresh: ModelMessage[]): Promise<void> {
     this.limit = this.recovery?.overflow?.max_tokens ?? this.limit;
     if (this.rejected && this.window.fallback === "half") {
-      // The server's budget covers only the window.
+      // The server's budget covers only the window, so add the instructions, the tools and the tail.
       const limit = (this.window.reserved_tokens ?? 0) + (this.window.budget_tokens ?? Infinity) + this.tail.tokens;
       if (this.liftedLimit === undefined) this.liftedLimit = limit;
       else this.limit = limit;
@@ -211,7 +221,7 @@ export class Run {
     if (!isSameRoom || !this.surelyFits(fresh, bill)) await this.countTail();
     if (this.uncounted.length === 0) this.learn(bill);
     this.tail = { ...this.tail, messages: [...this.tail.messages, ...fresh] };
-    // Only now is it certain that a rejection will be retried.
+    // Allow a probe (a request without the chat's stored fallback) only now that a rejection is certain to be retried.
     if (isFirst) this.retry = firstQuery(this.context.options);
     if (!isSameRoom || (isFirst && this.retry.probe && this.window.fallback)) await this.readAgain(room);
     if (isFirst) await this.announceProbe();
@@ -232,7 +242,7 @@ export class Run {
     await this.readAgain(this.room);
   }
 
-  /** A count takes a request. No text has more tokens than bytes, so most runs need none. */
+  /** Whether the request fits even at one token per byte. If so, the server need not be asked for an exact count. */
   private surelyFits(fresh: ModelMessage[], bill = 0): boolean {
     const atMost = (messages: ModelMessage[]) => {
       const { text, tokens } = this.measure(messages);
@@ -254,7 +264,9 @@ export class Run {
     return this.retryAfterOutage(() => this.context.read({ ...query, ...this.retry }, this.tools));
   }
 
-  /** The reply waits out an outage, so a read between its steps must too. */
+  /**
+   * Runs a read, and repeats it once the server is back after an outage. The reply's writer waits for the server too.
+   */
   private async retryAfterOutage<T>(read: () => Promise<T>): Promise<T> {
     try {
       return await read();
@@ -265,21 +277,23 @@ export class Run {
     }
   }
 
-  /** A tool that writes to the stream is made inside it, so only the call has it. */
+  /** The tools given to `turn`, plus the call's own, such as those created inside `createUIMessageStream`. */
   get tools(): Tools {
     return { ...this.context.options.tools, ...this.call.tools };
   }
 
-  /** What precedes the run's messages. */
+  /** Returns a digest of everything before the tail: the instructions, the tools and the window. */
   private prefix(): string {
     return digest([this.room.instructions, this.room.tools, this.window.request]);
   }
 
-  /** The server drops the reasoning in the log that is bound to an older prefix. This does it for the run. */
+  /**
+   * Drops the tail's reasoning if its signatures cover the old prefix. The server does the same for stored messages.
+   */
   private async notePrefixChanged(): Promise<void> {
     this.hasChanged = true;
     const { client, id } = this.context;
-    // Until a reply is stored, the server knows only the alias.
+    // Ask about the model that actually responded. Until a reply is stored, the server knows only the request's alias.
     const model = this.window.roles === "joined" ? this.servedBy : undefined;
     const { binds_reasoning } = model
       ? await this.retryAfterOutage(() => client.window(id, { model, at_version: 0 }))
@@ -287,7 +301,7 @@ export class Run {
     if (binds_reasoning) this.tail.messages = withoutReasoning(this.tail.messages);
   }
 
-  /** The model that the last response has named, if the call has another name for it. */
+  /** The model's name in the last response, if it differs from the name in the request. */
   private get servedBy(): string | undefined {
     const named = this.results.at(-1)?.response?.modelId;
     return named === this.room.model ? undefined : named;
@@ -303,12 +317,14 @@ export class Run {
     this.retry = query;
     if (overflow) this.limit = overflow.max_tokens;
     await this.readAgain(this.room);
-    // A receipt in place of the token repeats exactly its step.
+    // Replace the retry token with the new window's receipt, so that later reads use exactly the same fallback step.
     if (query.retry && !wasProbe) this.retry = { ...query, retry: this.window.receipt };
     if (overflow && this.hasTail) await this.cut();
   }
 
-  /** Applies the lifted limit if the request exceeds it. One retry that the server advises comes first. */
+  /**
+   * Shortens a rejected request that exceeds `liftedLimit`. If the server advises a retry, that is tried once first.
+   */
   private async withinLiftedLimit(instructions: Step["instructions"], isAdvised: boolean): Promise<Prompt | undefined> {
     const { liftedLimit = Infinity, rejected } = this;
     const tokens = (this.window.reserved_tokens ?? 0) + this.window.used_tokens + this.tail.tokens;
@@ -321,7 +337,9 @@ export class Run {
     return this.prompt(instructions);
   }
 
-  /** No other window has helped, so the cause may be in this run's own steps. */
+  /**
+   * Yields requests with an ever simpler tail. Changing the window has not helped, so the tail may cause the rejection.
+   */
   private *withPlainerTail(instructions: Step["instructions"]): Generator<Prompt, void> {
     for (const messages of plainerForms(this.tail.messages)) {
       this.window = this.rejected?.window ?? this.window;
@@ -336,13 +354,16 @@ export class Run {
 
   private async readAgain(room: Room): Promise<void> {
     const before = this.results.length > 0 && this.prefix();
-    // Nothing may come between the window and this run's messages.
+    // Once there is a tail, read at the same version, so that no newer message appears between the window and the tail.
     this.window = await this.read({ ...room, at_version: this.hasTail ? this.window.version : undefined });
     this.room = room;
     if (before && this.prefix() !== before) await this.notePrefixChanged();
   }
 
-  /** A bill above the context cannot be that of one request, and one below our count may lack the cached tokens. */
+  /**
+   * Calibrates `scale` from a step's billed tokens. A bill above the context size is ignored, since it must cover
+   * several requests. The ratio never falls below 1, since a low bill may omit cached tokens.
+   */
   private learn(bill?: number): void {
     if (bill === undefined || bill > this.context.options.context_tokens) return;
     const { used_tokens, reserved_tokens = 0 } = this.window;
@@ -351,7 +372,7 @@ export class Run {
     this.scale = { ratio, unseen: Math.max(0, bill - ratio * counted) };
   }
 
-  /** For the window and the run together, as we count. */
+  /** Returns how many estimated tokens the window and the tail may use together. */
   private available(): number {
     const { context_tokens } = this.context.options;
     const { output_tokens = Math.min(OUTPUT_TOKENS_MAX, context_tokens / 4) } = this.room;
@@ -359,7 +380,10 @@ export class Run {
     return Math.min(this.limit, (input - this.scale.unseen) / this.scale.ratio) - (this.window.reserved_tokens ?? 0);
   }
 
-  /** Older turns give way first, and are left a half to a quarter of the room. */
+  /**
+   * Makes the request fit. First shrinks the window to between a quarter and a half of the space, then shortens the
+   * tail.
+   */
   private async cut(): Promise<void> {
     const available = this.available();
     await this.shrinkWindow(Math.min(available / 2, Math.max(available / 4, available - this.tail.tokens)));
@@ -377,7 +401,9 @@ export class Run {
     this.tail = { ...this.tail, messages, tokens: await this.count(messages) };
   }
 
-  /** The window gets more than these tokens if its task or its pinned messages need that to stay whole. */
+  /**
+   * Shrinks the window to `tokens`, or to a larger size if its user messages or pinned messages would not stay whole.
+   */
   private async shrinkWindow(tokens: number): Promise<void> {
     const { used_tokens, reserved_tokens = 0, version } = this.window;
     for (let budget = Math.max(tokens, used_tokens / 8); budget < used_tokens; budget *= 1.25) {
@@ -392,7 +418,7 @@ export class Run {
     }
   }
 
-  /** Counted as instructions, with the empty window of version 0. */
+  /** Asks the server to count the tokens of messages, by sending their text as the instructions of an empty window. */
   private async count(messages: ModelMessage[]): Promise<number> {
     if (messages.length === 0) return 0;
     const { text, tokens } = this.measure(messages);
@@ -408,7 +434,7 @@ export class Run {
     return reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) + tokens;
   }
 
-  /** The text of messages, and the tokens of all else. A reference to other chats counts as the tokens that it states. */
+  /** Returns the text to count, and the estimated tokens of the rest: files, delimiters and excerpts of other chats. */
   private measure(messages: ModelMessage[]): { text: string; tokens: number } {
     const references = referencesIn(messages, this.isPlain);
     const { text, files } = contentOf(

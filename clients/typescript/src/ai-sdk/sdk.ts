@@ -8,7 +8,7 @@ import { ModelPart, partsOf } from "./parts.js";
 
 export type Model = Extract<LanguageModel, { specificationVersion: "v4" }>;
 export type ModelCall = Parameters<Model["doStream"]>[0];
-/** What `prepareStep` gets in version 7. */
+/** The argument of `prepareStep` in AI SDK 7. */
 export type Step = Parameters<PrepareStepFunction<ToolSet>>[0];
 
 export type Tools = Record<string, unknown>;
@@ -21,7 +21,7 @@ export interface Call {
   tools?: Tools;
   activeTools?: readonly string[];
   toolChoice?: any;
-  /** Absent until the call has begun. */
+  /** The context for each tool, by its name. It is absent until the call has begun. */
   toolsContext?: any;
   experimental_sandbox?: unknown;
   output?: any;
@@ -75,7 +75,7 @@ export const CHUNK_TYPES = [
   "tool-output-denied",
 ] as const;
 
-/** A step's messages are replaced, so those in any other field would be lost. */
+/** The known fields of a step that contain messages. We rebuild each request, so an unknown field's would be lost. */
 const MESSAGE_FIELDS = ["messages", "initialMessages", "responseMessages", "experimental_steeringMessages"];
 
 export function unsupported(why: string): Error {
@@ -86,7 +86,7 @@ export function isKnownChunk(type: string): boolean {
   return (CHUNK_TYPES as readonly string[]).includes(type) || type.startsWith("data-");
 }
 
-/** Version 5 has only an experimental agent. The application has loaded the SDK already. */
+/** Detects AI SDK 5, which has no `ToolLoopAgent`. The import is cheap, because the application has loaded the SDK. */
 export async function isVersion5(): Promise<boolean> {
   try {
     const { ToolLoopAgent, Experimental_Agent } = await import("ai");
@@ -96,7 +96,7 @@ export async function isVersion5(): Promise<boolean> {
   }
 }
 
-/** Whether the pages of the installed version accept a chunk. Version 6 rejects the types and fields that it does not know. */
+/** Whether the installed SDK's `useChat` accepts a chunk. AI SDK 6 rejects unknown types and fields. */
 export async function isAccepted(chunk: object): Promise<boolean> {
   const sdk = await import("ai").catch(() => undefined);
   const result = await sdk?.asSchema?.(sdk.uiMessageChunkSchema).validate?.(chunk);
@@ -111,15 +111,17 @@ export async function modelOutputOf(
   return Object(tool).toModelOutput((await isVersion5()) ? call.output : call);
 }
 
-/** The call that `onStart` reports. Version 6 has its instructions in `system`. */
+/** Normalises the argument of `onStart`. AI SDK 6 reports the instructions as `system`. */
 export function callOf<Started extends Call>(event: Started & { system?: unknown }): Started {
   return { ...event, instructions: event.instructions ?? event.system };
 }
 
-/** How many messages a call of version 6 began with, by its list of finished steps. */
+/**
+ * How many messages each call of AI SDK 6 began with. The key is the call's `steps` array, which identifies the call.
+ */
 const initialCounts = new WeakMap<object, number>();
 
-/** The argument of `prepareStep`, with the lists of messages that version 6 lacks. It also lacks `instructions`. */
+/** Checks the argument of `prepareStep`, and adds `initialMessages` and `responseMessages`, which AI SDK 6 omits. */
 export function stepOf(step: Step): Step {
   const { steps, messages, model } = step;
   if (!Array.isArray(steps)) throw unsupported("`prepareStep` gets no steps");
@@ -129,7 +131,7 @@ export function stepOf(step: Step): Step {
   if (step.initialMessages && step.responseMessages) return step;
   if (Object(model).specificationVersion !== "v3" || !messages)
     throw unsupported("`prepareStep` does not tell the new messages");
-  // Before the first step, the SDK has only added the results of approved calls, after the message that approves them.
+  // Two tool messages at the end mean that the SDK has added the results of approved calls. Those count as a response.
   const hasResults = messages.at(-1)?.role === "tool" && messages.at(-2)?.role === "tool";
   const count = initialCounts.get(steps) ?? messages.length - Number(hasResults);
   initialCounts.set(steps, count);
@@ -137,7 +139,10 @@ export function stepOf(step: Step): Step {
   return { ...step, initialMessages: messages.slice(0, count), responseMessages };
 }
 
-/** Older versions list results as they came. Later requests have the order of the calls, and the prefix must not change. */
+/**
+ * Sorts tool results into the order of their calls. Older SDKs list them in order of completion, whereas later turns
+ * use the order of the calls, which would change the cached prefix.
+ */
 export function inCallOrder(messages: ModelMessage[]): ModelMessage[] {
   return messages.map((message, at) => {
     if (message.role !== "tool" || at === 0) return message;
@@ -156,14 +161,16 @@ export function isRunningResult(part: ModelPart): boolean {
   return part.type === "tool-result" && part.providerOptions?.anthropic?.status === "running";
 }
 
-/** The approvals on which the SDK acts before the first step: it runs their calls with the input in the request. */
+/** Returns the IDs of the approvals that the SDK processes before the first step, by running or denying their calls. */
 export function pendingApprovals(messages: ModelMessage[]): string[] {
   const last = messages.at(-1);
   if (last?.role !== "tool") return [];
   return last.content.flatMap((part) => (part.type === "tool-approval-response" ? [part.approvalId] : []));
 }
 
-/** The SDK sends a tool with `deferLoading` only once a `toolSearch` of the same call has found it. */
+/**
+ * Returns the tools that take context. A tool with `deferLoading` counts once a `toolSearch` of this call has found it.
+ */
 export function loadedTools(tools: Tools = {}, steps: Step["steps"] = []): Tools {
   const outputs = steps.flatMap(({ content }) => content).map((part) => Object(part).output?.tools);
   const found = new Set(outputs.flatMap((list) => (Array.isArray(list) ? list.map((tool) => tool?.name) : [])));
@@ -172,18 +179,20 @@ export function loadedTools(tools: Tools = {}, steps: Step["steps"] = []): Tools
   );
 }
 
-/** The model that an application's `prepareStep` has chosen, with the interface of the call's own model. */
+/** Resolves the model that the application's `prepareStep` chose, and adapts it to the interface version of `own`. */
 export async function resolved(chosen: LanguageModel, own: LanguageModel): Promise<Model> {
   const { specificationVersion } = Object(own);
   if (typeof chosen !== "string" && chosen.specificationVersion === specificationVersion) return chosen as Model;
   const { gateway, wrapLanguageModel } = await import("ai");
   const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? gateway;
   const model = typeof chosen === "string" ? provider.languageModel(chosen) : chosen;
-  // Version 6 sends the same prompt to older models.
+  // AI SDK 6 needs no adapter, because it sends the same prompt to models with an older interface.
   return (specificationVersion === "v3" ? model : wrapLanguageModel({ model, middleware: {} })) as Model;
 }
 
-/** A view of a model with other methods. Its own keep their access to its private fields. */
+/**
+ * Returns a proxy of a model that overrides some methods. The other methods stay bound, so private fields still work.
+ */
 export function withMethods(model: Model, methods: Record<string, (call: ModelCall) => unknown>): Model {
   const bound = (value: unknown) => (typeof value === "function" ? value.bind(model) : value);
   const get = (_: Model, name: string) =>
@@ -191,7 +200,7 @@ export function withMethods(model: Model, methods: Record<string, (call: ModelCa
   return new Proxy(model, { get });
 }
 
-/** Messages as a model gets them, for a retry. This is the only use of the SDK's internals. */
+/** Converts messages to the prompt that a model receives, for a retry. This is the only use of `ai/internal`. */
 export async function modelPrompt(
   model: Model,
   { system, messages }: { system?: Step["instructions"]; messages: ModelMessage[] },

@@ -1,4 +1,4 @@
-// The route behind `useStoredChat` for all that carries no user message: polling, older messages, resuming and stopping.
+// Implements the second route of `useStoredChat`, which polls, loads older messages, resumes and stops.
 // `react/protocol.ts` describes its requests and responses.
 
 import type { Fastpaca } from "../client.js";
@@ -18,16 +18,26 @@ const ABSENT: State = { version: 0, queued: [] };
 /** Reads the messages that `limit`, `cursor` and `from_seq` name. */
 type Read = (range: HistoryOptions) => Promise<Loaded<any>>;
 
+/** The options of `serveChat`. */
 export interface ServeOptions extends OwnerOptions {
-  /** Reads the chat in the same way as for the page's `stored`. By default, `history`. Pass `range` on to `history`. */
+  /**
+   * The function that loads the chat. Use the same one as for the hook's `stored`, such as `branches`. The default is
+   * `history`. If you wrap `history`, pass `range` on to it, or else `loadOlder` fails.
+   */
   load?: ((client: Fastpaca, id: string, range: HistoryOptions) => Promise<Loaded<unknown>>) | undefined;
   /** How many messages a page loads at first, and with each `loadOlder`. By default, all. */
   limit?: number | undefined;
-  /** Lets the poll of an idle page wait this long for a change. Leave it out if your host bills by duration. */
+  /**
+   * Turns on long polling: an idle page's request waits up to this many seconds for a change, so changes appear
+   * immediately. By default, polls return at once, which suits hosts that bill by duration.
+   */
   wait_seconds?: number | undefined;
 }
 
-/** Responds to the `GET` and `DELETE` requests of `useStoredChat`. Pass `owned_by`, or check the owner first. */
+/**
+ * Responds to the `GET` and `DELETE` requests of `useStoredChat`. Pass `owned_by`, or check the owner first: the caller
+ * can read ratings and stop replies. A `Refused` becomes a response with its status, and its code as the body.
+ */
 export async function serveChat(
   client: Fastpaca,
   id: string,
@@ -67,7 +77,8 @@ async function updateFor(
   wait_seconds?: number,
 ): Promise<Update<unknown, Loaded<unknown>>> {
   const { version, queued, due, history } = await stateOf(client, id).catch(ifAbsent(ABSENT));
-  // After a restore, the same version may stand for other messages. An older page or server names no history.
+  // After a restore from backup, an equal version may have different messages. Older pages and servers send no
+  // `history`.
   const isRestored = history !== undefined && query.has("history") && query.get("history") !== history;
   const isCurrent = query.get("version") === String(version) && !isRestored;
   const stored = isCurrent ? undefined : await readFrom(Number(query.get("from")), read);
@@ -80,15 +91,15 @@ async function updateFor(
   // Read last, so that the page never resumes a reply that `stored` contains.
   const replies = await repliesOf(client, id);
   const hasQueue = query.get("queued") === numbersOf(queued) && !isRestored;
-  // The server has no stream for a chat that does not exist yet.
+  // Offer long polls only for a chat that exists, because the server cannot follow any other.
   const mayWait = version > 0;
   return { ...changes, ...replies, due, ...(!hasQueue && { queued }), ...(mayWait && { wait_seconds }) };
 }
 
-/** All messages that the page has loaded, so that it learns of a change to any of them. */
+/** Reloads the whole range that the page has loaded, so that the page learns of a change to any of its messages. */
 async function readFrom(from_seq: number, read: Read): Promise<Loaded<any>> {
   const stored = from_seq > 0 ? await read({ from_seq, limit: undefined }) : undefined;
-  // A rewind or a restore may have left nothing from there on.
+  // If a rewind or a restore has emptied that range, load the newest messages instead.
   return stored?.messages.length ? stored : read({});
 }
 
@@ -105,7 +116,7 @@ async function repliesOf(
   return { replying: true, progress: replies.map((reply) => `${reply.id}:${reply.next}`).join() };
 }
 
-/** Only the log tells a message that was redacted or removed from one whose request never arrived. */
+/** Looks up the page's messages that the load omits, to tell those that were removed from those that never arrived. */
 async function lookUp(
   client: Fastpaca,
   id: string,
@@ -122,7 +133,9 @@ async function lookUp(
   return { arrived, gone };
 }
 
-/** It matters only for a reply with calls, which `load` shows without the fields of `metadata.window`. */
+/**
+ * Reads the requester token of the last reply, which `load` omits. The page needs it only if the reply has tool calls.
+ */
 async function requesterOf(client: Fastpaca, id: string, stored: Loaded<any>): Promise<string | undefined> {
   const last = endOf(stored);
   if (!last?.id || callsOf(last).length === 0) return undefined;
@@ -143,7 +156,10 @@ async function eventOf(
   return events[0];
 }
 
-/** A long poll of the log would miss rewinds, redactions, the queue, and the beginning of a reply. */
+/**
+ * Waits until the chat changes. It follows the chat's stream, because a long poll for events would miss rewinds,
+ * redactions, queued messages and the start of a reply.
+ */
 async function untilChanged(
   client: Fastpaca,
   id: string,
@@ -161,14 +177,14 @@ async function untilChanged(
       if (frame.version !== version || frame.type === "reset" || hasReply) return;
     }
   } catch (error) {
-    // The reads that follow report what is wrong.
+    // Ignore a rejection here, because the reads that follow will report it.
     if (!(error instanceof Refused)) throw error;
   } finally {
     clearTimeout(timer);
   }
 }
 
-/** A chat exists only from its first message on. */
+/** Returns an error handler that turns `not_found` into `value`. A chat does not exist before its first message. */
 function ifAbsent<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (isRefused(error, "not_found")) return value;

@@ -1,5 +1,6 @@
-// The usual turn: a new user message follows the reply that this process wrote last. It is appended without reading
-// anything first, on the condition that the conversation has not changed since. Every other turn is left to `Store`.
+// The fast path for the usual turn, in which a new user message follows the reply that this process wrote last. The
+// message is appended without any read, on condition that the chat's version is unchanged. `Store` handles all other
+// turns.
 
 import type { Fastpaca } from "../client.js";
 import { digest } from "../data/json.js";
@@ -15,7 +16,7 @@ export class Shortcut {
     private readonly options: StoreOptions,
   ) {}
 
-  /** `undefined` if this is not such a turn. */
+  /** Appends the new message, or returns `undefined` if the fast path does not apply. */
   async take(): Promise<Stored | undefined> {
     const {
       client,
@@ -23,7 +24,7 @@ export class Shortcut {
       options: { create, rewind, estimator },
     } = this;
     const { end, wasOvertaken } = client.recent.get(body.id);
-    // Unlike a list, one message does not show whether another process has replied since.
+    // Skip the fast path if other processes write to this chat, and the body has no list to show which reply came last.
     if (body.message && wasOvertaken) return undefined;
     const sent = messagesOf(body);
     const last = sent.at(-1);
@@ -48,7 +49,12 @@ export class Shortcut {
     }
   }
 
-  /** `replyId` is absent if the reply has open calls, for which the page's next request may have results. */
+  /**
+   * Remembers how the chat ends, so that the next turn can take the fast path.
+   *
+   * @param replyId Absent if the reply has open tool calls. The next request may carry their results, so it needs
+   *   `Store`.
+   */
   remember(stored: Stored, { status, version }: Outcome, replyId?: string): void {
     const {
       client,
@@ -57,7 +63,7 @@ export class Shortcut {
     } = this;
     const isOnlyChange = status === "completed" && version === stored.version + 1;
     if (replyId === undefined || !isOnlyChange || messagesOf(body).at(-1)?.role !== "user") return;
-    // With `rewind`, the log has what the page has, so the same IDs mean that it has deleted nothing since.
+    // With `rewind`, also remember the page's message IDs, so that the next turn can tell whether the page deleted any.
     const page = rewind && !body.message ? digest([...this.ids, replyId]) : undefined;
     client.recent.update(body.id, { end: { version, replyId, settings: JSON.stringify(create), page } });
   }

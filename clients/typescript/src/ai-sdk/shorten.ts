@@ -6,13 +6,13 @@ import { OTHERS_TOOL, referenceOf, referencesIn, statedTokens } from "../recall/
 import { partsOf, withEachPart } from "./parts.js";
 import { isRunningResult } from "./sdk.js";
 
-/** What stays of a result that the model has read: about 64 tokens. */
+/** The length to which a tool result is shortened once the model has read it: about 64 tokens. */
 const CUT_CHARACTERS = 256;
 const CHARACTERS_PER_TOKEN = 4;
 
 /**
- * Cuts old results, then drops old rounds, and shortens the newest round only if it still does not fit. That frees
- * more than is needed, so that the next steps extend a cached prefix.
+ * Shortens messages to `max` tokens. It shortens old tool results, then drops old rounds, and shortens the newest round
+ * only if necessary. It frees more than is needed, so that the next steps can reuse the prompt cache.
  */
 export async function shortenTo(
   max: number,
@@ -61,9 +61,10 @@ export function withoutReasoning(messages: ModelMessage[]): ModelMessage[] {
     .filter(({ content }) => content.length > 0);
 }
 
-/** What a provider has run is in the assistant's message, and is accepted only whole. */
+/** Shortens a round's tool inputs and results to `length`. Tools that the provider ran stay whole, as it requires. */
 function shortened(round: ModelMessage[], length: number): ModelMessage[] {
-  // A reference to other chats stays whole or is replaced, so those of a round share one length, and the first stay.
+  // References to other chats cannot be shortened. Keep the first ones that fit into `length` together, and omit the
+  // rest.
   let left = length;
   const cutResult = ({ toolName, output }: any) => {
     const reference = toolName === OTHERS_TOOL ? referenceOf(output.value) : undefined;
@@ -86,12 +87,12 @@ function shortened(round: ModelMessage[], length: number): ModelMessage[] {
   );
 }
 
-/** That of its excerpts. */
+/** Estimates how many characters a reference's excerpts contain. */
 function lengthOf(reference: string): number {
   return CHARACTERS_PER_TOKEN * statedTokens(reference);
 }
 
-/** Files stay, unless the output is cut as an old one. */
+/** Shortens a tool's output to `length` characters. At the default length, which is for old results, files go too. */
 export function cutOutput(output: any, length = CUT_CHARACTERS): any {
   if (output.type !== "content") {
     const value = ends(output.value, length);
@@ -106,7 +107,7 @@ export function cutOutput(output: any, length = CUT_CHARACTERS): any {
   };
 }
 
-/** The value, or the beginning and end of its text. The marker counts, so that a second cut changes nothing. */
+/** Replaces the middle of a long value with a marker. The result fits `length`, so a second call changes nothing. */
 function ends(value: unknown, length: number): unknown {
   const text = typeof value === "string" ? value : JSON.stringify(value ?? null);
   if (text.length <= length) return value;

@@ -1,5 +1,5 @@
-// The callbacks with which the SDK reports its calls. A route may spread one request into several calls, such as one
-// for suggestions, so each call gets a `Run` of its own.
+// Provides the `onStart` and `prepareStep` callbacks of a turn's `request`. A route may spread one request into several
+// SDK calls, such as a second one for suggestions, so each call gets its own `Run`.
 
 import type { ModelMessage } from "ai";
 
@@ -19,33 +19,35 @@ import { Added, Run, RunContext } from "./run.js";
 import { Call, callOf, Chunk, isVersion5, Step, stepOf, Tools } from "./sdk.js";
 
 export interface Callbacks {
+  /** Tells the adapter the call's instructions and tools. Do not override it: pass your own `onStart` to `turn`. */
   onStart?: (call: any) => any;
   /** The name of `onStart` in AI SDK 6. */
   experimental_onStart?: (call: any) => any;
+  /** Fits each model call to the context. Do not override it: pass your own `prepareStep` to `turn`. */
   prepareStep?: (step: any) => any;
 }
 
 type Started = Call & { messages?: ModelMessage[]; headers?: Record<string, string> };
 
-/** What a turn needs of its model calls. */
+/** The prompt for a turn's model calls, and the facts about those calls that are stored with the reply. */
 export interface Calls {
   prompt: Prompt & Callbacks;
   excerpts: Excerpts;
   sentBefore(chunk: Chunk): Sent;
   /** Describes the step that the reply's stream has just begun, counted from 0. */
   requestOf(step: number): StepRequest;
-  /** That of the reply's last step. Summaries are planned for it. */
+  /** The context size, instructions and tools of the reply's last step. Summaries are planned to fit beside them. */
   room: Room;
   tools?: Tools;
 }
 
-/** Without a context size, no step is fitted, and nothing more is learnt about the call. */
+/** Reads the window for a turn without `context_tokens`. Its steps are neither counted nor fitted. */
 export async function unfitted(
   { prepareStep, onStart, cache_ttl, ...call }: Call & Callbacks & { cache_ttl?: string },
   { read, excerpts }: Pick<RunContext, "read" | "excerpts">,
 ): Promise<Calls> {
   const { model, instructions, tools } = await roomOf(call);
-  // The call is not posted, so that the budget stays for the messages alone.
+  // Send only a digest of the instructions and tools, so that they do not count against the chat's token budget.
   const preamble_id = digest([instructions, staysApart(normalised("ai-sdk", call.instructions), cache_ttl), tools]);
   const window = await read({ model, preamble_id, recall: Object.hasOwn(tools ?? {}, RECALL_TOOL) || undefined });
   const expanding = async (step: Step) => excerpts.prepare(step, await prepareStep?.(step));
@@ -55,7 +57,7 @@ export async function unfitted(
     ...(onStart && { onStart, experimental_onStart: onStart }),
   };
   const prompt = promptOf(window, call.instructions);
-  // Version 5 takes only a text as `system`.
+  // AI SDK 5 accepts only a string as `system`, so move structured instructions into the messages.
   const isMisplaced = typeof prompt.system === "object" && (await isVersion5());
   const moved = isMisplaced && { messages: [prompt.system, ...prompt.messages].flat(), allowSystemInMessages: true };
   return {
@@ -72,7 +74,9 @@ function sentWith({ receipt, fallback, request }: NextRequest, { tools }: Call):
   return { first: { receipt }, fallback: fallback && receipt, messages: request.messages, tools, hasChanged: false };
 }
 
-/** The application may have changed the messages of a step that our `prepareStep` has not prepared. */
+/**
+ * Describes a step that our `prepareStep` did not prepare. It has no receipt, since its messages may have been changed.
+ */
 function unseen({ tools }: Call): StepRequest {
   return { wholeSteps: 0, ...converting(tools) };
 }
@@ -80,12 +84,15 @@ function unseen({ tools }: Call): StepRequest {
 export class Steps implements Calls {
   /** The calls that have begun, but not yet their first step. */
   private readonly started: Started[] = [];
-  /** By the SDK's list of finished steps, which is one object throughout a call. */
+  /** The run of each SDK call. The key is the call's `steps` array, which stays the same object throughout the call. */
   private readonly runs = new Map<unknown[], Run>();
-  /** A copy of the messages that the application was given, and may change. */
+  /** A copy of the messages in `request`, to detect whether the application has changed them. */
   private readonly given: ModelMessage[];
 
-  /** Reads a window for what is known before the call. The SDK needs its approvals, and reports the rest to the callbacks. */
+  /**
+   * Reads a first window from the options of `turn`, because the SDK needs its approvals before the first step. The
+   * callbacks read it again if the actual call has other instructions or tools.
+   */
   static async read(context: RunContext): Promise<Steps> {
     const { options } = context;
     const room = {
@@ -96,7 +103,8 @@ export class Steps implements Calls {
     try {
       return new Steps(context, room, await context.read(room));
     } catch (error) {
-      // The call may offer only a few of the tools. Its first step is fitted to those.
+      // If the tools do not all fit, read without them. The call may activate only a few, and its first step is
+      // refitted.
       if (!room.tools || !isRefused(error, "over_budget", "invalid_request")) throw error;
       const withoutTools = { ...room, tools: undefined };
       return new Steps(context, withoutTools, await context.read(withoutTools));
@@ -148,7 +156,7 @@ export class Steps implements Calls {
 
   requestOf(step: number): StepRequest {
     const [run, second] = this.streams;
-    // Nothing tells which of two calls the step belongs to.
+    // With two streaming calls, the step could belong to either, so its request is unknown.
     if (second) return { receipt: CHANGED, wholeSteps: 0 };
     return run?.requests[step] ?? unseen(this.context.options);
   }
@@ -162,7 +170,7 @@ export class Steps implements Calls {
     const call = callOf(event);
     this.started.push(call);
     const { agent, prepareStep, onStart, instructions } = this.context.options;
-    // An agent's settings give way to those of the request, and only its header tells that there is one.
+    // Warn if an agent was not passed to `turn`. Its `user-agent` header is the only sign that an agent made the call.
     if (!agent && !prepareStep && call.headers?.["user-agent"]?.includes("ai-sdk-agent")) {
       this.warn("`request` replaces any `prepareStep` of your agent. Give the `agent` to `turn`.");
     }

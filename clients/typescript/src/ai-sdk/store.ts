@@ -1,5 +1,5 @@
-// Turns a browser's request into a list that the server may sync. The browser is not trusted with history: every
-// message of the assistant in that list comes from the log.
+// Stores a browser's request, by building a list of messages and syncing it with the log. The browser is not trusted
+// with history: every assistant message in that list comes from the log.
 
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
@@ -19,21 +19,36 @@ import {
   withResponses,
 } from "./message.js";
 
-/** How many of a page's newest messages are looked up, until one is in the transcript. */
+/** The most messages that are searched for one that the page and the transcript have in common. */
 const LOOKUPS_MAX = 100;
 const REQUESTER = /^[\w-]{1,64}$/;
 
-/** What `useChat` posts. A transport may send only the last message, as `message`. */
+/** The JSON body that `useChat` or `useStoredChat` posts. */
 export interface TurnBody {
+  /** The chat's ID. It comes from the browser, so pass `owned_by` or check the owner yourself. */
   id: string;
+  /** The page's `UIMessage`s, oldest first. Only new user messages, approvals and tool results are taken from them. */
   messages?: unknown[] | undefined;
+  /** The page's last message, for a transport that sends only that one. It takes precedence over `messages`. */
   message?: unknown;
-  /** That of `useChat`, `reply-to-queue` from a page or a worker, or `queue-message` for a body that `enqueue` takes. */
+  /**
+   * What the request asks for: `submit-message` (the default) or `regenerate-message` as in `useChat`, `reply-to-queue`
+   * for the reply to queued messages, or `queue-message` for a body that your route must pass to `enqueue`.
+   */
   trigger?: string | undefined;
+  /**
+   * The ID of the message that is edited, regenerated or continued, as `useChat` sends it. Absent for a new message.
+   */
   messageId?: string | undefined;
-  /** The IDs of all messages that the page has ever shown. They tell a page that has dropped messages from a stale one. */
+  /**
+   * The IDs of the messages that the page has shown, including those that it has since removed. With them, `turn`
+   * rejects a stale page instead of rewinding messages that its user never saw. The hook always sends them.
+   */
   seen?: string[] | undefined;
-  /** The hook's token for this request. The reply stores it, so that the tab knows which calls are its own to run. */
+  /**
+   * The hook's random token for this request. It is stored with the reply, so that only the requesting tab runs its
+   * tools.
+   */
   fastpaca_requester?: string | undefined;
 }
 
@@ -47,19 +62,19 @@ export interface StoreOptions {
 }
 
 export interface Stored extends Newest {
-  /** The request edits or regenerates, so it may take the place of an open reply. */
+  /** Whether the request is an edit or a regenerate, which may replace an open reply. */
   replaces?: boolean;
-  /** The reply continues the message. */
+  /** Whether the reply extends the stored assistant message, as after an approval. */
   continues?: boolean;
-  /** The reply is to a queued message. */
+  /** Set if the reply responds to a queued message. */
   fromQueue?: true;
-  /** The ID that the page has for the reply, if any. */
+  /** The ID under which the page already shows the reply, if any. */
   messageId?: string;
 }
 
 type Event = FormattedEvent<UIMessage>;
 
-/** One attempt, against the conversation as it was read. Throws `conflict` if that has changed since. */
+/** Makes one attempt to store a request. Throws `conflict` if the conversation has changed since it was read. */
 export class Store {
   constructor(
     private readonly client: Fastpaca,
@@ -87,11 +102,12 @@ export class Store {
     if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
     const event = await this.find(last);
     const known = event?.taken_back ? undefined : event;
-    // A sync would rewind to the message, and leave the model nothing to reply to.
+    // Reject a redacted message. A sync would rewind to it, and leave the model nothing to reply to.
     if (known?.erased) throw movedOn("the message was redacted");
-    // To continue a message of the transcript rewinds nothing.
+    // Check for a stale page, unless the request only continues a stored message, which rewinds nothing.
     if (!known || last.role === "user" || trigger === "regenerate-message") await this.checkSeen();
-    // An edit under the same ID would be lost by a return to that ID's branch.
+    // If the page's last message is on another branch, switch to that branch. Not for an edit, whose text would be
+    // lost.
     if (
       event?.taken_back &&
       !event.erased &&
@@ -105,7 +121,9 @@ export class Store {
     return { ...(await this.syncFrom(known, [known.message], { rewind: true })), replaces: true };
   }
 
-  /** A page may rewind only what it has shown. */
+  /**
+   * Throws `moved_on` if the page has not seen the newest message, so that it cannot rewind what its user never saw.
+   */
   private async checkSeen(): Promise<void> {
     const { seen } = this.body;
     if (seen === undefined) return;
@@ -115,26 +133,28 @@ export class Store {
       throw movedOn("the page has not seen the newest message");
   }
 
-  /** The user message that ends the transcript, if its reply has failed or not begun. This stops and rewinds nothing. */
+  /** Returns the transcript's last user message if its reply has failed or not begun. Otherwise throws `moved_on`. */
   private async awaitingReply(): Promise<Stored> {
     const { http } = this.client;
     const { id } = this.body;
     const { queue, messages } = await this.queue();
-    // Only a restore leaves messages in the queue that nothing holds back.
+    // After a restore, messages can be in the queue with nothing to wait for. Move them to the transcript.
     if (queue === "due" && messages.length > 0) await http.json("POST", path(id, "/queue/take"), {});
-    // The version was read first, so the reply begins only if all of this still holds.
+    // Use the version from before these reads, so that the reply begins only if nothing has changed since.
     const version = this.conversation?.version;
     if (version === undefined) throw changed();
     const isPartOfTurn = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
     const newest = await this.newest(isPartOfTurn);
-    // A message that had nothing to wait for is never due.
+    // A message that skipped the queue is never `due`, so also accept one whose reply has not begun.
     if (newest?.message.role !== "user" || !(queue === "due" || (await this.lastAttempt()) !== "begun"))
       throw movedOn("no queued message awaits a reply");
     const message = { ...newest.message, parts: newest.message.parts ?? [] };
     return { version, seq: newest.seq, message, fromQueue: true };
   }
 
-  /** A stored user message: an edit, a regenerate, or a request for its first reply. */
+  /**
+   * Handles a user message whose ID is already stored: an edit, a regenerate, or a retry that still needs its reply.
+   */
   private async repeat(known: Event, sent: UIMessage): Promise<Stored> {
     // Only an edit gets the new time, because a sync leaves an unchanged message as it is stored.
     const list = [newUserMessage(sent, this.options)];
@@ -144,7 +164,7 @@ export class Store {
         return (await this.queue()).queue === "due" ? { ...stored, fromQueue: true } : stored;
       } catch (error) {
         if (!isRefused(error, "moved_on")) throw error;
-        // Only an edit differs at the message itself.
+        // A conflict at this very message means that its text was edited. A later conflict means that it has a reply.
         const isEdit = error.details.seq === known.seq || (await this.isSavedUnchanged(known));
         if (!isEdit) throw error;
       }
@@ -153,8 +173,8 @@ export class Store {
   }
 
   /**
-   * `useChat` sends the same for an edit that changes nothing as for `sendMessage()` without a message. It is an edit
-   * if the page has shown the reply. A page without `seen` is believed, unless that reply was to the queue.
+   * Whether the request is an edit that left the text unchanged, rather than a retry. `useChat` posts the same body for
+   * both. It is an edit if the page has seen the reply. Without `seen`, it is an edit unless the message was queued.
    */
   private async isSavedUnchanged({ seq, message: { id } }: Event): Promise<boolean> {
     const { messageId, seen } = this.body;
@@ -165,7 +185,9 @@ export class Store {
     return seen ? seen.includes(reply.message.id) : !reply.message.metadata?.window?.from_queue;
   }
 
-  /** A page keeps a message that was rejected as too large. That must not block those after it. */
+  /**
+   * Calls `add`, and leaves out earlier messages that are too large. `useChat` posts them again with every new message.
+   */
   private async addWhatFits(sent: UIMessage[]): Promise<Stored> {
     const lost: UIMessage[] = [];
     try {
@@ -180,7 +202,7 @@ export class Store {
     }
   }
 
-  /** A list that ends with a new user message. `lost` receives the earlier ones that are stored with it. */
+  /** Stores a new user message, after any earlier ones whose requests were lost. Those are also pushed onto `lost`. */
   private async add(sent: UIMessage[], lost: UIMessage[]): Promise<Stored> {
     const rewind = this.options.rewind && !this.body.message;
     const rest = [newUserMessage(sent[sent.length - 1], this.options)];
@@ -198,15 +220,16 @@ export class Store {
       } else if (isMarker(message)) {
         isNew = false;
       } else if (message.role === "user" && isNew) {
-        // Its own request was lost.
+        // This earlier user message is not stored, so its request was lost. Store it now.
         lost.push(message);
         rest.unshift(userMessage(message, this.options.convertDataPart));
       } else if (message.parts.length > 0) {
-        // User messages that were answered, and are not in the log, were erased. They must not return.
+        // This reply is not in the log, so it and the user messages before it were erased. Do not store them again.
         isNew = false;
       }
     }
-    // The list omits older messages, which must not count as dropped.
+    // The placeholder's message is gone. Reject the request, or the messages before it would count as deleted by the
+    // page.
     if (isMarker(sent[0])) throw movedOn("the page has a message that was redacted or erased");
     const unloaded = rewind && sent.length <= LOOKUPS_MAX ? await this.newestUnseen() : undefined;
     if (unloaded) return this.sync([unloaded.message, ...(await this.unshown(unloaded)), ...rest], { rewind });
@@ -219,7 +242,9 @@ export class Store {
     );
   }
 
-  /** A page that has dropped all its messages may have loaded only the end of the chat. What precedes that stays. */
+  /**
+   * Finds the newest message that the page never loaded. A page that deletes all its messages rewinds only to there.
+   */
   private async newestUnseen(): Promise<Event | undefined> {
     if (this.body.seen === undefined || this.conversation === undefined) return undefined;
     const seen = new Set(this.body.seen);
@@ -231,8 +256,8 @@ export class Store {
   }
 
   /**
-   * The page has returned to an earlier branch. Unlike a new append, a switch keeps its messages' dates and patched
-   * metadata. The turn then starts again.
+   * Switches to the earlier branch that the page shows, and throws `conflict`, so that the turn starts again. Unlike
+   * appending the messages again, a switch keeps their dates and patched metadata.
    */
   private async returnTo({ seq }: Event): Promise<never> {
     const options = { if_version: this.conversation?.version, if_replying: this.options.if_replying };
@@ -242,13 +267,17 @@ export class Store {
     throw changed();
   }
 
-  /** A reply that failed before its first token is on the page, but not in the log. */
+  /**
+   * Handles a list that ends with an unstored assistant message, which a reply leaves if it fails before its first
+   * token.
+   */
   private async retry(sent: UIMessage[], failed: UIMessage, rewound?: Event): Promise<Stored> {
     if (rewound) throw movedOn("the page has a message that was rewound");
     const before = sent.at(-2);
     const query = { order: "desc", limit: 1, include_taken_back: false } as const;
     const preceding = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
-    // The page copies its previous message into the reply to a queued one that its results have let join.
+    // A failed reply to queued messages is not empty on the page, because `useChat` copied the previous message into
+    // it.
     if (preceding?.message.role === "assistant" && !preceding.taken_back && (await this.isFollowedByDue(preceding)))
       return { ...(await this.awaitingReply()), messageId: failed.id };
     if (!isEmptyReply(failed)) throw invalid("a new message must have the role user");
@@ -257,7 +286,9 @@ export class Store {
     return { ...(await this.syncFrom(preceding, [preceding.message])), messageId: failed.id };
   }
 
-  /** A stored message of the assistant, usually with approvals or results. */
+  /**
+   * Handles a stored assistant message: saves the page's approvals and tool results, so that the reply can continue it.
+   */
   private async continue(known: Event, sent: UIMessage): Promise<Stored> {
     const stored = known.message;
     const message = withResponses(stored, sent);
@@ -269,10 +300,11 @@ export class Store {
       throw movedOn("an approved tool was interrupted, and may have run");
     }
     if (message.parts.every((part, at) => part === stored.parts[at])) {
-      // `sendAutomaticallyWhen` posts a message that ends in calls again, also after a stop.
+      // Do not continue a stopped reply. `sendAutomaticallyWhen` reposts a message that ends in tool calls, even after
+      // a stop.
       if (interrupted === "stopped" && !isEmptyReply(stored)) throw movedOn("the reply was stopped");
       if (callsOf(sent.parts).length < callsOf(stored.parts).length) throw movedOn("this message was continued before");
-      // Its results have let queued messages join. To continue it would move it after them.
+      // If queued messages have joined after this message, reply to them. Continuing it would move it behind them.
       if (await this.isFollowedByDue(known)) return this.awaitingReply();
     }
     const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
@@ -288,7 +320,9 @@ export class Store {
     return (await this.queue()).queue === "due" || (await this.lastAttempt()) === "failed";
   }
 
-  /** What has become of the reply to the transcript's end. A failure may be retried, whereas a stop is meant. */
+  /**
+   * Returns the state of the reply to the last message. A stopped reply counts as `begun`, so that it is not retried.
+   */
   private async lastAttempt(): Promise<"none" | "failed" | "begun"> {
     type Replies = { replies: unknown[]; last?: { status: string } };
     const { replies, last } = await this.client.http.json<Replies>("GET", path(this.body.id, "/replies"));
@@ -297,7 +331,7 @@ export class Store {
     return last.status === "failed" || last.status === "abandoned" ? "failed" : "begun";
   }
 
-  /** The messages after an event that even a current page may lack: the application's own, and interrupted replies. */
+  /** Returns the next messages that even a current page may not show: system, interrupted, and those without an ID. */
   private async unshown({ seq }: Event): Promise<UIMessage[]> {
     if (seq >= this.lastSeq) return [];
     const later = (await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false }))
@@ -307,13 +341,19 @@ export class Store {
     return shown < 0 ? later : later.slice(0, shown);
   }
 
-  /** Syncs a list that begins with an event. With `rewind`, the messages that the page has deleted before that go too. */
+  /**
+   * Syncs a list that begins at a stored event. With `rewind`, also rewinds earlier messages that the page has deleted.
+   */
   private async syncFrom({ seq }: Event, list: UIMessage[], options: SyncOptions = {}): Promise<Newest> {
     const kept = this.options.rewind && this.sent.length > 1 ? await this.keptBefore(seq) : [];
     return this.sync([...kept, ...list], kept.length > 0 ? { ...options, rewind: true } : options);
   }
 
-  /** What stays around the page's deletions, if it has any. A page may begin later than the log, so its start is none. */
+  /**
+   * Returns the stored messages to keep, from just before the page's first deletion up to the seq `end`. The list is
+   * empty if nothing was deleted. Messages before the page's first one do not count as deleted, since they may not be
+   * loaded.
+   */
   private async keptBefore(end: number): Promise<UIMessage[]> {
     const { id } = this.body;
     const ids = new Set(this.sent.filter(isMessage).map((message) => message.id));
@@ -336,21 +376,24 @@ export class Store {
     let isGone = false;
     for await (const event of this.client.events<Event>(id, from, end - 1, query)) {
       const { message } = event;
-      // An interrupted reply goes with its user message.
+      // An interrupted reply is deleted together with its user message.
       isGone = isDeleted(message) || (isGone && message.metadata?.interrupted && !ids.has(message.id));
       if (fitsList(event) && !isGone) kept.push(message);
     }
     return kept;
   }
 
-  /** The newest event with a message's ID, which may be rewound. */
+  /** Finds the newest event with a message's ID, including rewound events. */
   private async find({ id, role }: UIMessage): Promise<Event | undefined> {
     const [event] = await this.read({ id });
     if (event && event.message.role !== role) throw invalid("the message's id belongs to another role");
     return event;
   }
 
-  /** The newest event of the transcript that fits. Most transcripts end with it. */
+  /**
+   * Finds the transcript's newest event that satisfies `fits`. That is usually the last event, so it is read alone
+   * first.
+   */
   private async newest(fits: (event: Event) => boolean): Promise<Event | undefined> {
     const query = { order: "desc", include_taken_back: false, media: "link" } as const;
     const [last] = await this.read({ ...query, limit: 1 });
@@ -389,7 +432,7 @@ export class Store {
     if (rewound && this.options.rewind && this.body.seen === undefined) {
       this.client.http.warnOnce("with `rewind`, a stale tab can rewind newer messages. Let the page send `seen`.");
     }
-    // The server checks `if_version` only if there is something to write, but the checks here relied on it.
+    // Compare the version here too, because the server ignores `if_version` when a sync writes nothing.
     if (appended.length === 0 && !rewound && version !== if_version) throw changed();
     return { version, seq, message: list[list.length - 1], appended };
   }
@@ -399,19 +442,21 @@ export function messagesOf({ message, messages }: TurnBody): UIMessage[] {
   return (message ? [message] : Array.isArray(messages) ? messages : []) as UIMessage[];
 }
 
-/** The token to store with the reply. A continued message must not keep that of an earlier request. */
+/** Returns the requester token to store with the reply, or `null` to clear an earlier one from a continued message. */
 export function requesterOf(body: TurnBody, continued?: UIMessage): string | null | undefined {
   const requester = body.fastpaca_requester;
   if (typeof requester === "string" && REQUESTER.test(requester)) return requester;
   return continued?.metadata?.window?.requester ? null : undefined;
 }
 
-/** With `post: "new"`, the hook's list begins with a message that only stands for its stored copy. */
+/** Whether a message is the placeholder for a stored message, with which the list begins under `post: "new"`. */
 function isMarker(message?: UIMessage): boolean {
   return message?.parts?.[0]?.type === STORED_PART;
 }
 
-/** The route has checked only who owns this chat, while its key may read all of them. */
+/**
+ * Rejects links to another chat's files. The route's API key can read every chat, but the user may own only this one.
+ */
 export function checkLinks(messages: UIMessage[], id: string): void {
   if (hasForeignLink(messages, id)) throw invalid("a link names a file of another chat");
 }
@@ -420,7 +465,7 @@ export function isMessage(message: UIMessage | undefined): message is UIMessage 
   return typeof message?.id === "string" && message.id !== "" && Array.isArray(message.parts);
 }
 
-/** A list may lack redacted events and those of another format, and cannot hold them. */
+/** Whether an event can be part of a synced list. Redacted events and events of another format cannot. */
 function fitsList({ erased, format }: Event): boolean {
   return !erased && format !== null;
 }

@@ -1,21 +1,21 @@
-// The UI message stream on its ways: from the model to the reply, and from the reply to a page.
+// Transforms the UI message stream: from the model to the stored reply, and from the stored reply to a page.
 
 import { serverSentEvents } from "../http/sse.js";
 import { Http, isFinal, path, randomId, segment, sleep } from "../http/transport.js";
 import type { Reply } from "../reply.js";
 import { Chunk, isAccepted } from "./sdk.js";
 
-/** How often in a row a page's stream is opened again. The reply's writer waits about as long. */
+/** The most consecutive attempts to reconnect to a reply's stream. The reply's writer retries for about as long. */
 const RECONNECTS_MAX = 20;
 const DRAIN_MAX_MS = 1_000;
-/** The types and fields of the server's chunks that an older page can do without. */
+/** The chunk types and fields that may be dropped if an older SDK rejects them. */
 const NEWER_TYPES = ["tool-approval-response", "reset-step"];
 const OPTIONAL_FIELDS = ["providerMetadata", "toolMetadata", "citations", "reason"];
 
 /**
- * The model's chunks with one ID, on which the page and the log must agree, and with the `start` and `finish` that a
- * hand-written stream may lack. Unless it is given, the ID is that of the first chunk. `onRead` is called once the reply
- * has taken a chunk.
+ * Yields the model's chunks under one message ID, and adds the `start` and `finish` that a hand-written stream may
+ * omit. The ID is `messageId`, or else the first chunk's, or else random. `onRead` is called after each chunk is
+ * consumed.
  */
 export async function* framed(
   reader: ReadableStreamDefaultReader<Chunk>,
@@ -38,7 +38,7 @@ export async function* framed(
   if (!hasEnded && !hasFailed) yield { type: "finish" };
 }
 
-/** After a stop, the SDK calls its callbacks only if its stream is read to the end. One that goes on is cancelled. */
+/** Reads a stopped stream to its end, because only then does the SDK run its callbacks. Cancels it after a second. */
 export async function drain(reader: ReadableStreamDefaultReader<Chunk>): Promise<void> {
   const deadline = Date.now() + DRAIN_MAX_MS;
   const cancel = () => void reader.cancel().catch(() => {});
@@ -48,13 +48,13 @@ export async function drain(reader: ReadableStreamDefaultReader<Chunk>): Promise
   cancel();
 }
 
-/** The stored chunks of a reply that this process writes. Ends only when the message is in the log. */
+/** Yields the chunks of this process's reply once they are stored. Ends only when the message is in the log. */
 export async function* written(reply: Reply<Chunk>): AsyncGenerator<Chunk> {
   yield* reply;
   if (!["completed", "failed"].includes((await reply.wait()).status)) yield { type: "abort" };
 }
 
-/** The chunks of the current reply, across lost connections. */
+/** Yields the chunks of a chat's current reply from the server, and reconnects if the connection is lost. */
 export async function* followed(
   http: Http,
   id: string,
@@ -84,8 +84,8 @@ export async function* followed(
 }
 
 /**
- * After a stop, `sendAutomaticallyWhen` would post a message that ends in calls again. An empty step prevents that,
- * and the `start` makes the page take note of it.
+ * Adds an empty step to a stopped reply with tool calls, so that `sendAutomaticallyWhen` does not post it again. The
+ * extra `start` chunk makes the SDK apply that step to the page's message.
  */
 export async function* withoutAutoSend(chunks: AsyncIterable<Chunk>, continuedId?: string): AsyncGenerator<Chunk> {
   let messageId = continuedId;
@@ -102,12 +102,12 @@ export async function* withoutAutoSend(chunks: AsyncIterable<Chunk>, continuedId
 }
 
 /**
- * The server writes some chunks itself, as version 7 has them: those that rebuild a continued message, `reset-step` and
- * `abort`. An older page gets as much of them as it accepts.
+ * Drops the chunks and fields that the installed SDK would reject. The server generates some chunks in the format of AI
+ * SDK 7: `reset-step`, `abort`, and those that replay a continued message.
  */
 export async function* forInstalledVersion(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
   const knowsResponses = await isAccepted({ type: "tool-approval-response", approvalId: "", approved: true });
-  // Without its response, a request for approval would ask the user again.
+  // If an approval's response must be dropped, drop its request too. Otherwise the page would ask the user again.
   let request: Chunk | undefined;
   for await (const chunk of chunks) {
     if (request && chunk.type !== "tool-approval-response") yield request;

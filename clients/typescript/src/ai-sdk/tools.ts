@@ -1,4 +1,4 @@
-// The tools of a turn.
+// Provides the recall tools, and wraps the application's tools so that they run only once their call is stored.
 
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
@@ -8,10 +8,13 @@ import type { Metadata } from "../types.js";
 import { converting } from "./outputs.js";
 import { Tools, unsupported } from "./sdk.js";
 
-/** Under this key, a tool's call learns of the other tools of its turn. */
+/** The key under which `execute` finds all tools of its turn in its options. */
 const TOOLS = Symbol.for("fastpaca.tools");
 
-/** Lets the model find what has left its window. Name it `recall_conversation`, so that placeholders point to it. */
+/**
+ * Returns a tool with which the model searches this chat for messages that no longer fit its context. Register it as
+ * `recall_conversation`, because the placeholders for omitted messages use that name.
+ */
 export function recallTool(client: Fastpaca, id: string, options: RecallOptions & OwnerOptions = {}): any {
   const chat = owned(client, id, options).conversation(id, { format: "ai-sdk" });
   const execute = (input: unknown, call?: { [TOOLS]?: Tools }) =>
@@ -19,7 +22,10 @@ export function recallTool(client: Fastpaca, id: string, options: RecallOptions 
   return { ...chat.recallTool(), execute };
 }
 
-/** Lets the model search the user's other chats. Name it `recall_other_chats`, and give `turn` the same `others`. */
+/**
+ * Returns a tool with which the model searches the user's other chats. Register it as `recall_other_chats`, and pass
+ * the same `others` to `turn`.
+ */
 export function recallOthersTool(
   client: Fastpaca,
   id: string,
@@ -28,7 +34,7 @@ export function recallOthersTool(
   return client.conversation(id, { ...scope, format: "ai-sdk" }).recallOthersTool({ max_tokens });
 }
 
-/** A reference to other chats is expanded only in a result that has the tool's own name. */
+/** Throws if `recallOthersTool` is registered under another name, because its results would then not be expanded. */
 export function checkNames(tools?: Tools): void {
   const { name, description } = OTHERS_DEFINITION;
   for (const [given, tool] of Object.entries(tools ?? {}))
@@ -52,7 +58,7 @@ export function waitingUntilStored<T extends Tools>(
       await isStored(options.toolCallId);
       return tool.execute(input, { ...options, [TOOLS]: tools });
     };
-    // The SDK decides by the returned value whether a tool reports progress, so that must be known before it runs.
+    // The wrapper must be a generator if the tool is one, because the SDK detects progress reports by the return value.
     const reportsProgress = tool.execute[Symbol.toStringTag] === "AsyncGeneratorFunction";
     const execute = reportsProgress
       ? async function* (...call: Parameters<typeof start>) {

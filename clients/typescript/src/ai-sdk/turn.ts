@@ -1,4 +1,4 @@
-// One request of `useChat`: stores the browser's message, reads the model's request, and begins the reply.
+// Handles one request of `useChat`: stores the browser's message, builds the model's request, and begins the reply.
 
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
@@ -22,72 +22,137 @@ import { requesterOf, Store, Stored, TurnBody } from "./store.js";
 import { checkNames, waitingUntilStored } from "./tools.js";
 import { Streamed, Writer } from "./writer.js";
 
-/** How often a turn starts again because another write came first. */
+/** The most attempts at a turn that conflicts with concurrent writes. */
 const ATTEMPTS_MAX = 8;
 
-/** The settings also apply to a conversation that exists. Of `metadata`, that gets the keys that it lacks. */
+/** The options of `turn`. Settings also update an existing chat, but `metadata` only adds keys that the chat lacks. */
 export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format" | keyof Room> {
-  /** The model's context size. Each step is fitted to it, and a new conversation gets it as its budget, with the policy `auto`. */
+  /**
+   * The model's context size in tokens. Every model call is fitted to it, and a new chat gets it as its token budget,
+   * with the policy `auto`. By default, only the chat's own budget applies, and only to the stored messages.
+   */
   context_tokens?: number | undefined;
-  /** What to leave of the context for the output. By default, the call's `maxOutputTokens`. */
+  /**
+   * How many of `context_tokens` to reserve for the model's output. The default is the call's `maxOutputTokens`, or
+   * else 4,096, but at most a quarter of the context.
+   */
   output_tokens?: number | undefined;
-  /** The call's model. If `turn` knows all of the call, the window is not read again when that begins. */
+  /**
+   * The model that you pass to `streamText`, or its name. It selects the tokenizer and the provider's rules, and saves
+   * a second read of the window when the call begins. The default is the model of `agent`.
+   */
   model?: string | { modelId: string } | undefined;
-  /** The model's family, if its name does not tell. */
+  /**
+   * The model's family, for a name that does not reveal it, such as an alias. By default, it is inferred from the name.
+   */
   family?: Room["family"] | undefined;
+  /**
+   * Whether the model reads the unsigned reasoning of earlier turns (`read`) or ignores it (`dropped`). Dropped
+   * reasoning takes no context. By default, this is inferred from the model's name.
+   */
   old_reasoning?: Room["old_reasoning"] | undefined;
-  /** The `ToolLoopAgent` that gets the request. It supplies the defaults of `model`, `tools`, `activeTools` and `prepareStep`. */
+  /**
+   * The `ToolLoopAgent` to which you pass `request`, if you use one. It supplies the defaults of `model`, `tools`,
+   * `activeTools` and `prepareStep`.
+   */
   agent?: {
+    /** The settings with which the agent was created. */
     settings: {
+      /** The agent's system prompt. If it has none, the agent receives the `instructions` of `turn`. */
       instructions?: unknown;
+      /** The agent's model. */
       model?: string | { modelId: string };
+      /** The agent's tools. */
       tools?: Tools | undefined;
+      /** The names of the tools that the agent offers to the model. */
       activeTools?: readonly string[] | undefined;
+      /** The agent's callback before each model call. */
       prepareStep?: Callbacks["prepareStep"];
     };
   };
-  /** Your own `prepareStep`. Give it here, because with `context_tokens` or `others` the request has one too. */
+  /**
+   * Your own `prepareStep` callback, if any. Pass it here instead of to `streamText`: with `context_tokens` or
+   * `others`, `request` contains a `prepareStep`, which calls yours.
+   */
   prepareStep?: Callbacks["prepareStep"] | undefined;
-  /** Your own `onStart`. Give it here, because with `context_tokens` the request has one too. */
+  /**
+   * Your own `onStart` callback, if any. Pass it here instead of to `streamText`: with `context_tokens`, `request`
+   * contains an `onStart`, which calls yours.
+   */
   onStart?: Callbacks["onStart"] | undefined;
-  /** The system prompt. Give it either here, or to `streamText` or the agent. */
+  /** The system prompt, which is not stored. Pass it either here or to `streamText` or the agent, but not to both. */
   instructions?: Instructions | undefined;
-  /** All tools of the call. Their `toModelOutput` is applied, and they wait until their call is stored. */
+  /**
+   * All tools of the call. `request` contains wrapped copies, which run only once their call is stored. Each tool's
+   * `toModelOutput` is also applied to its results from earlier turns. The default is the tools of `agent`.
+   */
   tools?: T | undefined;
-  /** Passed on in `request`. Early releases of AI SDK 6 do not report the call's own. */
+  /**
+   * The names of the tools that the model may use. By default, all. Only these count against the context. With early
+   * releases of AI SDK 6, pass the option here, because the adapter cannot see what you pass to `streamText`.
+   */
   activeTools?: readonly string[] | undefined;
-  /** What a new turn does to a reply that is still being written. The default is `stop`. */
+  /**
+   * What to do if the chat's previous reply is still running: `stop` it (the default), or `reject` this turn with 409.
+   */
   if_replying?: "reject" | "stop" | undefined;
-  /** Rewinds the stored messages that a page with a new user message lacks. Let the page send `seen` too. */
+  /**
+   * Lets a page remove messages from the transcript by leaving them out of its list, as assistant-ui does for edits.
+   * They remain stored as another branch. A page without the hook should send `seen` too. The default is `false`.
+   */
   rewind?: boolean | undefined;
-  /** What the model gets for a data part of a user message. It is applied once, when the message is stored. */
+  /**
+   * Converts a `data-*` part of a user message to text or a file for the model. It runs once, when the message is
+   * stored. By default, the model does not receive data parts.
+   */
   convertDataPart?: ConvertDataPart | undefined;
-  /** Names the reply. By default, the `start` chunk does if the stream begins with one that has an ID. */
+  /** Generates the reply's message ID. The default is the ID in the stream's `start` chunk, or else a random ID. */
   generateMessageId?: (() => string) | undefined;
-  /** How long the reply waits for this process, if it goes silent. */
+  /**
+   * After how many seconds without a heartbeat from this process the server ends the reply, as after a crash. A slow
+   * model does not trigger it. The default is 30.
+   */
   idle_seconds?: number | undefined;
-  /** Writes text at most this often: every 200 ms by default. Raise it for a host that limits outgoing requests. */
+  /**
+   * How often streamed text is stored, in milliseconds. The default is 200. Raise it if your host limits outgoing
+   * requests.
+   */
   batch_ms?: number | undefined;
 }
 
+/** The result of `turn`: the model's request, and the function that stores its reply. */
 export interface Turn<T extends Tools | undefined = undefined> {
-  /** Spread this into `streamText`, or pass it to an agent. Its signal is aborted when the reply is stopped. */
+  /**
+   * The messages, instructions and tools to spread into `streamText`, or to pass to an agent. A stop aborts its signal.
+   */
   request: Prompt & Callbacks & { abortSignal: AbortSignal } & (T extends Tools ? { tools: T } : unknown);
   /**
-   * Writes the UI message stream to the reply, even if the browser leaves, and returns the stream for it. If you pass
-   * a function, whatever it throws ends the reply.
+   * Stores a UI message stream as the reply, even if the browser disconnects, and returns the stream to send to the
+   * browser. Prefer to pass a function that creates the stream: if that function throws, the reply ends as failed.
    */
   save<C extends { type: string }>(stream: Streamed<C>): ReadableStream<C>;
-  /** Resolves when the reply and any summary are stored, and never rejects. For `after` or `waitUntil`. */
+  /**
+   * Resolves once the reply and any summary are stored, and never rejects. Pass it to your host's `after` or
+   * `waitUntil`.
+   */
   done: Promise<void>;
 }
 
-/** Its request always has the callbacks, so TypeScript rejects a call in which they would replace the application's own. */
+/**
+ * A `Turn` whose `request` always contains `onStart` and `prepareStep`. TypeScript therefore reports a call in which
+ * spreading `request` would overwrite your own callbacks.
+ */
 export type FittedTurn<T extends Tools | undefined = undefined> = Turn<T> & { request: Required<Callbacks> };
 
 /**
- * Stores the browser's message, reads the model's request, and begins the reply. Pass `owned_by`, or check first
- * that the user owns `body.id`. A body that the browser may not send throws `Refused` with a status of 400, 403 or 409.
+ * Stores the browser's message, builds the model's request, and begins the reply. Pass `owned_by`, or check first that
+ * the user owns `body.id`.
+ *
+ * @throws `Refused` with status 400 for an invalid body, 403 for another user's chat, 409 for a stale page or a
+ * repeated request, or 413 for a message that is too large.
+ * @example
+ * const { request, save } = await turn(fp, body, { model, context_tokens: 128_000, owned_by: { user } });
+ * const stream = save(() => toUIMessageStream(streamText({ model, ...request })));
  */
 export function turn<T extends Tools | undefined = undefined>(
   client: Fastpaca,
@@ -166,7 +231,7 @@ export async function turn<T extends Tools | undefined = undefined>(
       const fields = { from_queue: stored.fromQueue, requester: requesterOf(body, continued?.message) };
       const writer = new Writer(messageId, continued?.message, fields, steps, pace, warn);
       const batches = { batch_ms: pace.batchMs, isUrgent: (chunk: Chunk) => pace.isUrgent(chunk) };
-      // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
+      // Beginning the reply acts as a lock: of several identical requests, only one succeeds and calls the model.
       const reply = await chat.reply((signal) => writer.chunks(signal), {
         if_version,
         continues: continued?.seq,
@@ -183,7 +248,7 @@ export async function turn<T extends Tools | undefined = undefined>(
         .then(() => chat.summariseOrWarn({ ...steps.room, ...converting(steps.tools) }));
       client.track(`turn ${reply.id}`, done);
       const waiting = tools && waitingUntilStored(tools, (id) => writer.isStored(reply, id), warn);
-      // An agent of AI SDK 6 ignores `system`.
+      // Pass the system prompt as `instructions` too, because an agent of AI SDK 6 ignores `system`.
       const forAgent = agent && !agent.settings.instructions && { instructions: prompt.system };
       const request = {
         ...prompt,
@@ -201,7 +266,9 @@ export async function turn<T extends Tools | undefined = undefined>(
   }
 }
 
-/** The conversation, if it exists. Applications often create it before the first turn, to record its owner. */
+/**
+ * Applies the settings to an existing conversation, and returns it. Applications often create it before its first turn.
+ */
 async function withSettings(chat: Chat, settings: Settings): Promise<Conversation | undefined> {
   const conversation = await chat
     .get()

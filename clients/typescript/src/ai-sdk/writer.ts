@@ -1,4 +1,4 @@
-// Connects the reply, which has begun already, with the stream that the route saves later.
+// Connects the reply, which `turn` has already begun, to the stream that the route later passes to `save`.
 
 import { readable } from "../data/streams.js";
 import { sleep } from "../http/transport.js";
@@ -13,9 +13,11 @@ import { Chunk, isKnownChunk } from "./sdk.js";
 import type { Calls } from "./steps.js";
 import { drain, framed, withoutAutoSend, written } from "./stream.js";
 
-/** A route that has not called `save` by then has failed. */
+/** How long the reply waits for the route to call `save`, before it ends as failed. */
 const SAVE_MAX_MS = 120_000;
-/** How long a tool waits for its call to appear in a stream that is silent. That of a sub-agent never does. */
+/**
+ * How long a tool waits for its call to appear in a silent stream. It then runs, as a subagent's calls never appear.
+ */
 const CALL_MAX_MS = 1_000;
 const CALL_POLL_MS = 2;
 
@@ -24,9 +26,9 @@ export type Streamed<C> = ReadableStream<C> | (() => ReadableStream<C> | Promise
 export class Writer {
   private provide!: (stream: Streamed<Chunk>) => void;
   private readonly provided = new Promise<Streamed<Chunk>>((resolve) => (this.provide = resolve));
-  /** The calls that the reply has, and whose tools have not started. */
+  /** The IDs of the tool calls that have been passed to the reply, and whose tools have not started. */
   private readonly calls = new Set<string | undefined>();
-  /** The calls that have no result. */
+  /** The IDs of the tool calls that have no result yet. */
   private readonly open = new Set<string | undefined>();
   private readAt = 0;
   drained?: Promise<void>;
@@ -43,7 +45,7 @@ export class Writer {
       if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
   }
 
-  /** The message's ID, unless it has open calls. */
+  /** The reply's message ID, or `undefined` while any of its tool calls has no result. */
   get closedId(): string | undefined {
     return this.open.size === 0 ? this.messageId : undefined;
   }
@@ -93,7 +95,7 @@ export class Writer {
 
   async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {
     const calledAt = Date.now();
-    // A transform such as `smoothStream` may still be passing on the text before the call.
+    // Keep waiting while chunks flow, because a transform such as `smoothStream` may still be emitting earlier text.
     const mayCome = () => !reply.signal.aborted && Date.now() < Math.max(calledAt, this.readAt) + CALL_MAX_MS;
     while (!this.calls.delete(toolCallId) && mayCome()) await sleep(CALL_POLL_MS);
     await reply.flush();

@@ -1,4 +1,4 @@
-// What the parts of a tab share: what it knows of the log, what it owes the log, and its open lines.
+// The state that all parts of a tab share: its copy of the log, its pending work, and its open requests.
 
 import type { UIMessage } from "ai";
 
@@ -31,7 +31,10 @@ export class Context<Message extends UIMessage> {
   readonly openRequests = new Set<StreamRequest>();
   /** The newest request to `turn`. */
   post?: Post;
-  /** The page may lack a part of the last reply, or has only watched it. It sends no answer until it has seen the log. */
+  /**
+   * Whether the page's copy of the last reply may be incomplete, or came from a resumed stream. While this is set, tool
+   * responses are not sent automatically. They wait until a poll has confirmed the page's state.
+   */
   isBehind = false;
   /** Whether the log shows an open reply that the tab is following. It keeps the page busy between two streams. */
   isReplyRunning = false;
@@ -43,7 +46,10 @@ export class Context<Message extends UIMessage> {
     this.log = new Log<Message>(stored, this.routes, () => ({ messages: tab.chat.messages, sent: this.outbox.ids }));
   }
 
-  /** Taken only in the browser, and only once the previous component for this chat has gone. */
+  /**
+   * The record of pending work. It is acquired on first use, so that a server render never touches it, and so that the
+   * previous component for this chat has released it.
+   */
   get ledger(): Ledger {
     const { id, user } = this.tab.options;
     this.takenLedger ??= Ledger.of(this.routes.api, id, user);
@@ -54,10 +60,10 @@ export class Context<Message extends UIMessage> {
     return [...this.openRequests].some((request) => request.isUploading);
   }
 
-  /** The newest request, if it has failed and the page still ends as it did then. */
+  /** The newest request to `turn`, if it failed and its message is still the page's last, so that it can be retried. */
   get failedPost(): Post | undefined {
     const { post } = this;
-    // Usually another tab has got the turn for the queue.
+    // A rejected request for the queue's reply is not a failure: usually another tab requested that reply first.
     const hasFailed = post?.outcome === "lost" || (post?.outcome === "rejected" && post.trigger !== FOR_QUEUE);
     const last = this.unstoredMessage ?? lastOf(this.tab.chat.messages);
     return hasFailed && isSame(post.message, last) ? post : undefined;
@@ -69,7 +75,7 @@ export class Context<Message extends UIMessage> {
     return this.outbox.shown.some(({ id }) => id === message?.id) ? message : undefined;
   }
 
-  /** Moves unstored messages from the page to `unsent`. In place of an edit, the page shows the stored messages again. */
+  /** Moves unstored messages from the page to `unsent`. For an edit, the page shows the stored messages again. */
   moveToUnsent(messages: Message[]): void {
     const { chat } = this.tab;
     for (const message of messages) {
@@ -84,7 +90,7 @@ export class Context<Message extends UIMessage> {
     }
   }
 
-  /** The fields of a request's body that describe a list. */
+  /** Returns the fields `messages` and `seen` of a request's body. With `post: "new"`, stored messages are left out. */
   posted(messages: Message[]): Posted<Message> {
     const whole = { messages, seen: [...this.log.seen] };
     return this.tab.options.post === "new" ? tailOf(whole, this.log.stored) : whole;

@@ -1,8 +1,8 @@
-// Keeps a download from repeating the messages that the page has. The page divides its last load into blocks, and
-// sends a digest of each. The route leaves out every block that it finds in the new load, and the page puts it back.
+// Avoids downloading messages that the page already has. The page divides its last load into blocks, and sends a digest
+// of each. The route omits every block that also occurs in the new load, and the page reinserts its own copy.
 //
-// The route cuts the result of the application's `load`. So this file knows nothing of rewinds, redactions or restores,
-// and the page always ends with exactly what `load` has returned.
+// Only results of the application's `load` are compared. So rewinds, redactions and restores need no special handling,
+// and the page always ends up with exactly what `load` returned.
 
 /** A result of `history` or `branches`. */
 interface Load {
@@ -11,18 +11,20 @@ interface Load {
   cursor?: number;
 }
 
-/** `count` messages of the page's load, from its position `from`, belong at position `at` of the new load. */
+/** An omitted block: `count` messages from position `from` of the old load belong at position `at` of the new one. */
 export type Kept = [at: number, from: number, count: number];
 
-/** Enough of a message's digest to find where a block may begin. */
+/** How many characters of its first message's digest a block carries, so that the route can find its start quickly. */
 const HEAD_LENGTH = 3;
 
-/** A message may have megabytes, and the page keeps the same objects from one load to the next. */
+/** The digests of messages. Hashing a large message is slow, and the page reuses its message objects between loads. */
 const cache = new WeakMap<object, string>();
 
 /**
- * Describes the page's load. Blocks are short where changes are likely, and double in length from there: at the end,
- * and at the start of a load with a `limit`. The page has dropped the messages from position `shown` on.
+ * Encodes the page's load as a list of block digests. Blocks are short where changes are likely, and double in length
+ * from there: at the end, and at the start of a load with a `limit`.
+ *
+ * @param shown How many loaded messages the page still shows. An edit or a regenerate has removed the rest.
  */
 export function offer(load: Load, shown: number): string {
   const digests = digestsOf(load);
@@ -36,7 +38,7 @@ export function offer(load: Load, shown: number): string {
   return blocks.map((block) => [block.length, block[0].slice(-HEAD_LENGTH), digestOf(block)].join("-")).join(".");
 }
 
-/** On the route: the load without the blocks that the page has offered. */
+/** Removes the blocks that the page has offered from a new load. Runs on the route. */
 export function omitOffered<Stored extends Load>(load: Stored, offered: string): { stored: Stored; kept?: Kept[] } {
   if (!offered) return { stored: load };
   const digests = digestsOf(load);
@@ -59,7 +61,7 @@ export function omitOffered<Stored extends Load>(load: Stored, offered: string):
   return { stored: { ...load, messages, ...(load.details && { details }) }, kept };
 }
 
-/** On the page: the whole load, from the rest that `cut` has left and the load that was offered. */
+/** Rebuilds the whole load from the result of `omitOffered` and the page's old load. Runs on the page. */
 export function join<Stored extends Load>(rest: Stored, kept: Kept[], offered: Load): Stored {
   let { messages } = rest;
   const details = { ...rest.details };
@@ -88,7 +90,7 @@ function digestsOf({ messages, details }: Load): string[] {
   });
 }
 
-/** 52 bits, which guard against accidents only. A page without HTTPS has no `crypto.subtle`. */
+/** Returns a 52-bit hash. It is not cryptographic, because `crypto.subtle` is unavailable on pages without HTTPS. */
 function digestOf(value: unknown): string {
   const text = JSON.stringify(value);
   let [high, low] = [0x811c9dc5, 0x9e3779b9];

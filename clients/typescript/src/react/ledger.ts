@@ -1,59 +1,68 @@
-// What a tab owes the log of one chat. Everything is recorded here before it is sent, and stays until a response or
-// the log confirms it. The ledger outlives its component, so that a request or a tool can finish after the user has
-// opened another chat. A copy in the session storage, which belongs to one tab, survives a reload.
+// Records a tab's pending work for one chat: messages, tool responses and a stop. Each is recorded before it is sent,
+// and stays until a response or a poll confirms it. The ledger outlives its component, so that a request or a tool can
+// finish after the user has opened another chat. A copy in the tab's session storage survives a reload.
 //
-// A tab also outlives a login, and its next user may open a chat with the same ID. So each `user` has a ledger of their
-// own. If the page names no user, whatever a person has entered ends with its component. The log cannot stand in for
-// the user: all empty chats look the same, and several users may share a chat.
+// Another person may sign in to the same tab and open a chat with the same ID, so each `user` has a separate ledger.
+// Without the option `user`, messages and approvals are discarded with their component. The chat's content cannot
+// identify the user, because all empty chats look the same, and several users may share a chat.
 
 import type { ChatRequestOptions, UIMessage } from "ai";
 
 import type { Call } from "./messages.js";
 
-/** The session storage is small, and the application needs it too. */
+/** The longest data URL that is saved. The session storage is small, and the application needs it too. */
 const SAVED_URL_MAX = 100_000;
 /** How many ledgers stay in memory. An older one is read from the session storage again. */
 const LEDGERS_MAX = 20;
-/** How many tokens and message IDs of its requests a tab keeps. */
+/** For how many recent requests a tab keeps the requester token and the message ID. */
 const RECENT_MAX = 16;
-/** How many calls a tab remembers. Only those of the last step matter. */
+/** How many tool calls a tab remembers having run. Only the calls of the model's last response matter. */
 const RAN_MAX = 200;
 
 export interface Outgoing {
   message: UIMessage;
-  /** The log has another text under the message's ID. */
+  /** Whether the message replaces a stored message with the same ID. */
   isEdit: boolean;
 }
 
-/** Names a call. Some providers repeat IDs, so `nth` counts the earlier calls with this ID in the message. */
+/** Identifies a tool call. Some providers reuse IDs, so `nth` counts the message's earlier calls with the same ID. */
 export interface CallName {
   messageId: string;
   toolCallId: string;
   nth: number;
 }
 
-/** A decision on a call, or its result. */
+/** The page's response to a tool call: an approval, a denial or a result. */
 export interface ToolResponse extends CallName {
   fields: Partial<Call> & { state: string };
   wasPosted?: boolean;
 }
 
+/** The ledger's content. It is saved in the session storage, so its field names must not change between releases. */
 export interface PendingWork {
   messages: Outgoing[];
   answers: ToolResponse[];
   /** The ID of the user message whose reply the user has stopped. */
   stop?: string;
-  /** The ID of a queued message that may have had nothing to wait for. The log never calls its reply due. */
+  /**
+   * The ID of a message from `queueMessage` that may have skipped the queue, because no reply was running. The server
+   * never reports such a message as `due`, so this tab must request the reply.
+   */
   unanswered?: string;
-  /** The tokens of the tab's newest requests for a reply. */
+  /** The random tokens that identify the tab's recent requests to `turn`. See `ownership.ts`. */
   tokens: string[];
-  /** For each request of a turn that is not over: the ID of its reply, or of its last message until that is known. */
+  /**
+   * One ID for each request in the tab's unfinished turn: first the posted message's, and the reply's once it is known.
+   */
   turn: string[];
-  /** The reply that the tab's last edit or regenerate was to replace. It is still there if that request was lost. */
+  /** The ID of the reply that the last edit or regenerate should replace. That reply remains if the request is lost. */
   replaced?: string;
-  /** How many steps the last message of the tab's newest request had. */
+  /** How many model calls the posted message already contained when the tab made its newest request. */
   postedSteps?: number;
-  /** What only that request can have stored: the ID of its new message, or of the reply that its response has named. */
+  /**
+   * A message ID that only the tab's newest request can have stored: the ID of its new user message, or the reply's ID
+   * from its response. Without a requester token, this ID is the evidence that a reply belongs to this tab.
+   */
   proof?: string;
   /** The calls for which `onToolCall` has run. */
   ran: CallName[];
@@ -64,17 +73,22 @@ const NO_WORK: PendingWork = { messages: [], answers: [], tokens: [], turn: [], 
 const ledgers = new Map<string, Ledger>();
 
 export class Ledger {
-  /** The tab that a component shows. It publishes each change, also one that a tab before it has made. */
+  /** The mounted `Tab` that uses this ledger. It renders every change, including those made by an unmounted `Tab`. */
   holder?: { publish(): void; wake(): void };
-  /** The calls that ran before a reload. One without a result will never get it. */
+  /**
+   * The calls whose tools started before the last reload. If such a call has no result, the reload aborted its tool.
+   */
   ranBeforeReload: CallName[];
-  /** The options of the newest request, for its repetitions. They may have credentials, so they are not saved. */
+  /**
+   * The headers and body fields of the newest request, for retries. They may contain credentials, so they are not
+   * saved.
+   */
   options: ChatRequestOptions = {};
   /** The ledger that took over when the page learned its `user`. Requests and tools that finish later write there. */
   successor?: Ledger;
   private state: PendingWork;
 
-  /** A second component for a chat that is on the page already counts as another tab. */
+  /** Returns the ledger for a chat and a user. If another component is using it, returns a separate, unsaved ledger. */
   static of(api: string, chatId: string, user?: string): Ledger {
     const key = keyOf(api, chatId, user);
     const ledger = ledgers.get(key) ?? new Ledger(key, Boolean(user));
@@ -112,7 +126,7 @@ export class Ledger {
     this.holder?.publish();
   }
 
-  /** The tab awaits the reply to a new request. */
+  /** Records that the tab has requested a reply to this message. */
   addRequest(token: string, messageId: string): void {
     this.record({ tokens: [...this.state.tokens, token].slice(-RECENT_MAX) });
     this.addToTurn(messageId);
@@ -136,7 +150,7 @@ export class Ledger {
     this.record({ messages: this.state.messages.filter((outgoing) => !isRemoved(outgoing)) });
   }
 
-  /** Takes over a turn that the page began before it knew its `user`, so that the turn's tools still run, and only once. */
+  /** Takes over a turn that began before the page knew its `user`, so that its tools still run, and only once. */
   private takeOver(anonymousKey: string): void {
     const anonymous = ledgers.get(anonymousKey);
     if (anonymous === undefined || anonymous.holder || anonymous.state.tokens.length === 0) return;
@@ -176,7 +190,7 @@ function restore(key: string): Partial<PendingWork> | undefined {
 function save(key: string, pending: PendingWork): void {
   const messages = pending.messages.map((outgoing) => ({ ...outgoing, message: withoutLargeFiles(outgoing.message) }));
   try {
-    // If the storage is full, no copy is better than an outdated one.
+    // Remove the old copy first, so that a full storage leaves no outdated copy behind.
     sessionStorage.removeItem(key);
     sessionStorage.setItem(key, JSON.stringify({ ...pending, messages }));
   } catch {
@@ -184,12 +198,15 @@ function save(key: string, pending: PendingWork): void {
   }
 }
 
-/** A tool's result stays, or its turn would hang. It shows only in its own message, to a user who may load that. */
+/**
+ * Removes what a person entered: messages and approvals. Tool results stay, because their turn would otherwise hang.
+ * That is safe, since a result appears only inside its stored message, which the next user must be allowed to load.
+ */
 function withoutUserInput(pending: PendingWork): PendingWork {
   return { ...pending, messages: [], answers: pending.answers.filter(({ fields }) => fields.approval === undefined) };
 }
 
-/** The name of each file takes its place, so that the user sees what to attach again. */
+/** Replaces each large file with its name, so that the user sees what to attach again. */
 function withoutLargeFiles(message: UIMessage): UIMessage {
   const parts = message.parts.map((part) =>
     part.type === "file" && part.url.length > SAVED_URL_MAX

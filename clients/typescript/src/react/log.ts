@@ -1,4 +1,5 @@
-// The tab's copy of the log: its newest load, and the polls that ask the route for a newer one.
+// Holds the tab's copy of the stored chat, and polls the route for changes. A *load* is one result of `history` or
+// `branches`.
 
 import type { UIMessage } from "ai";
 
@@ -8,45 +9,47 @@ import { cursorOf, Loaded, messagesOf, numbersOf, Queued, transcriptOf, Update }
 import { hedged, isRejection, jsonWithin, Query, Routes } from "./routes.js";
 
 const REQUEST_MAX_MS = 60_000;
-/** A poll that has taken longer may hang, so it gives way when something happens. */
+/** After this time, a poll may be hanging. It is then sent again, and `interrupt` may abort it. */
 const SLOW_MS = 4_000;
-/** Their IDs must fit into a URL. */
+/** How many message IDs one poll asks the route to look up. The IDs must fit into a URL. */
 const LOOKUPS_MAX = 50;
 
-/** The log as a poll has found it. `stored` and `queued` are whole, whatever the route has omitted. */
+/**
+ * The result of a successful poll. `stored` and `queued` are complete, even if the response omitted unchanged parts.
+ */
 export interface PollResult<Message> {
   update: Update<Message, unknown>;
   stored: Loaded<Message>;
   queued: Queued<Message>[];
 }
 
-/** A poll has failed. Without a `rejection`, that is an outage, which the next polls wait out. */
+/** The result of a failed poll. `rejection` is set for a lasting error such as a 401, but not for a network outage. */
 export interface Failure {
   rejection?: Error;
-  /** The tab itself has ended the poll, which says nothing about the network. */
+  /** Whether the tab aborted the poll itself, in which case the network may be fine. */
   wasInterrupted?: boolean;
 }
 
 interface Poll {
-  /** Lets the route wait for a change. */
+  /** Makes this a long poll: the route responds only once the chat changes, or its wait ends. */
   waits?: boolean;
-  /** Only the progress of an open reply matters. */
+  /** Lets the route skip loading the chat while a reply is open, and report only the reply's progress. */
   isStreaming?: boolean;
 }
 
 export class Log<Message extends UIMessage> {
   queued: Queued<Message>[];
-  /** The IDs of all messages that the page has shown. `turn` rewinds no others. */
+  /** The IDs of all messages that the page has ever shown. `turn` lets the page rewind only these. */
   readonly seen = new Set<string>();
-  /** The token of the request that has begun the last message, if the route knows it. */
+  /** The token of the request that produced the last message, if the route has reported one. */
   requester?: string;
-  /** Set if the route lets polls wait. */
+  /** How long the route holds a long poll. It is absent if the route does not offer long polls. */
   waitSeconds?: number;
   /** Makes the next poll load the chat, even if its version is the same. */
   needsLoad = false;
-  /** Counts the tab's own changes. A reading that one of them has overtaken is outdated. */
+  /** Counts the tab's own changes to the chat. If it grows during a poll, that poll's result is outdated. */
   changes = 0;
-  /** A restore gives the server a new history, in which the same versions recur. */
+  /** Identifies the server's history. It changes with a restore from backup, after which version numbers are reused. */
   private history?: string;
   private polling?: { connection: AbortController; givesWayAt: number };
 
@@ -65,7 +68,7 @@ export class Log<Message extends UIMessage> {
     return transcriptOf(this.stored);
   }
 
-  /** Those of all branches, and of the queue. */
+  /** The messages of all loaded branches, and the queued messages. */
   get allMessages(): Message[] {
     return [...messagesOf(this.stored), ...this.queued.map(({ message }) => message)];
   }
@@ -86,7 +89,7 @@ export class Log<Message extends UIMessage> {
       const loaded = update.stored && join(update.stored, update.kept ?? [], stored);
       return { update, stored: loaded ?? stored, queued: update.queued ?? queued };
     } catch (error) {
-      // A redirect to a login page ends with a response that is no JSON.
+      // Invalid JSON counts as a rejection, because it usually means that the poll was redirected to a login page.
       const isRejected = isRejection(Object(error).statusCode) || error instanceof SyntaxError;
       return isRejected ? { rejection: error as Error } : { wasInterrupted: Object(error).name === "AbortError" };
     } finally {
@@ -94,12 +97,12 @@ export class Log<Message extends UIMessage> {
     }
   }
 
-  /** Ends a poll that waits or may hang, so that a new one can begin. */
+  /** Aborts the current poll if it is a long poll or has been slow, so that a new one can begin. */
   interrupt(): void {
     if (this.polling && Date.now() >= this.polling.givesWayAt) this.polling.connection.abort();
   }
 
-  /** The tab is about to change the chat, or has just done so. */
+  /** Discards the current poll, because the tab is changing the chat and the result would be outdated. */
   outdate(): void {
     this.changes++;
     this.polling?.connection.abort();
@@ -116,7 +119,7 @@ export class Log<Message extends UIMessage> {
     this.needsLoad = false;
   }
 
-  /** Extends the load, and returns the messages that it has gained. Later loads then cover them too. */
+  /** Loads the previous page of messages, and returns them. Later polls then watch these messages for changes too. */
   async loadOlder(): Promise<Message[]> {
     const asked = this.stored;
     const before = cursorOf(asked);
@@ -129,7 +132,7 @@ export class Log<Message extends UIMessage> {
 
     const { cursor, ...newer } = this.stored as History<Message>;
     const messages = older.messages.filter(({ id }) => !id || !newer.messages.some((other) => other.id === id));
-    // The newer load may reflect a redaction that the older messages do not.
+    // If a poll replaced the load meanwhile, load everything again: one of the older messages may have been redacted.
     this.needsLoad ||= this.stored !== asked;
     this.stored = {
       ...newer,
@@ -142,7 +145,7 @@ export class Log<Message extends UIMessage> {
     return messages;
   }
 
-  /** What the page has, for the route. */
+  /** Returns the query parameters that tell the route what the page already has. See `protocol.ts`. */
   private position(): Query {
     const { stored } = this;
     const { messages, sent } = this.page();
@@ -159,7 +162,7 @@ export class Log<Message extends UIMessage> {
   }
 }
 
-/** The position in `ids` after the last one that `others` has too. */
+/** Returns the position in `ids` just after the last ID that also occurs in `others`. */
 function commonEnd(ids: string[], others: string[]): number {
   const known = new Set(others);
   return ids.map((id) => known.has(id)).lastIndexOf(true) + 1;

@@ -1,6 +1,6 @@
-// The one loop that polls the log while a component shows the tab. While the tab is `connected`, a poll only finds out
-// whether a line has died. While it is `idle`, the tab shows the log, runs the tools that it has missed, and then takes
-// one step.
+// Polls the log while the hook is mounted. While the tab is `connected`, polls only detect stalled streams. While it is
+// `idle`, each poll updates the page, runs any tools whose calls the tab missed, and takes the step that `plan.ts`
+// chooses.
 
 import type { UIMessage } from "ai";
 
@@ -15,16 +15,18 @@ import { GRACE_MS, StallDetector } from "./stall-detector.js";
 import type { Stop } from "./stop.js";
 import type { Tools } from "./tools.js";
 
-/** A tab is `connected` while a request or the SDK is at work on a reply. */
+/** A tab is `connected` while a stream or a stop request is open, or the SDK is still processing a reply. */
 export type Phase = "connected" | "idle";
 
-/** A browser has six connections for each host. So at most one chat of a window lets its poll wait. */
+/**
+ * Whether any chat in this window has a long poll open. Only one may, since browsers allow six connections per host.
+ */
 let isWaiting = false;
 
 export class Loop<Message extends UIMessage> {
   /** What the tab did after its last poll, or `outage` if that poll has failed. */
   lastStep?: Step | "outage";
-  /** See `Situation`. */
+  /** Whether the last stream ended with an error from the reply itself, rather than from the network. */
   hasReplyFailed = false;
   readonly scheduler = new PollScheduler(() => this.context.log.interrupt());
   private readonly stallDetector: StallDetector<Message>;
@@ -64,7 +66,7 @@ export class Loop<Message extends UIMessage> {
     if (this.phase === "connected") return scheduler.wait(GRACE_MS, true);
     const hasPendingWork = context.isBehind || this.stop.isPending || this.lastStep === "retry-later";
     if (hasPendingWork) return scheduler.wait(Math.min(poll_ms, scheduler.pollMs), true);
-    // A poll that has waited has used up this interval. One that was cut short must not repeat immediately.
+    // The interval counts from the previous poll's start. So a long poll repeats immediately, unless it returned early.
     return scheduler.wait(poll_ms, context.log.queued.length > 0);
   }
 
@@ -83,7 +85,10 @@ export class Loop<Message extends UIMessage> {
     }
   }
 
-  /** A route that looks up the owner itself knows no chat before its first message. */
+  /**
+   * Whether a 403 or 404 may only mean that the chat does not exist yet. Some routes respond so until its first
+   * message.
+   */
   private mayBeNew({ rejection }: Failure): boolean {
     const { log, post } = this.context;
     return (
@@ -142,14 +147,15 @@ export class Loop<Message extends UIMessage> {
     tab.options.onError?.(error);
   }
 
+  /** Removes the ledger's entries that the poll has made obsolete. */
   private forgetWhatIsOver(step: Step, replying: boolean): void {
     const { ledger, log, failedPost } = this.context;
     const { transcript } = log;
     const last = lastOf(transcript);
     const { unanswered } = ledger.pending;
-    // A request that was lost may still arrive.
+    // Keep a stop while a lost request may still arrive and begin the reply that the user wanted to stop.
     if (step !== "stop" && failedPost?.outcome !== "lost") ledger.record({ stop: undefined });
-    // Any later reply to the same message is another tab's.
+    // The reply has ended, so the turn is over unless tool calls are open. Any later reply belongs to another tab.
     if (!replying && !failedPost && last?.role === "assistant")
       ledger.record({ turn: this.tools.openCalls.length > 0 ? [last.id] : [] });
     if (transcript.some(({ id }) => id === unanswered) && (replying || last?.id !== unanswered))

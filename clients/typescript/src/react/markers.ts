@@ -1,7 +1,9 @@
 // The two data parts that only the hook and the routes see. Neither is ever stored or shown.
 
-/** The only part of a posted message that stands for its stored copy. See `tail.ts`. */
+/** The part type that marks a posted message as a placeholder for the stored message with its ID. See `tail.ts`. */
 export const STORED_PART = "data-fastpaca-stored";
 
-/** In a resumed stream, this chunk has the token of the request that has begun the reply. See `tools.ts`. */
+/**
+ * The chunk type with which a resumed stream names the token of the request that began the reply. See `ownership.ts`.
+ */
 export const REQUESTER_CHUNK = "data-fastpaca-requester";

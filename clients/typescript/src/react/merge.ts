@@ -1,6 +1,6 @@
-// Decides what a page shows once it has loaded its chat again. The page may be ahead of the log: it may show another
-// branch, a message whose request has failed, or results that it has not sent yet. So its list is replaced only if
-// somebody else has changed the chat, or if the log has overruled the page.
+// Decides which messages a page shows after a new load. The page may differ from the log on purpose: it may show
+// another branch, a message whose request failed, or tool results that it has not sent yet. So its list is replaced
+// only if somebody else has changed the chat, or if the route has responded with 409 or 413.
 
 import type { UIMessage } from "ai";
 
@@ -10,17 +10,17 @@ import { cursorOf, Loaded, messagesOf, transcriptOf } from "./protocol.js";
 export interface Change<Message> {
   previous: Loaded<Message>;
   stored: Loaded<Message>;
-  /** The IDs of the page's messages that were stored, and have left the transcript before any load had them. */
+  /** The IDs of the page's messages that were stored, but were redacted or rewound before any load contained them. */
   gone: string[];
-  /** What the page has done cannot be stored any more. */
+  /** Whether the page's last change can never be stored, so that the transcript must replace it. */
   isOverruled: boolean;
 }
 
 export interface Merged<Message> {
   messages: Message[];
-  /** `messages` is the transcript, in place of the page's list. */
+  /** Whether the transcript has replaced the page's own list. */
   isChanged: boolean;
-  /** The user messages at the end of the page's list that `messages` lacks, and that were never stored. */
+  /** The page's last user messages that were never stored, and that the replacement has removed from the list. */
   displaced: Message[];
 }
 
@@ -41,11 +41,11 @@ export function merge<Message extends UIMessage>(page: Message[], change: Change
   const isDisordered = inPageOrder.join() !== [...now.keys()].filter((key) => shown.get(key)?.id).join();
 
   const transcript = transcriptOf(stored);
-  // `turn` takes no responses to a message that a user message follows.
+  // Keep the page's tool responses only in the last message, because `turn` accepts none for earlier messages.
   const open = isOverruled ? undefined : lastOf(transcript);
   if (!(isOverruled || hasNew || hasLost || isDisordered)) {
     const closed = new Set(transcript.filter((message) => message !== open));
-    // The stored copy of a stopped reply says so in its metadata.
+    // Prefer the stored copy of an equal message, because only that copy has `metadata.interrupted`.
     const messages = page.map((message) => {
       const copy = now.get(message.id);
       return copy && isSame(closed.has(copy) ? withResponses(copy, message) : copy, message) ? copy : message;
@@ -53,13 +53,13 @@ export function merge<Message extends UIMessage>(page: Message[], change: Change
     return { messages, isChanged: false, displaced: [] };
   }
   const messages = transcript.map((message) => (message === open ? withResponses(open, shown.get(open.id)) : message));
-  // What precedes a stored message was stored too, even if it is beyond the `limit` or was redacted.
+  // Every message before a stored one was stored too, even if it is outside the `limit` or was redacted since.
   const storedCount = page.map(({ id }) => now.has(id) || before.has(id) || gone.includes(id)).lastIndexOf(true) + 1;
   const displaced = page.slice(storedCount).filter(({ id, role }) => role === "user" && id);
   return { messages: [...older, ...messages], isChanged: true, displaced };
 }
 
-/** How many messages of a list are older than the range of the new load. */
+/** Counts the messages at the start of `list` that are older than the range of the new load. */
 function startIn(list: UIMessage[], { previous, stored }: Change<UIMessage>): number {
   const firstOf = (load: Loaded<UIMessage>) => list.findIndex(({ id }) => id === messagesOf(load)[0]?.id);
   if (cursorOf(stored) === undefined || firstOf(stored) < 0) return 0;
@@ -67,7 +67,7 @@ function startIn(list: UIMessage[], { previous, stored }: Change<UIMessage>): nu
   return Math.max(0, firstOf(cursorOf(stored) === cursorOf(previous) ? previous : stored));
 }
 
-/** A message of another writer may have no ID. */
+/** Indexes messages by their ID. A message that another client wrote may have no ID, and is indexed by its content. */
 function byKey<Message extends UIMessage>(messages: Message[]): Map<string, Message> {
   return new Map(messages.map((message) => [message.id ?? contentOf(message), message]));
 }

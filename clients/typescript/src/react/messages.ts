@@ -4,10 +4,10 @@ import type { UIMessage } from "ai";
 
 export type Call = Extract<UIMessage["parts"][number], { toolCallId: string }>;
 
-/** The states of a call that awaits a decision or a result from the page, in the order in which it passes them. */
+/** The states of a tool call that has no result yet, in the order in which a call goes through them. */
 const OPEN = ["input-available", "approval-requested", "approval-responded"];
 
-/** A system message is no part of a turn, so it is skipped. */
+/** Returns the last message that is not a system message. */
 export function lastOf<Message extends UIMessage>(messages: Message[]): Message | undefined {
   return messages.filter(({ role }) => role !== "system").at(-1);
 }
@@ -20,7 +20,7 @@ export function callsOf(message?: UIMessage): Call[] {
   return message?.parts.filter((part): part is Call => "toolCallId" in part && part.state !== "input-streaming") ?? [];
 }
 
-/** If a route's stream marks no steps, each call may have been one. */
+/** Counts the model calls in a message. If the route's stream marks no steps, assumes one for each tool call. */
 export function countSteps(message?: UIMessage): number {
   return message?.parts.filter(({ type }) => type === "step-start").length || callsOf(message).length;
 }
@@ -30,12 +30,14 @@ export function isWholeReply(message?: UIMessage): boolean {
   return message?.role === "assistant" && !Object(message.metadata).interrupted;
 }
 
-/** Whether the call still awaits what a call in this `state` has: a decision or a result. */
+/**
+ * Whether a tool call is still open and has not reached `state`, so that a response with that state would advance it.
+ */
 export function lacks(call: Call, state: string): boolean {
   return OPEN.includes(call.state) && (!OPEN.includes(state) || OPEN.indexOf(state) > OPEN.indexOf(call.state));
 }
 
-/** The stored message with the page's decisions and results for the calls that the log still has open. */
+/** Returns the stored message, with the page's approvals and results applied to its open tool calls. */
 export function withResponses<Message extends UIMessage>(stored: Message, shown?: Message): Message {
   const [calls, responses] = [callsOf(stored), callsOf(shown)];
   const parts = stored.parts.map((part) => {
@@ -52,7 +54,9 @@ export function isSame(one?: UIMessage, other?: UIMessage): boolean {
   return one === other || (one.id === other.id && contentOf(one) === contentOf(other));
 }
 
-/** Omits what differs between a streamed message and its stored copy, and the signed links of files. */
+/**
+ * Serialises a message for comparison. It omits fields that change when a message is stored, and files' signed URLs.
+ */
 export function contentOf({ parts }: UIMessage): string {
   const content = (part: any) => [part.type, part.text, part.data, part.toolCallId && [part.state, part.output]];
   return JSON.stringify(parts.filter(({ type }) => type !== "step-start").map(content));

@@ -1,4 +1,4 @@
-// What an application gives to `useStoredChat`, and the state that it gets in addition to that of `useChat`.
+// The options of `useStoredChat`, and the state that it returns in addition to the state of `useChat`.
 
 import type { ChatInit, FileUIPart, UIMessage } from "ai";
 
@@ -6,44 +6,73 @@ import type { History } from "../ai-sdk/page.js";
 import type { Loaded } from "./protocol.js";
 import type { RouteOptions } from "./routes.js";
 
+/** The options of `useStoredChat`. It also takes the callbacks and schemas of `useChat`. */
 export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored = History<Message>>
   extends Omit<ChatInit<Message>, "id" | "messages" | "transport">, RouteOptions {
+  /** The chat's ID. To start a new chat, pass any unused ID, such as a UUID. */
   id: string;
-  /** The result of `history` or `branches`. The hook reads it once for each `id` and `user`. Without it, the page begins empty. */
+  /**
+   * The messages for the first render: the result of `history` or `branches`. The hook reads it only when it mounts,
+   * and when `id` or `user` changes. By default, the page starts empty and loads the chat with its first poll.
+   */
   stored?: (Stored & Loaded<Message>) | undefined;
-  /** The ID of the signed-in user. With it, the tab keeps unsent messages and approvals when it reloads or leaves the chat. */
+  /**
+   * The ID of the signed-in user. With it, the tab keeps that user's unsent messages and approvals through a reload or
+   * a switch to another chat. By default, they are discarded, so that the tab's next user cannot see them.
+   */
   user?: string | undefined;
   /**
-   * Which messages the page posts. Choose `new` unless your route reads the older ones. Either value adds the field
-   * `fastpaca_requester` to the body. Without the option, the page posts all messages, and no such field.
+   * Which messages each request uploads: `"new"` for only those that are not stored yet, or `"all"` if your route reads
+   * older messages from the body. Either value adds the field `fastpaca_requester` to the body, which ensures that only
+   * the requesting tab runs `onToolCall`. By default, all messages are uploaded without that field, and the hook logs a
+   * warning in development.
    */
   post?: "all" | "new" | undefined;
-  /** How often a visible, idle page polls. By default every 2 s, slowing to 15 s at rest. It also polls on focus. */
+  /**
+   * How often a visible, idle page checks for changes from other tabs, in milliseconds. By default, every 2 seconds,
+   * slowing to every 15 seconds without activity. With `Infinity`, it checks only on focus and after its own requests.
+   */
   poll_ms?: number | undefined;
-  /** Renders a streaming reply at most this often, in milliseconds. */
+  /** The minimum time between two renders of a streaming reply, in milliseconds. By default, there is no limit. */
   throttle?: number | undefined;
   /** The name of `throttle` in AI SDK 6. If both are given, `throttle` applies. */
   experimental_throttle?: number | undefined;
-  /** Called after each later load of the chat. `isChanged` says that the transcript has replaced the page's messages. */
+  /**
+   * Called whenever the hook has loaded the chat from the route, but not for the initial `stored`. `isChanged` is true
+   * if the stored transcript has replaced the page's `messages`, for example because another tab wrote to the chat.
+   */
   onLoad?: ((stored: Stored, load: { isChanged: boolean }) => void) | undefined;
 }
 
+/** A user message for `queueMessage`: either `text` with optional `files`, or a list of `parts`. */
 export type NewMessage<Message extends UIMessage = UIMessage> = { metadata?: Message["metadata"] } & (
   { text: string; files?: FileList | FileUIPart[] } | { parts: Message["parts"] }
 );
 
 export interface TabState<Message> {
-  /** The user messages that wait for the current turn to end. `queued` is their number for `withdraw`. */
+  /**
+   * The user messages that wait on the server for the current turn to end. To cancel one, your backend passes its
+   * `queued` number to `withdraw`.
+   */
   queued: { queued: number; message: Message }[];
-  /** User messages that are neither stored nor in `messages`. The user's next message empties the list. */
+  /**
+   * The user messages that could not be stored, and are no longer in `messages`. Offer `resend(message)` for each. They
+   * are discarded when the user sends a new message.
+   */
   unsent: Message[];
   /**
-   * What the page shows as done, although its request has failed. An `answer` is a decision or a tool's result. A `tool`
-   * has no result, but may have run before a reload or in another tab.
+   * The action that has not reached the server, if any. Call `resend()` to retry it.
+   *
+   * - `"message"`: the request with the last user message failed.
+   * - `"answer"`: the request with an approval or a tool's result failed.
+   * - `"stop"`: the request to stop the reply failed.
+   * - `"tool"`: a tool call has no result, but its tool may already have run, before a reload or in another tab.
    */
   pending: "message" | "answer" | "stop" | "tool" | undefined;
-  /** False until the page has first polled, and has shown any open reply to its end. */
+  /**
+   * Becomes true after the first poll. If that poll finds a reply in progress, becomes true once the reply has ended.
+   */
   hasCaughtUp: boolean;
-  /** Whether the chat has messages before those that the page has loaded. */
+  /** Whether the chat has older messages, which `loadOlder` can fetch. */
   hasOlder: boolean;
 }

@@ -1,6 +1,6 @@
-// The user's messages, from the moment they are sent until the log has them. Meanwhile, each is in one of three places:
-// among the page's messages, on its way to the queue, or in `unsent`. A message is never retried automatically, because
-// the user may no longer mean it.
+// Tracks the user's messages from the moment they are sent until they are stored. Meanwhile, each is in one of three
+// places: among the page's messages, on its way to the queue, or in `unsent`. The hook never retries a message on its
+// own, because the user may no longer want to send it.
 
 import type { UIMessage } from "ai";
 
@@ -8,7 +8,7 @@ import type { Ledger, Outgoing } from "./ledger.js";
 import { isSame } from "./messages.js";
 
 export class Outbox<Message extends UIMessage> {
-  /** By ID. Any other message of the ledger is unsent, such as one from before a reload. */
+  /** The place of each message, by its ID. A message without a place is in `unsent`, as all are after a reload. */
   private readonly places = new Map<string, "page" | "queue">();
   /** The IDs of the messages whose last request the route rejected. */
   private readonly rejectedIds = new Set<string>();
@@ -49,21 +49,22 @@ export class Outbox<Message extends UIMessage> {
     this.ledger().addMessage(message, this.find(message.id)?.isEdit);
   }
 
-  /** The message is stored, or the user has sent it in another form. */
+  /** Stops tracking a message, because it is stored or is being sent again under a new ID. */
   remove(message: UIMessage): void {
     this.ledger().removeMessages((outgoing) => isSame(outgoing.message, message));
   }
 
-  /** A user who goes on has seen the unsent messages, and has given them up. */
+  /** Discards the messages in `unsent`. A user who writes a new message has seen them, and chose not to resend them. */
   clearUnsent(): void {
     this.ledger().removeMessages(({ message }) => !this.places.has(message.id));
   }
 
-  /** Forgets the messages that the log has, and those that the application has taken off the page. */
+  /** Stops tracking the messages that are stored, and those that the application has removed from the page. */
   settle(page: Message[], stored: Message[], arrived: string[] = []): void {
     this.ledger().removeMessages(({ message, isEdit }) => {
       if (this.places.get(message.id) === "page" && !page.some(({ id }) => id === message.id)) return true;
-      // A route may have masked a message, so its ID is enough. But an edit has its ID before it is stored.
+      // Match an edit by its content, since its ID was stored before. Match a new message by its ID alone, since the
+      // route may have masked its text.
       if (isEdit) return stored.some((other) => isSame(other, message));
       return arrived.includes(message.id) || stored.some(({ id }) => id === message.id);
     });

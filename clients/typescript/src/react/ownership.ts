@@ -1,8 +1,8 @@
-// Decides whether this tab has requested a reply, and so may run its tools.
+// Decides whether this tab requested a reply. Only the requesting tab runs the reply's tools.
 //
-// Each request to `turn` has a random token, which the reply stores. So the log tells a tab which replies are its own,
-// even if their responses were lost. If `turn` receives no token, the tab can only infer that from what it has posted.
-// Another tab may have made an equal request, or may have answered a call and so continued the reply.
+// With the option `post`, each request to `turn` carries a random token, which is stored with the reply. So a tab
+// recognises its replies even if their responses were lost. Without a token, the tab must infer ownership from what it
+// posted. That can be in doubt, because another tab may have sent the same request, or may have continued the reply.
 
 import type { UIMessage } from "ai";
 
@@ -11,7 +11,7 @@ import { countSteps, isWholeReply, lastOf } from "./messages.js";
 
 export type Ownership = "own" | "in-doubt" | "other";
 
-/** For the reply with which the log ends. */
+/** Decides whether this tab requested the finished reply at the end of the transcript. */
 export function ownershipOfLastReply<Message extends UIMessage>(context: Context<Message>): Ownership {
   const { transcript, requester, stored } = context.log;
   const { tokens, proof, postedSteps = 0 } = context.ledger.pending;
@@ -21,14 +21,17 @@ export function ownershipOfLastReply<Message extends UIMessage>(context: Context
   if (!followsOwnRequest(context, transcript, reply.id)) return "other";
 
   if (proof === reply.id && countSteps(reply) <= postedSteps + 1) return "own";
-  // A reply that was regenerated or continued has a later seq.
+  // Check that the reply directly follows its message. A gap in the seqs means that it was regenerated or continued.
   const details = "details" in stored ? stored.details : undefined;
   const ids = [idBefore(transcript, reply.id), reply.id];
   const [messageSeq, replySeq] = ids.map((id) => details?.[id]?.seq ?? NaN);
   return ids.some((id) => id === proof) && replySeq === messageSeq + 1 ? "own" : "in-doubt";
 }
 
-/** For a reply that the tab has resumed. It needs no proof, since most resumes follow a lost response. */
+/**
+ * Decides whether this tab requested the open reply that it has resumed. Without a token, a doubtful case counts as the
+ * tab's own, because a tab that resumes during its turn has usually just lost its own response.
+ */
 export function ownsOpenReply<Message extends UIMessage>(
   context: Context<Message>,
   replyId: string,

@@ -1,22 +1,22 @@
-// Says when a tab polls: after its own requests, when the user returns to it, and regularly while it is visible. The
+// Decides when a tab polls: after its own requests, when the user returns to it, and regularly while it is visible. The
 // longer nothing happens, the less often it polls.
 
-/** Keeps a request that fails immediately from being repeated without a pause. */
+/** The shortest time between two polls. It prevents a busy loop when requests fail immediately. */
 const PAUSE_MIN_MS = 250;
-/** A longer timer would fire immediately. */
+/** The longest delay that `setTimeout` supports. A longer timer would fire immediately. */
 const TIMER_MAX_MS = 2 ** 31 - 1;
-/** The interval is an eighth of the time for which the tab has rested, within these bounds. */
+/** The poll interval is an eighth of the time since the last activity, within these bounds. */
 const POLL_MIN_MS = 2_000;
 const POLL_MAX_MS = 15_000;
 const IDLE_TIME_DIVISOR = 8;
 
 export class PollScheduler {
-  /** Whether a ring has ended the last wait. */
+  /** Whether the last wait was ended by `requestPoll`, rather than by its timer. */
   hasWoken = false;
   private isPollRequested = false;
   private wake?: () => void;
   private wokeAt = Date.now();
-  /** When the user or the chat last did something. */
+  /** When the user last interacted with the page, or the chat last changed. */
   private activeAt = Date.now();
 
   constructor(private readonly interruptPoll: () => void) {}
@@ -25,6 +25,7 @@ export class PollScheduler {
     return Math.min(Math.max(POLL_MIN_MS, (Date.now() - this.activeAt) / IDLE_TIME_DIVISOR), POLL_MAX_MS);
   }
 
+  /** Ends the current wait, or the next one, so that the tab polls as soon as possible. */
   readonly requestPoll = (): void => {
     this.isPollRequested = true;
     this.recordActivity();
@@ -42,14 +43,17 @@ export class PollScheduler {
       for (const type of types) globalThis.addEventListener?.(type, listener, { signal });
     };
     on(["visibilitychange", "focus", "online"], this.requestPoll);
-    // Only the focused window lets a poll wait.
+    // End any long poll on blur, because only the focused window may keep one open.
     on(["blur"], this.interruptPoll);
-    // A user who begins to type after a rest must not write to a stale page.
+    // Poll when the user starts typing after a long pause, so that the page is current before the message is sent.
     on(["keydown", "pointerdown"], () => (this.pollMs > POLL_MIN_MS ? this.requestPoll() : this.recordActivity()));
     signal.addEventListener("abort", this.requestPoll);
   }
 
-  /** Waits for a ring, or until `intervalMs` after the last wait. A hidden tab waits on, unless it `isUrgent`. */
+  /**
+   * Waits until `requestPoll` is called, or until `intervalMs` have passed since the previous wait ended. A hidden tab
+   * ignores the interval, unless `isUrgent` is set.
+   */
   async wait(intervalMs: number, isUrgent: boolean): Promise<void> {
     await pause(this.wokeAt + PAUSE_MIN_MS - Date.now());
     if (!this.isPollRequested) await this.sleep(this.wokeAt + intervalMs - Date.now());

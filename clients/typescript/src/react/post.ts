@@ -1,32 +1,32 @@
-// A request to `turn`, and what has become of it.
+// Describes a request to the route of `turn`, and its outcome.
 
 import type { UIMessage } from "ai";
 
 import { isRejection } from "./routes.js";
 
-/** The trigger that requests the reply to the queue. The SDK passes it to the transport as a request's `metadata`. */
+/** The trigger that requests the reply to queued messages. It reaches the transport as the request's `metadata`. */
 export const FOR_QUEUE = "reply-to-queue";
 
 export type Outcome =
   | "sending"
   | "accepted"
-  /** The route may or may not have the request. */
+  /** The failure may be transient, and the request may or may not have been stored. */
   | "lost"
-  /** The route would reject it again, for example until the user signs in. */
+  /** The route rejected the request, and would do so again, for example until the user signs in. */
   | "rejected"
-  /** The chat has moved on, or can never take the request. The page must give way to the log. */
+  /** The page was stale (409), or the request too large (413). The transcript must replace the page's messages. */
   | "overruled"
-  /** It was overruled, and the page has given way. */
+  /** The request was `overruled`, and the transcript has since replaced the page's messages. */
   | "withdrawn";
 
 export interface Post {
   trigger: string;
   messageId?: string;
-  /** The last message of its list. */
+  /** The last message in the request's body. */
   message: UIMessage;
-  /** The version of the tab's load at that time. */
+  /** The chat's version, as the tab knew it when it sent the request. */
   version: number;
-  /** Counts the equal requests in a row, from 1. */
+  /** The number of this attempt to post the same message, starting at 1. */
   attempt: number;
   outcome: Outcome;
   /** The HTTP status of the response, if one has arrived. */

@@ -1,14 +1,14 @@
-// What the hook and the routes exchange. A page and its routes may be of different releases, so each side ignores what
-// it does not know, and works without what the other omits.
+// Defines what the hook and the routes exchange. A page and its routes may run different releases, so each side ignores
+// unknown fields and tolerates missing ones.
 //
-// `serveChat` takes three kinds of `GET` requests:
+// `serveChat` handles three kinds of `GET` requests:
 //
-// - A poll has the `version` and `history` of the page's load, and the seq `from` which that begins. `have` describes
-//   its messages (see `delta.ts`), `queued` its queue, and `unloaded` names messages to look up. With `wait`, the route
-//   may wait for a change. With `streaming`, the progress of an open reply is enough.
-// - A request for older messages has their cursor as `before`.
-// - A request to resume a reply has the `version`, and the ID of the page's `last` message. `requester` asks for the
-//   chunk that names the reply's token.
+// - A poll sends the `version` and `history` of the page's load, and the load's first seq as `from`. `have` describes
+//   the loaded messages (see `delta.ts`), `queued` lists the known queue, and `unloaded` lists message IDs to look up.
+//   `wait` asks for a long poll. `streaming` asks only for the progress of an open reply.
+// - A request for older messages sends their cursor as `before`.
+// - A request to resume a reply sends the `version`, and the ID of the page's `last` message. `requester` asks for a
+//   chunk with the token of the request that began the reply.
 
 import type { UIMessage } from "ai";
 
@@ -27,30 +27,30 @@ export interface Queued<Message> {
 
 /** The response to a poll. */
 export interface Update<Message, Stored> {
-  /** Absent if the page's version is current. */
+  /** The new load. It is absent if the page's version is current. */
   stored?: Stored;
   /** The messages that `stored` omits, because the page has them. */
   kept?: Kept[];
-  /** With `stored`: the token of the request that has begun its last message. */
+  /** The token of the request that produced the last message of `stored`. */
   requester?: string;
-  /** With `stored`: those `unloaded` messages that are in the log, but not in `stored`. */
+  /** The IDs from the poll's `unloaded` that exist in the log, although `stored` does not contain them. */
   arrived?: string[];
-  /** Those of them that have left the transcript. */
+  /** The IDs from `arrived` whose messages have been redacted, removed or rewound. */
   gone?: string[];
   history?: string;
-  /** Absent if the page's queue is current. */
+  /** The queued messages. They are absent if the page's queue is current. */
   queued?: Queued<Message>[];
   due?: boolean;
   replying: boolean;
-  /** Whether the last reply failed before its first token. The cause is omitted, since it may not be meant for users. */
+  /** Whether the last reply failed before its first token. The cause is omitted, since it may be confidential. */
   failed?: boolean;
-  /** Changes with each chunk of an open reply. */
+  /** An opaque value that changes whenever an open reply gains a chunk. */
   progress?: string;
-  /** How long the route lets a poll wait. */
+  /** How long the route holds a long poll, if it offers long polls. */
   wait_seconds?: number;
 }
 
-/** Those of all branches. */
+/** Returns the messages of all loaded branches. */
 export function messagesOf<Message>(stored: Loaded<Message>): Message[] {
   return "headId" in stored ? stored.messages.map(({ message }) => message) : stored.messages;
 }
@@ -67,7 +67,7 @@ export function endOf<Message extends UIMessage>(stored: Loaded<Message>): Messa
   return lastOf(transcriptOf(stored));
 }
 
-/** Present if the load omits older messages. */
+/** Returns the cursor for older messages, or `undefined` if the load reaches back to the chat's start. */
 export function cursorOf(stored: Loaded<unknown>): number | undefined {
   return "cursor" in stored ? stored.cursor : undefined;
 }

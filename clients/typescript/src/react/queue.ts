@@ -17,14 +17,14 @@ export async function partsOf(given: NewMessage): Promise<object[]> {
   return [...(Array.isArray(files) ? files : await convertFileListToFileUIParts(files)), { type: "text", text }];
 }
 
-/** If this rejects, the message is in `unsent`. */
+/** Posts a message to the queue. If that fails, moves the message to `unsent` and throws. */
 export async function enqueue<Message extends UIMessage>(context: Context<Message>, message: Message): Promise<void> {
   const { routes, log, outbox, ledger, tab } = context;
-  // Only `turn` creates a chat.
+  // Send a chat's first message normally, because `enqueue` on the route cannot create a chat.
   if (tab.chat.messages.length === outbox.rejected.length) return void tab.chat.sendMessage(message as never);
   outbox.add(message, "queue");
   try {
-    // The message must not overtake the one before it.
+    // Wait for earlier uploads, so that the messages are stored in order.
     while (context.isUploading) await pause(UPLOAD_POLL_MS);
     context.moveToUnsent(outbox.rejected);
     const { messages } = context.posted([...tab.chat.messages, message]);
@@ -38,7 +38,7 @@ export async function enqueue<Message extends UIMessage>(context: Context<Messag
     }
     outbox.remove(message);
   } catch (error) {
-    // A poll may have found the message already.
+    // If the message has left the outbox, a poll found it stored, and only the response was lost.
     if (outbox.find(message.id)) outbox.displace(message);
     throw error;
   } finally {

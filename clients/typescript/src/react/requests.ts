@@ -1,5 +1,4 @@
-// The requests that the hook makes through the SDK's `Chat`, in place of the application: those that the plan calls for,
-// and those that the user sends again.
+// Starts the requests that the hook itself makes through the SDK's `Chat`: the steps from `plan.ts`, and `resend`.
 
 import type { UIMessage } from "ai";
 
@@ -11,7 +10,10 @@ import { enqueue } from "./queue.js";
 export class Requests<Message extends UIMessage> {
   constructor(private readonly context: Context<Message>) {}
 
-  /** The stream repeats its whole message. Early releases of AI SDK 6 would add it to the parts of the last message. */
+  /**
+   * Resumes the open reply. The stream replays the whole message, and early releases of AI SDK 6 would append it to the
+   * partial message on the page. So that message is hidden from the SDK while the request starts.
+   */
   resume(): void {
     const { chat } = this.context.tab;
     const { messages } = chat;
@@ -37,10 +39,12 @@ export class Requests<Message extends UIMessage> {
     return trigger === "submit-message" ? this.postList(messageId) : tab.chat.regenerate(ledger.options);
   }
 
-  /** Sends a message of `unsent` under its own ID, so that it is stored once even if its first request has arrived. */
+  /**
+   * Sends a message from `unsent` under its original ID, so that it is stored once even if its first request arrived.
+   */
   async resend(unsent: Message, mustWait: boolean): Promise<void> {
     const { outbox, ledger, tab } = this.context;
-    // A second click finds the message on its way.
+    // Ignore a second click, for which the message has already left `unsent`.
     if (!outbox.unsent.some(({ id }) => id === unsent.id)) return;
     const { message: original, isEdit } = outbox.find(unsent.id)!;
     // An edit would now rewind what others have written since, so it becomes a new message.

@@ -2,14 +2,22 @@
 
 type Resolvable<T> = T | (() => T | PromiseLike<T>);
 
-/** As for `DefaultChatTransport`. They apply to every request of the hook. */
+/** How the hook reaches your routes. These options work as in `DefaultChatTransport`. */
 export interface RouteOptions {
-  /** The route of `turn`, which is `/api/chat` by default. That of `serveChat` is this, followed by `/ID`. */
+  /**
+   * The URL of the route that calls `turn`. The default is `/api/chat`. The route that calls `serveChat` must be at
+   * this URL followed by the chat's ID, such as `/api/chat/42`.
+   */
   api?: string | undefined;
+  /** Extra headers for every request, or a function that returns them. By default, none. */
   headers?: Resolvable<Record<string, string> | Headers> | undefined;
+  /** The `credentials` mode of every request, such as `"include"`. The default is the browser's, `"same-origin"`. */
   credentials?: Resolvable<RequestCredentials> | undefined;
-  /** More fields for each body that the route of `turn` receives. */
+  /** Extra JSON fields for every `POST` body, or a function that returns them. By default, none. */
   body?: Resolvable<object> | undefined;
+  /**
+   * Replaces the global `fetch`. It must return error responses rather than throw, because the hook needs the status.
+   */
   fetch?: typeof fetch | undefined;
 }
 
@@ -31,15 +39,15 @@ export class Routes {
     return { ...(await resolved(this.options().body)), ...fields, id: this.id };
   }
 
-  /** To the route of `turn`. */
+  /** Sends a request to the route of `turn`. */
   post(init: RequestInit): Promise<Response> {
     return this.send("", { method: "POST", headers: { "content-type": "application/json" }, ...init });
   }
 
-  /** To the route of `serveChat`. */
+  /** Sends a request to the route of `serveChat`. */
   request(query: Query, init: RequestInit): Promise<Response> {
     const pairs = Object.entries(query).flatMap(([name, values = []]) => [values].flat().map((it) => [name, `${it}`]));
-    // With its cache, Chromium holds back a request while another tab waits at the same URL.
+    // Bypass the cache. Otherwise Chromium delays a request while another tab has a long poll open at the same URL.
     return this.send(`/${encodeURIComponent(this.id)}?${new URLSearchParams(pairs)}`, { cache: "no-store", ...init });
   }
 
@@ -53,8 +61,9 @@ export class Routes {
 }
 
 /**
- * The JSON of a response that is complete in time. As in `useChat`, the message of an error is the body of the response.
- * The wait ends when `connection` is aborted, even if the application's `fetch` ignores that.
+ * Sends a request and parses its JSON. Rejects after `limitMs`, or when `connection` is aborted, even if the
+ * application's `fetch` ignores the signal. An error response throws an error whose message is the body, as in
+ * `useChat`.
  */
 export async function jsonWithin<T>(limitMs: number, send: Send, connection = new AbortController()): Promise<T> {
   const read = async (): Promise<T> => {
@@ -100,12 +109,12 @@ export function whenAborted(signal: AbortSignal): Promise<never> {
   return new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason ?? lostConnection())));
 }
 
-/** Whether the same request would get this status again. Any other failure is an outage. */
+/** Whether a status is a lasting rejection, which a retry would get too. Other failures count as transient. */
 export function isRejection(status: number): boolean {
   return status >= 400 && status < 500 && status !== 408 && status !== 429;
 }
 
-/** `fetch` reports a lost connection as a `TypeError`, and the SDK looks for the word "network". */
+/** Returns an error that the SDK recognises as a disconnect: a `TypeError` with the word "network". */
 export function lostConnection(): Error {
   return new TypeError("the network connection has fallen silent");
 }

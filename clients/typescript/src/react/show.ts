@@ -1,5 +1,5 @@
-// Brings the page and the ledger in line with what a poll has found. Nothing that the user did is dropped here: it is
-// either stored, still on the page, or moved to `unsent`.
+// Applies a poll's result to the page and the ledger. No user message is lost here: each is either stored, still on the
+// page, or moved to `unsent`.
 
 import type { UIMessage } from "ai";
 
@@ -43,7 +43,7 @@ export function show<Message extends UIMessage>(context: Context<Message>, resul
   options.onLoad?.(stored, { isChanged: merged.isChanged });
 }
 
-/** Shows what an earlier component, or the page before a reload, still owes. */
+/** Shows the pending work that was left by a previous component for this chat, or from before a reload. */
 export function showPendingWork<Message extends UIMessage>({
   log,
   outbox,
@@ -54,7 +54,8 @@ export function showPendingWork<Message extends UIMessage>({
   const { chat } = tab;
   outbox.settle(chat.messages, log.allMessages);
   if (toolResponses.all.length > 0) chat.messages = toolResponses.shownIn(chat.messages);
-  // Only a load says who has requested the last reply, and whether a message is stored beyond the `limit`.
+  // Force a load if the tab needs what the route sends only with one: who requested the last reply, or whether an
+  // unsent message is stored outside the loaded range.
   const mayOwnCalls = ledger.pending.tokens.length > 0 && callsOf(lastOf(log.transcript)).length > 0;
   log.needsLoad = mayOwnCalls || outbox.unsent.length > 0;
 }

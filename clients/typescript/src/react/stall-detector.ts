@@ -1,5 +1,6 @@
-// Ends the lines that have died without an error, as they do when a phone sleeps. Silence alone proves nothing: a model
-// may think for minutes, and an upload may be slow. So a silent line is compared with the log.
+// Ends requests whose connections have died without an error, as they do when a phone sleeps. Silence alone proves
+// nothing: a model may think for minutes, and an upload may be slow. So the tab polls, and compares the request with
+// the log.
 
 import type { UIMessage } from "ai";
 
@@ -10,12 +11,12 @@ import { pause } from "./poll-scheduler.js";
 import { endOf, transcriptOf } from "./protocol.js";
 import type { StreamRequest } from "./stream-request.js";
 
-/** After this silence, the tab polls. It waits as long between polls, and longer as the silence goes on. */
+/** How long a request may be silent before the tab polls. It is also the shortest interval between those polls. */
 const SILENCE_MS = 4_000;
 const POLL_MAX_MS = 15_000;
-/** How long a chunk that the log has may take to arrive. */
+/** How long a stored chunk may take to arrive on a healthy stream. */
 export const GRACE_MS = 1_000;
-/** How long a line may be silent without an open reply. A route may prepare a turn, or write a title after it. */
+/** How long a request may be silent while no reply is open. A route may be preparing the turn, or writing a title. */
 export const SILENCE_MAX_MS = 55_000;
 
 export class StallDetector<Message extends UIMessage> {
@@ -69,7 +70,7 @@ export class StallDetector<Message extends UIMessage> {
     request.close();
   }
 
-  /** Whether the transcript shows what the request has asked for. Until then, its upload must go on. */
+  /** Whether the transcript reflects the request's message, edit or tool responses, which proves that it arrived. */
   private hasStored({ posted }: StreamRequest, transcript: Message[]): boolean {
     const at = transcript.findIndex(({ id }) => id === posted?.message.id);
     if (posted === undefined || at < 0) return false;
@@ -79,7 +80,7 @@ export class StallDetector<Message extends UIMessage> {
     return !hasOldReply && (!posted.isEdit || isSame(stored, posted.message));
   }
 
-  /** Whether a reply has ended, of which the page lacks a part. */
+  /** Whether the log ends with a new message, `last`, that the stream has not fully delivered. */
   private hasMissed(request: StreamRequest, last?: Message): boolean {
     if (request.hasFinished || last === undefined || isSame(last, endOf(this.context.log.stored))) return false;
     const shown = lastOf(this.context.tab.chat.messages);

@@ -1,5 +1,5 @@
-// Stops the reply on the server. The stream stays open, so that the page ends with exactly the text that is stored.
-// The ledger has the stop until the route confirms it, so that the tab can repeat it after an outage or a reload.
+// Stops the reply on the server. The stream stays open briefly, so that the page ends with exactly the stored text. The
+// ledger records the stop until the route confirms it, so that the tab can repeat it after an outage or a reload.
 
 import type { UIMessage } from "ai";
 
@@ -9,24 +9,24 @@ import { pause } from "./poll-scheduler.js";
 import { jsonWithin } from "./routes.js";
 
 const REQUEST_MAX_MS = 10_000;
-/** How often a stop looks for the reply to a request that it has overtaken. */
+/** How often a stop is repeated while the request that it should stop is still uploading. */
 const OVERTAKEN_POLL_MS = 200;
 /** The pause before a stop is repeated. Each failure wakes the tab, which would otherwise repeat it immediately. */
 const REPEAT_MS = 2_000;
 
 export class Stop<Message extends UIMessage> {
-  /** The request that is under way. */
+  /** The stop request in flight, if any. */
   request?: Promise<void>;
   private endedAt = -Infinity;
 
   constructor(private readonly context: Context<Message>) {}
 
-  /** Whether the tab owes a stop that is not under way. */
+  /** Whether a stop is unconfirmed, and no request for it is in flight. */
   get isPending(): boolean {
     return this.context.ledger.pending.stop !== undefined && this.request === undefined;
   }
 
-  /** The user has stopped the reply. */
+  /** Handles the user's call of `stop()`. */
   begin(): Promise<void> {
     const { openRequests, ledger, tab } = this.context;
     for (const request of openRequests) request.stop();
@@ -37,12 +37,14 @@ export class Stop<Message extends UIMessage> {
     return sending;
   }
 
-  /** Whether the tab owes a stop for the reply that follows this transcript. It must never hit a later turn. */
+  /**
+   * Whether the unconfirmed stop is meant for the reply that follows this transcript. It must never end a later turn.
+   */
   isFor(transcript: UIMessage[]): boolean {
     return this.context.ledger.pending.stop === (lastUserMessage(transcript)?.id ?? "");
   }
 
-  /** A failure leaves the stop pending. */
+  /** Sends the stop again, unless the last attempt was too recent. After a failure, the stop stays pending. */
   repeat(): void {
     if (Date.now() - this.endedAt >= REPEAT_MS) this.send().catch(() => {});
   }
@@ -64,7 +66,8 @@ export class Stop<Message extends UIMessage> {
       const mayBeEarly = covered.some((request) => request.isUploading);
       const { stopped } = await jsonWithin<{ stopped: number }>(REQUEST_MAX_MS, send);
       if (stopped === 0 && mayBeEarly) continue;
-      // A request that was lost may still arrive, and the user may have stopped a newer one meanwhile.
+      // Keep the stop pending if a lost request may still begin its reply, or if the user has stopped a newer request
+      // too.
       const mayBeginLater = stopped === 0 && this.context.failedPost?.outcome === "lost";
       const hasNewer = [...openRequests].some((request) => request.isStopped && !covered.includes(request));
       if (!mayBeginLater && !hasNewer) ledger.record({ stop: undefined });

@@ -1,10 +1,10 @@
-// One request whose response is a stream. The tab can end it at any time, whatever its connection does.
+// One HTTP request whose response is a stream. The tab can end it at any time, even if its connection hangs.
 
 import type { UIMessage } from "ai";
 
 import { lostConnection, whenAborted } from "./routes.js";
 
-/** A connection that is slower counts as lost. */
+/** The slowest upload speed that timeouts allow for: about 10 KB a second. */
 const UPLOAD_CHARACTERS_PER_MS = 10;
 /** After a stop, a stream may stay open until this long after its previous byte, but at least for `STOP_MIN_MS`. */
 const STOP_MAX_MS = 5_000;
@@ -12,30 +12,32 @@ const STOP_MIN_MS = 1_500;
 
 export class StreamRequest {
   state: "connecting" | "streaming" | "ended" = "connecting";
-  /** When the last byte came, or the request began. */
+  /** When the last byte arrived, or else when the request began. */
   lastByteAt = Date.now();
   /** Whether the user has stopped the reply. */
   isStopped = false;
-  /** How far the open reply was at the first poll since the last byte. */
+  /**
+   * The reply's progress according to the first poll since the last byte. If it changes, this stream has missed chunks.
+   */
   progress?: string;
-  /** Whether the route is known to have the request. */
+  /** Whether the request is known to have reached the route. */
   hasArrived: boolean;
   hasStreamed = false;
   /** Whether any bytes of the response's body have arrived. */
   hasBytes = false;
   /** Whether the whole reply has arrived. The route may still write more, such as a title. */
   hasFinished = false;
-  /** The ID of the message that the stream brings. */
+  /** The message ID in the stream's first `start` chunk. */
   replyId?: string;
-  /** How long the body may take. */
+  /** How long the upload of the body may take. */
   uploadMs = 0;
   private readonly connection = new AbortController();
   private readonly aborted = whenAborted(this.connection.signal);
-  // React Native's `abort` takes no reason.
+  // Why the request was aborted. It is kept here because React Native's `abort` takes no reason.
   private reason?: Error;
   private stopTimer?: ReturnType<typeof setTimeout>;
 
-  /** @param posted The last message of a request to `turn`. A line without one resumes a reply. */
+  /** @param posted The last message of a request to `turn`, or `undefined` for a request that resumes a reply. */
   constructor(
     readonly posted: { message: UIMessage; isEdit: boolean } | undefined,
     private readonly onChange: () => void,
@@ -48,17 +50,17 @@ export class StreamRequest {
     return this.state === "connecting" && !this.hasArrived;
   }
 
-  /** Ends the line without an error, because the log has all that it would bring. */
+  /** Ends the request without an error. The tab then gets the rest of the reply from the log. */
   close(): void {
     this.abort(abortError());
   }
 
-  /** Ends the line as a lost connection, which the page shows as an error. */
+  /** Ends the request as a lost connection, which the page shows as an error. */
   lose(): void {
     this.abort(lostConnection());
   }
 
-  /** Gives the stream a moment to deliver the end of a stopped reply. Then ends it, which frees even an offline page. */
+  /** Gives the stream a moment to deliver the end of a stopped reply, and then ends it, even if the page is offline. */
   stop(): void {
     this.isStopped = true;
     const waitMs = Math.max(STOP_MIN_MS, this.lastByteAt + STOP_MAX_MS - Date.now());
@@ -74,7 +76,7 @@ export class StreamRequest {
       if (response.status === 204 || !response.body) return response;
       const reader = response.body.getReader();
       const start = (stream: ReadableStreamDefaultController) => void this.pump(reader, stream);
-      // This is all that the SDK reads. React Native's `Response` cannot take a stream.
+      // Return only the fields that the SDK reads, because React Native's `Response` cannot wrap a stream.
       const { ok, status, headers } = response;
       return { ok, status, headers, body: new ReadableStream({ start, cancel: () => this.close() }) } as Response;
     } finally {
@@ -82,7 +84,7 @@ export class StreamRequest {
     }
   }
 
-  /** Also rejects if the application's `fetch`, `headers` or `body` ignores the signal. */
+  /** Waits for `work`, but rejects once the request is aborted, even if the application's code ignores the signal. */
   unlessAborted<T>(work: Promise<T>): Promise<T> {
     return Promise.race([this.aborted, work]).catch((error) => Promise.reject(this.reason ?? error));
   }
@@ -93,14 +95,14 @@ export class StreamRequest {
     this.onChange();
   }
 
-  /** Reads without waiting for the SDK, so that a slow `onToolCall` does not look like silence. */
+  /** Copies the response to `stream` without backpressure, so that a slow `onToolCall` does not look like silence. */
   private async pump(reader: ReadableStreamDefaultReader, stream: ReadableStreamDefaultController): Promise<void> {
     this.state = "streaming";
     this.hasArrived = true;
     this.hasStreamed = true;
     this.recordActivity();
     this.onChange();
-    // This ends a read that is waiting.
+    // On an abort, cancel the reader, so that a pending read returns.
     this.aborted.catch(() => reader.cancel()).catch(() => {});
     try {
       for (let step = await reader.read(); !step.done; step = await reader.read()) {
@@ -131,7 +133,7 @@ export function uploadMs(body: string): number {
   return body.length / UPLOAD_CHARACTERS_PER_MS;
 }
 
-/** The SDK takes an `AbortError` for the user's wish, and shows no error. */
+/** Returns an error that ends a stream quietly. The SDK treats an `AbortError` as intended, and does not show it. */
 export function abortError(): Error {
   return Object.assign(new Error("the log has the rest"), { name: "AbortError" });
 }

@@ -1,8 +1,9 @@
-// One chat in one tab, as the hook sees it: the SDK's `Chat`, some more state, and the user's actions.
+// Represents one chat in one browser tab: the SDK's `Chat`, the hook's additional state, and the user's actions.
 //
-// A tab trusts the log, and never its connection. Its `ledger.ts` records what it owes the log: the user's messages
-// (`outbox.ts`), answers to calls (`answers.ts`) and a stop (`stop.ts`). One `loop.ts` polls the log, and does whatever
-// is still owed. So a failed request, a dead stream, a visit to another chat and a reload all end in the same way.
+// A tab relies on the stored log, and never on its connection. `ledger.ts` records the work that the server has not
+// confirmed: user messages (`outbox.ts`), responses to tool calls (`tool-responses.ts`) and a stop (`stop.ts`).
+// `loop.ts` polls the log, and completes that work. So one mechanism recovers from a failed request, a dead stream, a
+// visit to another chat and a reload.
 
 import type { Chat } from "@ai-sdk/react";
 import type { ChatInit, UIMessage } from "ai";
@@ -24,7 +25,7 @@ import { Transport } from "./transport.js";
 /** Whether a component shows the tab. A tab that the user has `left` still completes its uploads and its tools. */
 type Presence = "new" | "shown" | "left";
 
-/** `failure` is an error that the SDK does not know of, such as a rejected poll. */
+/** The state that React renders. `failure` is an error that did not come through the SDK, such as a rejected poll. */
 type State<Message> = TabState<Message> & { failure?: Error; isReplyRunning: boolean };
 
 export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
@@ -57,7 +58,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     return () => this.listeners.delete(listener);
   };
 
-  /** Returns the function that closes the tab. React's strict mode calls that, and opens the tab again. */
+  /** Starts polling, and returns the cleanup function. React's strict mode opens, closes and reopens the same tab. */
   open(): () => void {
     const { ledger } = this.context;
     const closed = new AbortController();
@@ -74,7 +75,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     };
   }
 
-  /** What the hook returns in place of the SDK's functions, and in addition to them. */
+  /** The functions that the hook returns. Some replace the SDK's functions of the same name. */
   readonly actions = {
     stop: (): Promise<void> => this.stop.begin(),
 
@@ -88,7 +89,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       const { failedPost } = this.context;
       const requests = new Requests(this.context);
       const isConnected = this.loop.phase === "connected";
-      // As an `onClick`, this function gets an event.
+      // Check for `parts`, because `onClick={resend}` passes a click event instead of a message.
       if (message?.parts) return requests.resend(message, isConnected).catch(() => {});
       if (failedPost && !isConnected) return requests.repeat(failedPost);
       if (this.state.pending === "tool") this.tools.release();
@@ -126,7 +127,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     },
   };
 
-  /** Makes the component that now shows this chat poll. That may be a later one. */
+  /** Requests a poll. If this tab is unmounted and a newer component shows the chat, that component polls. */
   wake(): void {
     const { holder } = this.context.ledger;
     if (holder !== this) holder?.wake();
@@ -142,7 +143,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const state = {
       ...before,
       ...changes,
-      // An application may use these lists as dependencies of an effect.
+      // Keep the identity of unchanged lists, because an application may use them as dependencies of an effect.
       queued: numbersOf(queued) === numbersOf(before.queued) ? before.queued : queued,
       unsent: isShallowEqual(unsent, before.unsent) ? before.unsent : unsent,
       pending: this.pending,
@@ -166,7 +167,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     const { context, transport } = this;
     return {
       ...this.options,
-      // AI SDK 6 subscribes to a new chat's messages only if its ID differs, and each `user` has a new chat.
+      // Include `user` in the ID. A new `user` creates a new `Chat`, and AI SDK 6 resubscribes only if the ID changes.
       id: JSON.stringify([this.options.id, this.options.user]),
       messages: context.log.transcript,
       transport,
@@ -190,12 +191,12 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     };
   }
 
-  /** If the SDK may not send the answer, the loop must. */
+  /** Wakes the loop to send a tool response, in the cases in which the SDK's automatic sending is suppressed. */
   private afterToolResponse(): void {
     if (this.context.isBehind || this.presence === "left") this.wake();
   }
 
-  /** Without a component, uploads go on, but nobody reads a stream. */
+  /** Closes the streams of an unmounted tab, since nothing renders them. Uploads continue. */
   private closeStreamsIfLeft(): void {
     if (this.presence === "left") this.transport.closeStreams();
   }

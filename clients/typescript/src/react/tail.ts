@@ -1,6 +1,5 @@
-// Keeps an upload from repeating the messages that the log has, for the option `post: "new"`. The list begins with a
-// marker for the last message on which page and log agree. So it still has all that `turn` can store, and shows all
-// that the page has dropped.
+// Implements `post: "new"`, which avoids uploading stored messages. The posted list begins with a placeholder for the
+// last message on which the page and the log agree. From the rest, `turn` can tell what the page has added or removed.
 
 import type { UIMessage } from "ai";
 
@@ -8,7 +7,7 @@ import { STORED_PART } from "./markers.js";
 import { isSame } from "./messages.js";
 import { Loaded, messagesOf, transcriptOf } from "./protocol.js";
 
-/** How many of the newest IDs `turn` needs to tell that a page is current. */
+/** How many of the newest message IDs are sent in `seen`, so that `turn` can tell that the page is not stale. */
 const SEEN_MAX = 20;
 
 export interface Posted<Message> {
@@ -27,20 +26,22 @@ export function tailOf<Message extends UIMessage>(whole: Posted<Message>, stored
   const posted = new Set(messages.map(({ id }) => id));
   const logged = new Set(log.map(({ id }) => id));
   const unlogged = whole.seen.filter((id) => !logged.has(id));
-  // `turn` switches to the end of another branch, which the page must have seen too.
+  // If the page shows another branch, `turn` switches to its end, and needs all of that branch's IDs in `seen`.
   const isOnOtherBranch = messagesOf(stored).some(({ id }) => posted.has(id) && !logged.has(id));
-  // Older IDs stay out. If the first message was redacted, an older `turn` then rejects the list, and rewinds nothing.
+  // Omit the IDs before the placeholder. If its message was redacted, `turn` of an earlier release then rejects the
+  // request, instead of rewinding the omitted messages.
   const firstInLog = log.findIndex(({ id }) => posted.has(id));
   const later = log.slice(firstInLog < 0 ? -1 : firstInLog).flatMap(({ id }) => id || []);
-  // Those between the posted messages were dropped on purpose, and the next one tells an edit from a repetition.
+  // Include the IDs between the posted messages, to show that the page removed them on purpose. Also include the IDs
+  // just after them, by which `turn` tells an edit from a repeated request.
   const next = later.map((id) => posted.has(id)).lastIndexOf(true) + 1;
   const seen = [...later.slice(0, next + 2), ...later.slice(-SEEN_MAX)];
   return { messages, seen: [...new Set([...seen, ...unlogged.slice(isOnOtherBranch ? 0 : -SEEN_MAX)])] };
 }
 
-/** The position of the page's message that the marker replaces, or -1. */
+/** Returns the position of the page's message that the placeholder replaces, or -1 to post the whole list. */
 function startOf(page: UIMessage[], log: UIMessage[]): number {
-  // Decisions and results concern only the last message, even if the page has not yet loaded the turn.
+  // A request with tool responses needs only the last message, even if no poll has loaded this turn yet.
   if (page.at(-1)?.role === "assistant") return page.at(-2)?.id ? page.length - 2 : -1;
 
   const places = new Map(log.map(({ id }, at) => [id, at]));
@@ -51,7 +52,7 @@ function startOf(page: UIMessage[], log: UIMessage[]): number {
   while (end < page.length - 1 && page[end].id === log[end + shift]?.id) end++;
   for (let at = end - 1; at >= first; at--) {
     const { id, role, metadata } = log[at + shift];
-    // `turn` looks for the newest message that every page has. An interrupted reply is none.
+    // Skip system messages and interrupted replies, because `turn` ignores them when it checks for a stale page.
     if (id && role !== "system" && !Object(metadata).interrupted && isSame(page[at], log[at + shift])) return at;
   }
   return -1;

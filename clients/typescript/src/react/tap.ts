@@ -1,5 +1,6 @@
-// Reads a response of `turn` to its end, even after the tab has ended its line. The response may only be late, as
-// behind a proxy that buffers. Without a token, nothing else may prove that its calls are this tab's.
+// Reads a response of `turn` to its end, even after the tab has closed the request as stalled. The response may only be
+// late, as behind a proxy that buffers. For a page without `post`, it can be the only proof that this tab requested the
+// reply, and so should run its tools.
 
 import type { UIMessage, UIMessageChunk } from "ai";
 
@@ -17,7 +18,7 @@ export class ResponseTap {
     private readonly onEnd: (calls: CallName[]) => void,
   ) {}
 
-  /** Makes the line's request, and returns a copy of the response for the line. */
+  /** Sends the request, and splits the response: one copy is returned, and the other is read here. */
   async open(init: RequestInit, send: (init: RequestInit) => Promise<Response>): Promise<Response> {
     this.requestSignal = init.signal;
     init.signal?.addEventListener("abort", () => {
@@ -27,12 +28,12 @@ export class ResponseTap {
     const { ok, status, headers } = response;
     if (!ok || !response.body) return response;
     const [body, copy] = response.body.tee();
-    // The line reports any failure.
+    // Ignore errors here, because the `StreamRequest` reports them from its own copy.
     this.read(copy.pipeThrough(new TextDecoderStream()).getReader()).catch(() => {});
     return { ok, status, headers, body } as Response;
   }
 
-  /** Lets the connection end with its line, since a dead one would stay open for ever. */
+  /** Stops keeping the connection open beyond its `StreamRequest`. A dead connection would otherwise never close. */
   dismiss(): void {
     this.isDismissed = true;
     if (this.requestSignal?.aborted) this.connection.abort();

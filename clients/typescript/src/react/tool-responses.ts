@@ -1,5 +1,5 @@
-// The page's decisions on calls and its tools' results, from the moment they are given until the log has them. They are
-// kept apart from the page's messages, which a resumed stream or a new load may replace at any time.
+// Tracks the page's responses to tool calls (approvals, denials and results) until they are stored. They are kept apart
+// from the page's messages, because a resumed stream or a poll may replace those messages at any time.
 
 import type { UIMessage } from "ai";
 
@@ -20,7 +20,8 @@ export class ToolResponses {
   addResult(page: UIMessage[], { toolCallId, ...given }: { toolCallId: string } & Partial<Call>): void {
     const { state = "output-available", output, errorText } = given;
     const shown = findCall(page, (call) => call.toolCallId === toolCallId && lacks(call, state));
-    // A tool may finish while the page is loading its message again.
+    // The call may be off the page for a moment, while its message is replayed. Then look among the calls that have
+    // run.
     const name =
       shown?.name ??
       this.ledger()
@@ -35,7 +36,7 @@ export class ToolResponses {
     if (shown) this.add(shown.name, { state: "approval-responded", approval });
   }
 
-  /** The list, with the answers that its last message lacks. */
+  /** Returns `messages` with the pending responses applied to the calls of the last message. */
   shownIn<Message extends UIMessage>(messages: Message[]): Message[] {
     const last = lastOf(messages);
     const missing = this.all.filter((response) => isMissingIn(last, response));
@@ -47,7 +48,7 @@ export class ToolResponses {
     return messages.map((message) => (message === last ? { ...last, parts } : message));
   }
 
-  /** Marks the answers that a request carries, and returns the function that confirms them. */
+  /** Marks the responses in `message` as posted. Returns a function to call once the route has accepted them. */
   post(message: UIMessage): () => void {
     const isCarried = (response: ToolResponse) => callIn(message, response)?.state === response.fields.state;
     const answers = this.all.map((response) => (isCarried(response) ? { ...response, wasPosted: true } : response));
@@ -55,12 +56,12 @@ export class ToolResponses {
     return () => this.keep((response) => !isCarried(response));
   }
 
-  /** Forgets the answers that the log has, or can no longer take. */
+  /** Drops each response that is stored, or that is too late because another message follows its call. */
   settle(transcript: UIMessage[]): void {
     const last = lastOf(transcript);
     this.keep((response) => {
       const stored = transcript.find(({ id }) => id === response.messageId);
-      // The call may be part of a reply that is still open.
+      // Keep the response if its call may belong to an open reply, which is not in the transcript yet.
       if (stored === undefined) return last?.role === "user";
       return stored === last && (callIn(stored, response) === undefined || isMissingIn(stored, response));
     });
@@ -89,7 +90,7 @@ export function callIn(message: UIMessage | undefined, { messageId, toolCallId, 
   return message?.id === messageId ? callsWithId(message, toolCallId)[nth] : undefined;
 }
 
-/** The newest call of the page that fits. */
+/** Returns the page's newest tool call that satisfies `fits`. */
 export function findCall(page: UIMessage[], fits: (call: Call) => boolean): { call: Call; name: CallName } | undefined {
   for (const message of [...page].reverse()) {
     const call = callsOf(message).filter(fits).at(-1);

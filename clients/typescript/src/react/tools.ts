@@ -1,9 +1,9 @@
-// Runs each tool of the page once, in the tab that has requested the reply. That tab may meet the call in its own
-// stream, in a resumed one, or only in the log, if it was away.
+// Calls `onToolCall` once for each tool call, in the tab that requested the reply. That tab may find the call in its
+// own stream, in a resumed stream, or only in the log, if it was away.
 //
-// A call is held if its tool may have run already: in this tab before a reload, or in another tab. The tool may have had
-// its effect, or `onToolCall` may have left the call to a form on the page. So the tab neither runs nor fails that call,
-// and the user decides.
+// A call is *held* if its tool may have run already: in this tab before a reload, or in another tab. Running it again
+// could repeat a side effect, and failing it could discard a form that the user is still filling in. So the hook
+// reports the call as `pending`, and the user decides.
 
 import type { ChatInit, UIMessage } from "ai";
 
@@ -15,11 +15,11 @@ import { callIn, findCall, isSameCall, nameOf } from "./tool-responses.js";
 
 type ToolCallEvent<Message extends UIMessage> = Parameters<NonNullable<ChatInit<Message>["onToolCall"]>>[0];
 
-/** The stream that has brought a call. A resumed one may name the token of its reply. */
+/** The kind of stream that delivered a tool call. A resumed stream may name the token of the reply's request. */
 export type Source = { isResumed: false } | { isResumed: true; requester?: string };
 
 export class Tools<Message extends UIMessage> {
-  /** By the ID of each call that the SDK is about to read. */
+  /** The source of each tool call that the SDK is about to process, by call ID. */
   private readonly sources = new Map<string, Source>();
   /** The held calls that the user wants to run. */
   private released: CallName[] = [];
@@ -62,14 +62,15 @@ export class Tools<Message extends UIMessage> {
     this.sources.set(toolCallId, source);
   }
 
-  /** For the SDK's `onToolCall`. A resumed stream begins at the start of its message, so it repeats calls. */
+  /** Handles the SDK's `onToolCall`. A resumed stream replays earlier calls, which must not run again. */
   onCall(event: ToolCallEvent<Message>): void | PromiseLike<void> {
     const { toolCallId, toolName } = event.toolCall;
     const { chat, options } = this.context.tab;
     const { messages } = chat;
     const source = this.sources.get(toolCallId) ?? { isResumed: true };
     const { call, name } = findCall(messages, (each) => each.toolCallId === toolCallId) ?? {};
-    // If an ID recurs, early releases of the SDK overwrite the earlier step's call. The log has both, for `runMissed`.
+    // If a call ID is reused, early SDK releases overwrite the earlier call. Leave the new one to `runMissed`, which
+    // reads both from the log.
     if (call && isInEarlierStep(messages.at(-1)!, call)) return;
     if (!source.isResumed) return this.run(event, name);
     if (name === undefined) return;
@@ -79,7 +80,7 @@ export class Tools<Message extends UIMessage> {
       void chat.addToolOutput({ ...response.fields, tool: toolName, toolCallId } as never);
     const isStored = this.context.log.transcript.some((message) => callIn(message, name));
     if (isStored || !ownsOpenReply(this.context, name.messageId, source.requester)) return;
-    // A page without `post` may predate `resend`, and relies on this stream to restart its tool.
+    // Without `post`, restart a tool that a reload aborted. Such a page may have been written before `resend` existed.
     if (options.post === undefined) this.forgetInterrupted(name);
     if (this.isNew(name)) return this.run(event, name);
   }
@@ -121,7 +122,7 @@ export class Tools<Message extends UIMessage> {
     return toolResponses.to(name) === undefined && !includes(ledger.pending.ran, name);
   }
 
-  /** Makes a call count as new if a reload has ended its tool. */
+  /** Lets a call run again if a reload aborted its tool. */
   private forgetInterrupted(name: CallName): void {
     const { ledger } = this.context;
     if (!includes(ledger.ranBeforeReload, name)) return;

@@ -1,5 +1,5 @@
-// The SDK's transport. It records each request before sending it, gives it a line, and notes what has become of it.
-// Requests may overlap, so each one keeps its own facts.
+// Implements the SDK's `ChatTransport`. It records each request in the ledger, sends it as a `StreamRequest`, and
+// records the outcome. Requests may overlap, so each keeps its own state.
 
 import { type ChatTransport, DefaultChatTransport, generateId, type UIMessage, type UIMessageChunk } from "ai";
 
@@ -18,7 +18,7 @@ type Chunks = ReadableStream<UIMessageChunk>;
 export class Transport<Message extends UIMessage> implements ChatTransport<Message> {
   readonly resumeStreamIsReplay = true;
   private newest?: StreamRequest;
-  /** For the newest request to `turn`, if the page has tools and sends no token. */
+  /** Reads the newest response of `turn`. It is used only if the page has `onToolCall`, but not `post`. */
   private tap?: ResponseTap;
 
   constructor(
@@ -28,7 +28,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     private readonly onRequestChange: () => void,
   ) {}
 
-  /** Whether the newest request has got a stream. */
+  /** Whether the response to the newest request has begun to stream. */
   get hasStreamed(): boolean {
     return this.newest?.hasStreamed ?? false;
   }
@@ -38,7 +38,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     return this.newest?.posted === undefined;
   }
 
-  /** Ends every connection but the uploads. */
+  /** Closes all requests except those that are still uploading. */
   closeStreams(): void {
     this.tap?.dismiss();
     for (const request of this.context.openRequests) if (!request.isUploading) request.close();
@@ -49,11 +49,11 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const { routes, log, ledger, outbox, toolResponses } = context;
     const post = this.record(sent);
     const { trigger, messageId, message } = post;
-    // A retry repeats the whole request, because the user has asked for that.
+    // Leave rejected messages out of a new request. A retry includes them, because the user has asked for it.
     if (post.attempt === 1) context.moveToUnsent(outbox.rejected.filter(({ id }) => id !== message.id));
     const { messages } = context.tab.chat;
     const requester = generateId();
-    // A route's schema may reject a field that its page has not opted into.
+    // Send the token only with `post`, because a route with a strict schema would reject the unknown field.
     const token = context.tab.options.post && { fastpaca_requester: requester };
     const fields = { ...context.posted(messages), trigger, messageId, ...token };
     const confirmResponses = toolResponses.post(message);
@@ -62,16 +62,16 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     ledger.addRequest(requester, message.id);
     const outgoing = outbox.find(message.id);
     ledger.record({ postedSteps: countSteps(message), proof: outgoing?.isEdit === false ? message.id : undefined });
-    // This request supersedes a stop of its own turn. An earlier reply ends only if the request arrives.
+    // Cancel a pending stop for this same turn. Keep a stop for an earlier turn until this request has arrived.
     if (this.stop.isFor(messages)) ledger.record({ stop: undefined });
     const earlierStop = ledger.pending.stop;
-    // A stream that is still to begin would put its reply after this request's message.
+    // Cancel any resume that is still connecting, because its reply would appear after this request's message.
     for (const request of context.openRequests) if (!request.posted && request.state === "connecting") request.close();
     const request = this.addRequest({ message, isEdit: outgoing?.isEdit ?? false });
     log.outdate();
     context.tab.wake();
 
-    // A stop that is under way must not hit this reply.
+    // Wait for any stop request in flight, so that it cannot end the new reply.
     const stopped = this.stop.request?.catch(() => {});
     const transport = new DefaultChatTransport<Message>({
       prepareSendMessagesRequest: async ({ body }) => ({
@@ -90,7 +90,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       // The application's `body` may throw before there is a request.
       if (post.outcome === "sending") post.outcome = "rejected";
       if (wasDeclined(post)) outbox.reject(messages);
-      // After any response with an error, the next reply may well be another tab's.
+      // After an error response, stop expecting a reply. If one appears, another tab has probably requested it.
       const mayGetReply = post.outcome === "accepted" || (post.outcome === "lost" && post.status === undefined);
       if (!mayGetReply && !wasInTurn) ledger.record({ turn: ledger.pending.turn.filter((id) => id !== message.id) });
       if (!mayGetReply && post === context.post) ledger.record({ postedSteps, proof });
@@ -116,7 +116,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
   private record({ messages, messageId, body, headers, ...sent }: Sent<Message>): Post {
     const { log, outbox, ledger, post: previous } = this.context;
     const trigger = sent.metadata === FOR_QUEUE && sent.trigger === "regenerate-message" ? FOR_QUEUE : sent.trigger;
-    // The route rejects an empty list.
+    // If the list is empty, record a blank message. The route then rejects the request.
     const message: UIMessage = messages.at(-1) ?? { id: "", role: "system", parts: [] };
     const isRepeated = previous?.outcome !== "accepted" && isSame(previous?.message, message);
     const recorded = outbox.find(message.id);
@@ -124,7 +124,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       outbox.add(message as Message, "page", recorded.isEdit);
     } else if (message.role === "user" && trigger !== FOR_QUEUE && !isRepeated) {
       outbox.clearUnsent();
-      // To regenerate the reply to a message that the page has shown before sends no new text.
+      // Do not track the message of a regenerate if the page has shown it before, since it contains no new text.
       const wasShown = log.seen.has(message.id);
       if (trigger === "submit-message" || !wasShown) outbox.add(message as Message, "page", wasShown);
     }
@@ -157,7 +157,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     if (post.trigger !== FOR_QUEUE || response.status !== 409) return response;
     post.outcome = "rejected";
     if ((await response.clone().text()).includes("over_budget")) return response;
-    // Another tab has got the turn.
+    // Another tab requested the reply to the queue first, which is not an error.
     throw abortError();
   }
 
@@ -179,7 +179,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     return (this.newest = request);
   }
 
-  /** Notes what the chunks say about their reply, before the SDK reads them. */
+  /** Records the reply's ID, tool calls and end as the chunks pass, before the SDK reads them. */
   private observed(chunks: Chunks, request: StreamRequest, source: Source): Chunks {
     const transform = (chunk: UIMessageChunk, stream: TransformStreamDefaultController<UIMessageChunk>) => {
       if (chunk.type === "start" && chunk.messageId) this.onStart(request, chunk.messageId);
@@ -199,11 +199,13 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     log.see([{ id: messageId }]);
     if (request.posted === undefined || !isFirst) return;
     const { role, id } = request.posted.message;
-    // Another reply to that message is another tab's, unless this tab has posted the message again.
+    // Track the reply's ID instead of the posted message's, so that another tab's regenerate does not count as this
+    // tab's turn. If this tab has made a newer request, keep both IDs.
     ledger.addToTurn(messageId, request === this.newest ? id : undefined);
     ledger.record({ proof: messageId, ...(id !== messageId && { postedSteps: 0 }) });
-    // An answer has let queued messages join, and this is the reply to them. The SDK would begin it with the parts of
-    // the answered message. So the tab loads the queued messages first, and then resumes the reply.
+    // A tool response has released queued messages, and this stream is the reply to them. The SDK would copy the
+    // previous message's parts into that reply. So end the stream: the loop loads the queued messages, and then resumes
+    // the reply.
     if (role === "assistant" && id !== messageId) throw abortError();
   }
 }
