@@ -55,6 +55,8 @@ export class StallDetector<Message extends UIMessage> {
     }
     request.hasArrived ||= this.hasStored(request, transcriptOf(result.stored));
     if (result.update.replying) this.replaceIfBehind(request, result.update.progress);
+    // A resumed stream carries only the reply, whereas the response of `turn` may continue after it.
+    else if (!request.posted) request.close();
     else if (request.hasArrived && (isOverdue || this.hasMissed(request, endOf(result.stored)))) request.close();
     else if (isOverdue) request.lose();
   }
