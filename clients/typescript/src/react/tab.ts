@@ -86,11 +86,11 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     },
 
     resend: async (message?: Message): Promise<void> => {
-      const { failedPost } = this.context;
+      const { failedPost, isReplyRunning } = this.context;
       const requests = new Requests(this.context);
       const isConnected = this.loop.phase === "connected";
       // Check for `parts`, because `onClick={resend}` passes a click event instead of a message.
-      if (message?.parts) return requests.resend(message, isConnected).catch(() => {});
+      if (message?.parts) return requests.resend(message, isConnected || isReplyRunning).catch(() => {});
       if (failedPost && !isConnected) return requests.repeat(failedPost);
       if (this.state.pending === "tool") this.tools.release();
       this.wake();
