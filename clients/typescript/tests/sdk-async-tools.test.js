@@ -28,10 +28,17 @@ async function build(meanwhile, setup) {
 const contentOf = (prompts) =>
   JSON.parse(JSON.stringify(prompts, (name, value) => (name === "providerOptions" ? value?.anthropic?.status : value)));
 
-test("every request has the results and the reasoning that the SDK alone would send", async () => {
-  const [stored, plain] = [await build([calls("read")]), await build([calls("read")], { isPlain: true })];
-  assert.equal(count(stored.at(-1), /is still running|Built 3 files/g), 2);
-  assert.deepEqual(contentOf(stored), contentOf(plain));
+test("each request begins with the previous one, including its reasoning and both results", async () => {
+  const prompts = contentOf(await build([calls("read")]));
+  for (const [at, prompt] of prompts.slice(1).entries())
+    assert.deepEqual(prompt.slice(0, prompts[at].length), prompts[at]);
+  const results = prompts.at(-1).flatMap(({ role, content }) => (role === "tool" ? content : []));
+  assert.deepEqual(
+    results.map(({ toolName }) => toolName),
+    ["look", "build", "read", "wait", "build"],
+  );
+  assert.equal(count(results, /is still running|Built 3 files/g), 2);
+  assert.equal(count(prompts.at(-1), /"reasoning"/g), 5);
 });
 
 test("a run that outgrows the context keeps the call of a tool that is still running", async () => {
