@@ -4,14 +4,12 @@
 #     docker compose -f compose.cluster.yaml up -d --build
 # The nodes listen on ports 4001, 4002 and 4003. Profiles add more:
 #     --profile monitoring    Prometheus on 9090, Grafana with the dashboard on 3000 (first login admin/admin)
+#     --profile backups       continuous backups; needs BACKUP_DESTINATION and the bucket's credentials in .env
 #     --profile postgres      a database for the archive; needs in .env:
 #         POSTGRES_PASSWORD=...
 #         FASTPACA_POSTGRES_URL=postgres://fastpaca:...@postgres/fastpaca
 x-node: &node
   image: ${FASTPACA_IMAGE:-fastpaca}
-  build:
-    context: ..
-    dockerfile: docker/Dockerfile
   user: "10001:10001"
   read_only: true
   cap_drop: [ALL]
@@ -36,6 +34,10 @@ x-settings: &settings
 services:
   fastpaca-1:
     <<: *node
+    # This builds the image of all nodes. Docker can reject several concurrent builds of one tag.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
     environment:
       <<: *settings
       FASTPACA_NODE_NAME: fastpaca-1
@@ -57,6 +59,30 @@ services:
       FASTPACA_NODE_NAME: fastpaca-3
     ports: ["${FASTPACA_PORT_3:-4003}:4000"]
     volumes: ["data-3:/data"]
+
+  backups:
+    profiles: [backups]
+    image: ${FASTPACA_IMAGE:-fastpaca}
+    command: backups run --listen=[::]:4002 ${BACKUP_DESTINATION:-} ${BACKUP_OPTIONS:-}
+    user: "10001:10001"
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    restart: unless-stopped
+    environment:
+      - FASTPACA_URL=http://fastpaca.internal:4000
+      - TMPDIR=/data
+      # Taken from the environment of docker compose, if they are set there.
+      - FASTPACA_API_KEY
+      - AWS_ACCESS_KEY_ID
+      - AWS_SECRET_ACCESS_KEY
+      - AWS_SESSION_TOKEN
+      - AWS_REGION
+      - AWS_ENDPOINT_URL
+      - GOOGLE_SERVICE_ACCOUNT_KEY
+    healthcheck:
+      test: [CMD, fastpaca, health, --url, "http://127.0.0.1:4002"]
+    volumes: ["backups-scratch:/data"]
 
   postgres:
     profiles: [postgres]
@@ -91,6 +117,7 @@ volumes:
   data-1: {}
   data-2: {}
   data-3: {}
+  backups-scratch: {}
   postgres: {}
   prometheus: {}
   grafana: {}

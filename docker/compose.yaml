@@ -1,6 +1,7 @@
 # One node. Run in the directory of this file:
 #     docker compose up -d --build        (docker-compose with the older program)
 # Set FASTPACA_API_KEY here or in .env before others can reach the port. See docs/deployment.md for more.
+# For continuous backups, set COMPOSE_PROFILES=backups, BACKUP_DESTINATION and the bucket's credentials in .env.
 services:
   fastpaca:
     image: ${FASTPACA_IMAGE:-fastpaca}
@@ -24,5 +25,30 @@ services:
     volumes:
       - data:/data
 
+  backups:
+    profiles: [backups]
+    image: ${FASTPACA_IMAGE:-fastpaca}
+    command: backups run --listen=[::]:4002 ${BACKUP_DESTINATION:-} ${BACKUP_OPTIONS:-}
+    user: "10001:10001"
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    restart: unless-stopped
+    environment:
+      - FASTPACA_URL=http://fastpaca:4000
+      - TMPDIR=/data
+      # Taken from the environment of docker compose, if they are set there.
+      - FASTPACA_API_KEY
+      - AWS_ACCESS_KEY_ID
+      - AWS_SECRET_ACCESS_KEY
+      - AWS_SESSION_TOKEN
+      - AWS_REGION
+      - AWS_ENDPOINT_URL
+      - GOOGLE_SERVICE_ACCOUNT_KEY
+    healthcheck:
+      test: [CMD, fastpaca, health, --url, "http://127.0.0.1:4002"]
+    volumes: ["backups-scratch:/data"]
+
 volumes:
   data: {}
+  backups-scratch: {}

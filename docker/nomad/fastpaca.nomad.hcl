@@ -29,6 +29,7 @@ job "fastpaca" {
   }
 
   group "node" {
+    # To scale, change this and run the job again. The next `nomad job run` would undo `nomad job scale`.
     count = 3
 
     constraint {

@@ -13,3 +13,8 @@ scrape_configs:
       - targets: ["fastpaca-1:4000", "fastpaca-2:4000", "fastpaca-3:4000"]
         # Distinguishes this cluster from others that you scrape.
         labels: {cluster: main}
+  # The backup runner. It is found by name, so that no alert fires if its profile is off. In production, list it
+  # under static_configs, so that an alert fires even if it has never started.
+  - job_name: fastpaca-backups
+    dns_sd_configs: [{names: [backups], type: A, port: 4002}]
+    relabel_configs: [{target_label: cluster, replacement: main}]

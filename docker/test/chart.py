@@ -6,6 +6,7 @@ replaces what Kubernetes would provide: pod names, volumes and DNS.
 
 import base64
 import json
+import re
 import shutil
 import socket
 import subprocess
@@ -24,10 +25,14 @@ DOCKER = Path(__file__).resolve().parent.parent
 CHART = DOCKER / "helm/fastpaca"
 SECRETS = {"FASTPACA_API_KEY": "key-of-the-chart-test", "FASTPACA_CLUSTER_SECRET": "secret-of-the-chart-test"}
 OFFLINE = "--kube-version=1.30.0"
+ZONE_LABEL = "topology.kubernetes.io/zone"
 # Values that remove a default, or that add to a list which the chart fills too.
 CHANGES: dict[str, Any] = {
     "resources": {"limits": {"cpu": None}},
     "filesSecret": "certificates",
+    "zoneSpread": "required",
+    "zoneLabel": "example.org/zone",
+    "backups": {"destination": "/backups", "existingClaim": "nfs"},
     "podSpec": {
         "securityContext": {"runAsUser": None, "runAsGroup": None, "fsGroup": None},
         "volumes": [{"name": "scratch", "emptyDir": {}}],
@@ -71,6 +76,10 @@ def pod(objects: Objects, release: str = "chat") -> Any:
     return objects[f"StatefulSet/{release}"]["spec"]["template"]["spec"]
 
 
+def runner_pod(objects: Objects) -> Any:
+    return objects["Deployment/chat-backups"]["spec"]["template"]["spec"]
+
+
 def settings(objects: Objects) -> dict[str, str]:
     return {each["name"]: each["value"] for each in pod(objects)["containers"][0]["env"] if "value" in each}
 
@@ -82,6 +91,60 @@ def defaults_are_the_plain_manifests() -> None:
     container["env"].sort(key=lambda each: each["name"])
     container["ports"][0]["name"] = "http"
     assert render("fastpaca", secrets={}, existingSecret="fastpaca") == plain
+
+    plain |= parse((DOCKER / "kubernetes/backups.yaml").read_text())
+    backups = {"destination": "s3://BUCKET/PREFIX", "existingSecret": "fastpaca-backups", "every": "", "keep": ""}
+    assert render("fastpaca", secrets={}, existingSecret="fastpaca", backups=backups) == plain
+
+
+def write_plan(server: str, directory: str, *options: str) -> Path:
+    """Writes the files of a plan, and returns the path of its manifests."""
+    subprocess.run([server, "advise", "plan", "--write", directory, *options], check=True, capture_output=True)
+    return Path(directory, "kubernetes.yaml")
+
+
+def zones_are_set_only_on_request(server: str) -> None:
+    # After --reuse-values from an older chart, the newer values are missing.
+    for objects in (render(), render(zoneSpread=None, zoneLabel=None, backups=None)):
+        assert pod(objects)["topologySpreadConstraints"][0]["whenUnsatisfiable"] == "ScheduleAnyway"
+        assert "FASTPACA_ZONE" not in json.dumps(objects)
+
+    result = helm("template", "--kube-version=1.35.0", "fastpaca", zoneSpread="required", zoneLabel=ZONE_LABEL)
+    rendered = pod(parse(result.stdout), "fastpaca")
+    with tempfile.TemporaryDirectory() as directory:
+        planned = pod(parse(write_plan(server, directory, "--zones").read_text()), "fastpaca")
+    assert rendered["topologySpreadConstraints"] == planned["topologySpreadConstraints"]
+    assert rendered["containers"][0]["env"] == sorted(planned["containers"][0]["env"], key=lambda each: each["name"])
+
+
+def the_runner_follows_the_nodes() -> None:
+    key = {"secretKeyRef": {"name": "backup-key", "key": "secret"}}
+    objects = render(
+        image="example/server:1",
+        settings={"FASTPACA_TLS_CERT": "/etc/fastpaca/tls.crt", "FASTPACA_TLS_CA": "/etc/fastpaca/ca.crt"},
+        filesSecret="certificates",
+        podSpec=CHANGES["podSpec"] | {"imagePullSecrets": [{"name": "registry"}]},
+        monitoring={"podMonitor": True},
+        backups={
+            "destination": "gs://chats",
+            "keep": "30d",
+            "env": {"FASTPACA_API_KEY": key},
+            "podSpec": {"serviceAccountName": "backups"},
+        },
+    )
+    spec = runner_pod(objects)
+    [container] = spec["containers"]
+    env = {each["name"]: each.get("value") or each["valueFrom"] for each in container["env"]}
+    assert container["image"] == "example/server:1" and "envFrom" not in container
+    assert container["args"][-3:] == ["gs://chats", "--every=5m", "--keep=30d"]
+    assert env["FASTPACA_URL"] == "https://chat-nodes:4000" and env["FASTPACA_API_KEY"] == key
+    assert env["FASTPACA_TLS_CA"] == "/etc/fastpaca/ca.crt"
+    assert spec["volumes"][1]["secret"]["items"] == [{"key": "ca.crt", "path": "ca.crt"}]
+    assert spec["securityContext"] == pod(objects)["securityContext"]
+    assert spec["imagePullSecrets"] == [{"name": "registry"}] and spec["serviceAccountName"] == "backups"
+    monitor = objects["PodMonitor/chat-backups"]["spec"]
+    assert monitor["selector"] == objects["Deployment/chat-backups"]["spec"]["selector"]
+    assert monitor["podMetricsEndpoints"][0]["port"] == container["ports"][0]["name"]
 
 
 def values_take_effect() -> None:
@@ -141,6 +204,9 @@ def mistakes_are_rejected() -> None:
         "replicas": {"replicas": 2},
         "replicaCount": {"replicaCount": 5},
         "at most 52": {"fullnameOverride": "a" * 53},
+        "from version 1.35": {"zoneLabel": ZONE_LABEL},
+        "backups.existingClaim": {"backups": {"destination": "/backups"}},
+        "destination": {"backups": {"destination": "my-bucket"}},
     }
     for message, values in mistakes.items():
         result = helm("template", OFFLINE, "chat", **values)
@@ -225,6 +291,83 @@ def an_api_server_accepts_it(parent: Path, cluster: str) -> None:
     assert "set fastpaca.fullnameOverride" in install("alone", chart=parent).stderr
 
 
+def advised_scaling_outlasts_an_upgrade(server: str, cluster: str) -> None:
+    """Grows one node to three and enlarges their disks with the advised commands, then upgrades as the manual says."""
+
+    def run(command: str) -> bytes:
+        return subprocess.check_output([*command.replace("CHART", str(CHART)).split(), cluster], cwd=directory)
+
+    def follow(rule: str, way: str) -> None:
+        [advice] = json.loads(subprocess.check_output([server, "advise", "explain", rule, "--format=json"]))
+        # The other commands need running pods.
+        for command in re.findall("`((?:helm|kubectl apply|kubectl delete) .*?)`", " ".join(advice["steps"][way])):
+            if "--cascade=orphan" in command:
+                # No garbage collector runs here, which would orphan the pods and then remove the finalizer.
+                run(f"{command} --wait=false")
+                run('kubectl patch statefulset fastpaca --patch={"metadata":{"finalizers":null}}')
+            else:
+                run(command)
+
+    def check_upgraded() -> None:
+        nodes = json.loads(run("kubectl get statefulset/fastpaca --output=json"))["spec"]
+        spec = nodes["template"]["spec"]
+        assert nodes["replicas"] == 3 and spec["containers"][0]["image"] == "fastpaca:next"
+        assert nodes["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] == "160G"
+        assert "podAntiAffinity" in spec["affinity"]
+        run("kubectl get poddisruptionbudget/fastpaca")
+
+    def edit(file: Path, old: str, new: str) -> None:
+        file.write_text(file.read_text().replace(old, new))
+
+    def scale(file: Path, way: str) -> None:
+        edit(file, "replicas: 1", "replicas: 3")
+        follow("scaling.three_nodes", way)
+        edit(file, "40G", "160G")
+        follow("scaling.disk", way)
+
+    with tempfile.TemporaryDirectory() as directory:
+        manifests = write_plan(server, directory, "--nodes=1", "--backups=s3://chats")
+        run("kubectl apply -f kubernetes.yaml -f kubernetes-backups.yaml")
+        scale(manifests, "kubernetes")
+        edit(manifests, "fastpaca:latest", "fastpaca:next")
+        run("kubectl apply -f kubernetes.yaml")
+        check_upgraded()
+        run("kubectl delete -f kubernetes.yaml")
+
+        values = Path(directory, "values.yaml")
+        values.write_text(yaml.dump({"secrets": SECRETS, "replicas": 1, "storage": {"size": "40G"}}))
+        run("helm install fastpaca CHART --values values.yaml")
+        scale(values, "helm")
+        run("helm upgrade fastpaca CHART --reset-then-reuse-values --set image=fastpaca:next")
+        check_upgraded()
+
+
+def rendered_runner_takes_a_backup(server: str, node: str) -> None:
+    with ExitStack() as stack:
+        destination = stack.enter_context(tempfile.TemporaryDirectory())
+        objects = render(backups={"destination": destination, "existingClaim": "nfs"})
+        [container] = runner_pod(objects)["containers"]
+        probe = container["livenessProbe"]["httpGet"]
+        address = free_address()
+        arguments = [each.replace(f"[::]:{probe['port']}", address) for each in container["args"]]
+        key = container["env"][0]["valueFrom"]["secretKeyRef"]
+        env = {
+            "FASTPACA_API_KEY": base64.b64decode(objects[f"Secret/{key['name']}"]["data"][key["key"]]).decode(),
+            "FASTPACA_URL": node,
+            "TMPDIR": stack.enter_context(tempfile.TemporaryDirectory()),
+        }
+        assert list(env) == [each["name"] for each in container["env"]]
+        stack.callback(stack.enter_context(subprocess.Popen([server, *arguments], env=env)).kill)
+        wait_for(address, probe["path"])
+        deadline = time.monotonic() + 90
+        while not re.search(rb"\nfastpaca_backup_newest_timestamp_seconds [1-9]", request(address, "/metrics")):
+            assert time.monotonic() < deadline, "The runner has stored no backup."
+            time.sleep(0.2)
+        metrics = request(address, "/metrics").decode()
+        for name in re.findall(r"fastpaca_backup_\w+", (DOCKER / "prometheus/alerts.yml").read_text()):
+            assert f"\n{name} " in metrics, f"An alert needs {name}."
+
+
 def rendered_settings_form_a_cluster(server: str) -> None:
     objects = render()
     container = pod(objects)["containers"][0]
@@ -252,11 +395,14 @@ def rendered_settings_form_a_cluster(server: str) -> None:
         subprocess.run(command, env=SECRETS, check=True)
         for address in addresses:
             assert b"Hello" in request(address, "/v1/conversations/chart/events")
+        rendered_runner_takes_a_backup(server, addresses[0])
 
 
 if __name__ == "__main__":
     defaults_are_the_plain_manifests()
     values_take_effect()
+    zones_are_set_only_on_request(sys.argv[1])
+    the_runner_follows_the_nodes()
     mistakes_are_rejected()
     with parent_chart() as app:
         values_remove_defaults_and_extend_lists(app)
@@ -264,6 +410,7 @@ if __name__ == "__main__":
         if all(map(shutil.which, ("etcd", "kube-apiserver", "kubectl"))):
             with api_server() as kubeconfig:
                 an_api_server_accepts_it(app, kubeconfig)
+                advised_scaling_outlasts_an_upgrade(sys.argv[1], kubeconfig)
         else:
             print("The chart was not installed, because etcd, kube-apiserver or kubectl is missing.")
     rendered_settings_form_a_cluster(sys.argv[1])

@@ -24,13 +24,21 @@ resources:
   requests: {cpu: "0.5", memory: 234Mi}
   limits: {cpu: "2", memory: 3584Mi}
 
-# Each node's volume. Empty: the size in files/fastpaca.yaml, and the default class. Neither can change in an upgrade.
+# Each node's volume. Empty: the size in files/fastpaca.yaml, and the default class. A plain upgrade cannot change
+# either: `fastpaca advise explain scaling.disk` has the steps for a larger size.
 storage:
   size: ""
   className: ""
 
 # "required" puts each node on its own machine. "preferred" lets nodes share one, and fail together.
 antiAffinity: required
+
+# "preferred" spreads the pods evenly over zones where it can. "required" insists on an even spread over at least three
+# zones. Existing volumes stay in their zones, so require it only if the pods are spread already.
+zoneSpread: preferred
+# The pod label from which each node learns its zone, so that the replicas are placed in three zones. Set it before you
+# run more than three nodes: topology.kubernetes.io/zone, which needs Kubernetes 1.35. Empty: the nodes have no zones.
+zoneLabel: ""
 
 # Lets Kubernetes evict only one node of a cluster at a time.
 disruptionBudget: true
@@ -41,10 +49,35 @@ podSpec:
   securityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
 podAnnotations: {}
 
+# Continuous backups, taken by one more pod.
+backups:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, or a directory such as /backups. Empty: no backups.
+  destination: ""
+  # For a bucket: a Secret of yours with its credentials, such as AWS_ACCESS_KEY_ID. Empty: the pod's workload identity.
+  existingSecret: ""
+  # For a directory: a PersistentVolumeClaim of yours, which is mounted there.
+  existingClaim: ""
+  # The time between two backups, and how long they are kept.
+  every: 5m
+  keep: 7d
+  # The size of the temporary volume, which must hold two full backups. It has the nodes' storage class.
+  scratchSize: 10G
+  # More variables. Each is a string or a valueFrom, as in FASTPACA_API_KEY: {secretKeyRef: {name: NAME, key: KEY}}.
+  env: {}
+  # Replaces the container's resources. Empty: those in files/backups.yaml.
+  resources: {}
+  # Merged into the pod's spec: serviceAccountName, volumes and so on. The pod inherits imagePullSecrets, nodeSelector,
+  # tolerations and securityContext from the nodes' podSpec.
+  podSpec: {}
+  # More mounts of the container, for example for the certificate of a private object store.
+  volumeMounts: []
+  # Annotations of the pod. It does not inherit those of the nodes.
+  podAnnotations: {}
+
 monitoring:
-  # Scrape the nodes. Needs the Prometheus Operator.
+  # Scrape the nodes and the backup runner. Needs the Prometheus Operator.
   podMonitor: false
-  # Merged into the PodMonitor's endpoint: interval, authorization, tlsConfig and so on.
+  # Merged into the endpoint of the nodes' PodMonitor: interval, authorization, tlsConfig and so on.
   endpoint: {}
   # The alerts, as a PrometheusRule. They cover all releases that one Prometheus scrapes, so enable them only once.
   alerts: false

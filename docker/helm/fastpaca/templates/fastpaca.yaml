@@ -44,6 +44,9 @@ older chart they are empty, and the plain ones stay.
   {{- $terms := list (dict "weight" 100 "podAffinityTerm" $term) }}
   {{- $_ = set $pod.affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" $terms) }}
 {{- end }}
+{{- if eq (toString .Values.zoneSpread) "required" }}
+  {{- $_ = mergeOverwrite (first $pod.topologySpreadConstraints) (dict "whenUnsatisfiable" "DoNotSchedule" "minDomains" 3) }}
+{{- end }}
 {{- $_ = mergeOverwrite $pod (deepCopy $podSpec) }}
 {{- $_ = set $pod "containers" (prepend (dig "containers" list $podSpec) $container) }}
 {{- if or (eq $replicas 1) (not .Values.disruptionBudget) }}
@@ -77,6 +80,14 @@ older chart they are empty, and the plain ones stay.
 {{- range $container.env }}{{ $_ = set $env .name . }}{{ end }}
 {{- $_ = set $env.FASTPACA_CLUSTER_SEED "value" (replace "fastpaca" $name $env.FASTPACA_CLUSTER_SEED.value) }}
 {{- if eq $replicas 1 }}{{ $_ = unset $env "FASTPACA_CLUSTER_SEED" }}{{ end }}
+{{- with .Values.zoneLabel }}
+  {{- /* A missing label would silently leave the nodes without zones. */}}
+  {{- if and (eq . "topology.kubernetes.io/zone") (semverCompare "<1.35.0-0" $.Capabilities.KubeVersion.Version) }}
+    {{- fail (printf "zoneLabel: Kubernetes gives pods the label %s only from version 1.35 on. Name a label that you set yourself." .) }}
+  {{- end }}
+  {{- $label := dict "fieldRef" (dict "fieldPath" (printf "metadata.labels['%s']" .)) }}
+  {{- $_ = set $env "FASTPACA_ZONE" (dict "name" "FASTPACA_ZONE" "valueFrom" $label) }}
+{{- end }}
 {{- $majority := ternary (dict "FASTPACA_CLUSTER_SIZE" (div $replicas 2 | add1)) dict (gt $replicas 5) }}
 {{- range $key, $value := mergeOverwrite $majority .Values.settings }}
   {{- /* toString would write 86400000 as 8.64e+07. */}}

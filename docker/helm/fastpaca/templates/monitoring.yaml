@@ -19,6 +19,22 @@ spec:
       app: {{ quote $name }}
   podMetricsEndpoints:
     {{- list (mergeOverwrite $endpoint $monitoring.endpoint) | toYaml | nindent 4 }}
+{{- if (.Values.backups).destination }}
+{{- $backupsJob := dict "targetLabel" "job" "replacement" "fastpaca-backups" }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ $name }}-backups
+  labels: {{ toJson $monitoring.labels }}
+spec:
+  selector:
+    matchLabels:
+      app: {{ $name }}-backups
+  podMetricsEndpoints:
+    - port: metrics
+      relabelings: {{ toJson (list $backupsJob $cluster $instance) }}
+{{- end }}
 {{- end }}
 {{- if $monitoring.alerts }}
 ---
