@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use super::catalog::Catalog;
 use super::name::Name;
+use crate::listener;
 use crate::metrics::BackupMetrics;
 
 const CONNECTIONS_MAX: usize = 64;
@@ -58,14 +59,13 @@ impl Monitor {
     }
 
     /// Serves the endpoints until the process ends. Returns the bound address.
-    pub(super) fn serve(&self, address: SocketAddr) -> Result<SocketAddr, String> {
-        self.clone().spawn(address).map_err(|error| format!("cannot listen on {address}: {error}"))
+    pub(super) async fn serve(&self, address: SocketAddr) -> Result<SocketAddr, String> {
+        self.clone().spawn(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))
     }
 
     /// Serves on a thread of its own, because a round blocks its thread while it waits for a disk.
-    fn spawn(self, address: SocketAddr) -> io::Result<SocketAddr> {
-        let listener = std::net::TcpListener::bind(address)?;
-        listener.set_nonblocking(true)?;
+    async fn spawn(self, address: SocketAddr) -> io::Result<SocketAddr> {
+        let listener = listener::bind(address).await?.into_std()?;
         let bound = listener.local_addr()?;
         std::thread::Builder::new().name("monitor".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

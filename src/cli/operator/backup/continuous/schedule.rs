@@ -27,8 +27,10 @@ pub(super) async fn run(
     logging::init(config);
     runner.monitor.metrics.interval.set(args.every.as_secs_f64());
     runner.monitor.metrics.keep.set(args.keep.as_secs_f64());
-    let address = args.listen.map(|address| runner.monitor.serve(address)).transpose()?;
-    let address = address.map(|address| address.to_string());
+    let address = match args.listen {
+        Some(address) => Some(runner.monitor.serve(address).await?.to_string()),
+        None => None,
+    };
     tracing::info!(event = "backups_started", destination = args.destination, address, "backing up");
     tokio::select! {
         biased;
