@@ -8,11 +8,11 @@ use serde_json::Value;
 use support::client::Client;
 use support::cluster::{Cluster, Shape};
 use support::postgres::Postgres;
-use support::process::server;
+use support::process::{program, server};
 use support::until;
 
 use crate::copies::{chat, erase};
-use crate::world::{archive_settings, fastpaca, lag, text};
+use crate::world::{archive_settings, lag, text};
 
 /// Starts three nodes of the last release with an archive. Without `FASTPACA_TEST_LAST_RELEASE`, this build
 /// speaks the protocol of that release instead.
@@ -32,14 +32,22 @@ fn last_release(postgres: &Postgres) -> Cluster {
     cluster
 }
 
+fn set_archive(cluster: &mut Cluster, node: usize, url: Option<&str>) {
+    const SETTING: &str = "FASTPACA_POSTGRES_URL";
+    match url {
+        Some(url) => cluster.set(node, SETTING, url),
+        None => cluster.members[node].node = cluster.members[node].node.clone().without_env(SETTING),
+    }
+}
+
 /// Kills all nodes, and starts this build on each with its archive's URL. The nodes rebuild their indexes,
 /// so they know only what their journals and snapshots contain.
-fn restart(cluster: &mut Cluster, urls: [&str; 3]) {
+fn restart(cluster: &mut Cluster, urls: [Option<&str>; 3]) {
     cluster.running_members().into_iter().for_each(|node| cluster.kill(node));
     for (node, url) in urls.into_iter().enumerate() {
         cluster.members[node].node = cluster.members[node].node.clone().with_server(&server());
         cluster.set(node, "TEST_FASTPACA_PROTOCOLS", &format!("{}-{}", PROTOCOLS.0, PROTOCOLS.1));
-        cluster.set(node, "FASTPACA_POSTGRES_URL", url);
+        set_archive(cluster, node, url);
         fs::write(cluster.members[node].node.data_dir().join("index.rebuild"), "").unwrap();
     }
     cluster.start_all();
@@ -49,7 +57,7 @@ fn restart(cluster: &mut Cluster, urls: [&str; 3]) {
 /// Returns the command's error message if it fails.
 fn run(cluster: &Cluster, command: [&str; 2]) -> Result<(), String> {
     let url = format!("--url=http://{}", cluster.addresses().all()[0]);
-    let output = fastpaca(&[command[0], command[1], &url], "");
+    let output = program(&server()).args(command).arg(url).output().unwrap();
     if output.status.success() { Ok(()) } else { Err(text(&output.stderr).to_owned()) }
 }
 
@@ -81,13 +89,13 @@ async fn a_declaration_finishes_earlier_erasures_and_a_returning_archive_is_stil
         Vec::from_iter(texts.iter().map(|text| bodies.contains(text)))
     };
 
-    restart(&mut cluster, ["", "", &url]);
+    restart(&mut cluster, [None, None, Some(&url)]);
     assert!(run(&cluster, DECLARE).unwrap_err().contains("the upgrade is not final"));
     run(&cluster, ["cluster", "finish-upgrade"]).unwrap();
     assert!(run(&cluster, DECLARE).unwrap_err().contains("node-3 has an archive"));
     cluster.kill(2);
     assert!(run(&cluster, DECLARE).unwrap_err().contains("node-3 cannot be asked"));
-    cluster.set(2, "FASTPACA_POSTGRES_URL", "");
+    set_archive(&mut cluster, 2, None);
     cluster.spawn(2);
     cluster.wait_ready();
 
@@ -105,7 +113,7 @@ async fn a_declaration_finishes_earlier_erasures_and_a_returning_archive_is_stil
     waits_only_for_the_archive(&client, &later).await;
     assert_eq!(in_archive(), [true; 4]);
 
-    restart(&mut cluster, [&url; 3].map(String::as_str));
+    restart(&mut cluster, [Some(url.as_str()); 3]);
     let client = cluster.client(0);
     assert_eq!(done(&client, &later).await.get("assumes_no_archive"), None);
     assert_eq!(done(&client, &earlier[0]).await["assumes_no_archive"], true);

@@ -73,6 +73,11 @@ impl Node {
         self
     }
 
+    pub fn without_env(mut self, name: &str) -> Node {
+        self.env.retain(|(set, _)| set != name);
+        self
+    }
+
     pub fn with_data_dir(mut self, data_dir: &Path) -> Node {
         self.data_dir = data_dir.into();
         self
