@@ -14,6 +14,7 @@ use super::calls::{self, StateRequest, StateResponse};
 use super::document::{self, Document, DocumentError};
 use super::last_seen::LastSeen;
 use super::own::markers;
+use super::plan;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState, Role};
 use super::zones;
@@ -35,6 +36,8 @@ pub(super) struct KnownState {
     placement: watch::Sender<Arc<Placement>>,
     /// When this process last learnt of a new version. Locked until all parts of the node go by it.
     published: Mutex<Instant>,
+    /// The last result of [`KnownState::is_balanced`], with the version of its state.
+    balanced: Mutex<Option<(u64, bool)>>,
 }
 
 impl KnownState {
@@ -56,6 +59,7 @@ impl KnownState {
             document,
             placement,
             published,
+            balanced: Mutex::default(),
         }
     }
 
@@ -72,6 +76,20 @@ impl KnownState {
     /// How long this process has known of no newer version.
     pub(super) fn age(&self) -> Duration {
         self.published.lock().elapsed()
+    }
+
+    /// Whether the planner has no more moves for this state. The result is cached, because it takes a whole
+    /// plan, and every readiness probe of a joining node asks for it.
+    pub(super) fn is_balanced(&self, document: &Document) -> bool {
+        let mut cached = self.balanced.lock();
+        if let Some((version, is_balanced)) = *cached
+            && version == document.version
+        {
+            return is_balanced;
+        }
+        let is_balanced = plan::is_balanced(&document.state);
+        *cached = Some((document.version, is_balanced));
+        is_balanced
     }
 
     /// Follows the cluster state.

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use super::known_state::KnownState;
-use super::plan::is_balanced;
 use super::state::{ClusterState, NodeId, NodeState, REPLICATION, Role};
 use super::zones::Zones;
 use crate::raft::Node;
@@ -25,7 +24,7 @@ pub(super) fn lacking(me: NodeId, node: &Node, known: &KnownState) -> Option<Str
             || node.is_halted_on(me.0, *group)
     };
     let share = share(&document.state, me);
-    let expects_more = placed.len() < share && known.age() <= PLANNED_AFTER && !is_balanced(&document.state);
+    let expects_more = placed.len() < share && known.age() <= PLANNED_AFTER && !known.is_balanced(&document);
     let wanted = if expects_more { share } else { placed.len() };
     let here = placed.iter().filter(|replica| is_here(replica)).count();
     (here < wanted).then(|| format!("the node has got {here} of its {wanted} groups so far"))
