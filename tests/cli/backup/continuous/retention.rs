@@ -64,7 +64,7 @@ async fn an_empty_or_half_restored_cluster_displaces_nothing() {
 
     // Its smaller limits end the restore halfway.
     let mut new = Server::start();
-    for lacking in ["lacks 2 of the 2", "lacks 1 of the 2"] {
+    for lacking in ["lacks 2 conversations", "lacks 1 conversations"] {
         exits(&mut destination.round_after(30 * DAY, &new.url()), 1, "belongs to cluster");
         exits(&mut destination.command("backups adopt", &new.url()), 1, lacking);
         exits(&mut destination.command("restore --from", &new.url()), 1, "use --at 1");
@@ -77,9 +77,13 @@ async fn an_empty_or_half_restored_cluster_displaces_nothing() {
     new.process = with_large_limits(new.node.clone()).start().unwrap();
     exits(&mut destination.command("restore --from", &new.url()), 1, "other versions");
     exits(&mut destination.command("restore --at 1 --from", &new.url()), 0, "restored 2 conversations");
-    exits(&mut destination.command("backups adopt", &new.url()), 0, "stored backup 3");
-    exits(&mut destination.command("backups adopt --force", &Server::start().url()), 0, "stored backup 4");
-    assert_eq!(destination.paths("full").len(), 4, "adopting prunes nothing");
+    exits(
+        &mut destination.command("backups adopt", &new.url()),
+        1,
+        "of backup 2 in whole or in part, such as a:",
+    );
+    exits(&mut destination.command("backups adopt --force", &new.url()), 0, "stored backup 3");
+    assert_eq!(destination.paths("full").len(), 3, "adopting prunes nothing");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use serde_json::json;
 use support::client::http_client;
 use support::ports::free_port;
 use support::{installed, test_dir, until};
-use tempfile::TempDir;
+use tempfile::{TempDir, TempPath};
 use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -23,6 +23,8 @@ pub(super) const SECRET: &str = "confidential";
 pub(super) struct S3 {
     _process: Background,
     _dir: TempDir,
+    /// SeaweedFS has no option to create these in its own directory.
+    _sockets: Vec<TempPath>,
     proxy_port: u16,
     /// How many more bytes the proxy forwards to the server.
     allowance: Arc<AtomicI64>,
@@ -48,9 +50,11 @@ impl S3 {
             "-volume.minFreeSpace=0",
         ]);
         weed.args(["-master.peers=none", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]);
+        let mut sockets = Vec::new();
         let [_, _, filer_port, port] = ["master", "volume", "filer", "s3"].map(|part| {
-            let port = free_port();
-            weed.arg(format!("-{part}.port={port}")).arg(format!("-{part}.port.grpc={}", free_port()));
+            let (port, grpc) = (free_port(), free_port());
+            sockets.push(TempPath::try_from_path(format!("/tmp/seaweedfs-{part}-grpc-{grpc}.sock")).unwrap());
+            weed.arg(format!("-{part}.port={port}")).arg(format!("-{part}.port.grpc={grpc}"));
             port
         });
         let log = File::create(dir.path().join("log")).unwrap();
@@ -74,7 +78,7 @@ impl S3 {
         let proxy_port = listener.local_addr().unwrap().port();
         let allowance = Arc::new(AtomicI64::new(i64::MAX));
         tokio::spawn(proxy(listener, port, allowance.clone()));
-        Some(S3 { _process: process, _dir: dir, proxy_port, allowance })
+        Some(S3 { _process: process, _dir: dir, _sockets: sockets, proxy_port, allowance })
     }
 
     /// `fastpaca WORDS` as this user. No variable of the machine can direct it to another storage.

@@ -3,17 +3,22 @@
 //! From then on, a restore selects the new cluster's backups, and the old cluster's backups expire. So the
 //! command first checks that the cluster is neither empty nor half restored.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
+use tokio::task::coop::consume_budget;
+
+use super::super::chain::Chain;
 use super::super::erased::Erased;
-use super::super::file::Reader;
-use super::super::inventory::{Inventory, id_of};
+use super::super::survey::Survey;
 use super::destination::Destination;
+use super::restore::download;
 use super::round::{Mode, Runner, Stored};
 use super::scratch::Scratch;
 use crate::cli::client::Client;
-use crate::cli::missing::Missing;
-use crate::cli::rescue::Rescue;
+use crate::cli::listing::Listing;
+use crate::cli::operator::restoring::Expiries;
+use crate::cli::show::on_one_line;
+use crate::conversation::ConversationId;
 
 pub(super) async fn run(
     client: &Client,
@@ -22,40 +27,57 @@ pub(super) async fn run(
     force: bool,
 ) -> Result<Stored, String> {
     if !force {
-        check_restored(client, &destination, &scratch).await.map_err(|error| scratch.explain(error))?;
+        check_restored(client, &destination, &scratch).await?;
     }
     Runner::new(destination, scratch).round(client, Mode::Adopt).await
 }
 
-/// Fails if a conversation of the newest backup is neither in the cluster nor erased.
+/// Fails if the cluster lacks a conversation of the newest backup, or some of its versions. Erased and
+/// expired conversations do not count.
 async fn check_restored(client: &Client, destination: &Destination, scratch: &Scratch) -> Result<(), String> {
+    let unreadable =
+        |why: String| format!("{why}. Add --force to skip the comparison with the newest backup");
     let catalog = destination.list_used().await?;
     let Some(newest) = catalog.newest_restorable().or_else(|| catalog.backups().next_back()) else {
         return Ok(());
     };
-    let path = scratch.path_of(&newest);
-    destination.download(&newest, catalog.size(&newest), &path).await?;
-    let saved = Reader::open(&path).and_then(|mut reader| reader.inventory());
-    let saved = saved.map_err(|why| format!("{why}. Add --force to skip the comparison with this backup"))?;
-
-    let rescue = Rescue::begin(client).await?;
-    let (present, _) = Inventory::take(&rescue, None).await?;
-    Missing::of_groups(rescue.lost(|_| true)).check("the cluster").map_err(|failed| failed.why)?;
+    let files =
+        catalog.chain(&newest).ok_or_else(|| unreadable("a file of the chain is missing".to_owned()))?;
+    let versions = versions(client).await?;
     let mut erased = Erased::default();
     // These include the destination's erasures, which a restore passes on.
     erased.add_target(client).await?;
-    let erased = erased.into_set().into_keys().filter(|erasure| erasure.seq == 0);
-    let erased: HashSet<_> = erased.map(|erasure| erasure.id).collect();
 
-    let lacking =
-        saved.0.iter().map(id_of).filter(|id| present.get(id).is_none() && !erased.contains(*id)).count();
-    if lacking == 0 {
-        return Ok(());
+    let mut chain =
+        Chain::open(&download(destination, &catalog, &files, scratch).await?).map_err(unreadable)?;
+    let mut survey = Survey::new(Expiries { restart: false });
+    let mut lacking = Vec::new();
+    while let Some(excerpt) = chain.next().map_err(unreadable)? {
+        // Lets the caller notice a signal.
+        consume_budget().await;
+        let (Some(saved), Some(last)) = (survey.take(&excerpt), excerpt.commands.last()) else { continue };
+        let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
+        let is_restored = versions.get(&excerpt.id).is_some_and(|version| *version >= last.upto);
+        if !is_restored && !erased.has(&id, saved.first_version) && !survey.expired.contains(&excerpt.id) {
+            lacking.push(excerpt.id);
+        }
     }
+    let Some(example) = lacking.first() else { return Ok(()) };
     Err(format!(
-        "the cluster lacks {lacking} of the {} conversations in backup {}: finish the restore first. If they \
-         have expired, or you restored an earlier state on purpose, add --force",
-        saved.0.len(),
-        newest.number
+        "the cluster lacks {} conversations of backup {} in whole or in part, such as {}: finish the restore \
+         first. If you have restored an earlier state on purpose, add --force",
+        lacking.len(),
+        newest.number,
+        on_one_line(example)
     ))
+}
+
+/// Returns the version of each conversation in the cluster, by its ID.
+async fn versions(client: &Client) -> Result<HashMap<String, u64>, String> {
+    let mut versions = HashMap::new();
+    let mut listing = Listing::of(client);
+    while let Some(page) = listing.next().await? {
+        versions.extend(page.into_iter().map(|one| (one.conversation.id, one.conversation.version)));
+    }
+    Ok(versions)
 }

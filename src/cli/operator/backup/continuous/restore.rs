@@ -109,7 +109,8 @@ fn announce(catalog: &Catalog, backup: &Name) {
     }
 }
 
-async fn download(
+/// Copies a chain to scratch space, and returns the paths of the copies.
+pub(super) async fn download(
     destination: &Destination,
     catalog: &Catalog,
     chain: &[Name],
