@@ -1,15 +1,21 @@
 """A LangChain agent whose model follows a script, and which records what its model and its tools were given."""
 
 import asyncio
+import inspect
 import json
 import re
 
 from fastpaca.langchain import FastpacaMiddleware
 from langchain.agents import create_agent
+from langchain.agents.middleware import HumanInTheLoopMiddleware
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessageChunk
 from langchain_core.messages.utils import message_chunk_to_message
 from langchain_core.outputs import ChatGeneration, ChatGenerationChunk, ChatResult
+
+# The options for one approval per call. The oldest LangChain has only batched approvals.
+HAS_MODES = "interrupt_mode" in inspect.signature(HumanInTheLoopMiddleware).parameters
+PER_CALL = {"interrupt_mode": "per_call"} if HAS_MODES else {}
 
 
 class OutageError(Exception):

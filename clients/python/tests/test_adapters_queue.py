@@ -9,7 +9,7 @@ from fastpaca import Refused
 from fastpaca.langgraph import FastpacaSaver
 from fastpaca.openai_agents import FastpacaSession
 from langchain.agents.middleware import HumanInTheLoopMiddleware
-from langchain_shop import Shop, calls
+from langchain_shop import PER_CALL, Shop, calls
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.types import Command
 from support import user
@@ -56,7 +56,12 @@ def test_a_langchain_approval_holds_the_queue(fastpaca, queue, replies, type, re
     [
         (FastpacaSaver, {}, "async"),
         (FastpacaSaver, {}, "exit"),
-        (InMemorySaver, {"interrupt_mode": "per_call"}, "async"),
+        pytest.param(
+            InMemorySaver,
+            PER_CALL,
+            "async",
+            marks=pytest.mark.skipif(not PER_CALL, reason="this LangChain has no interrupt_mode"),
+        ),
     ],
 )
 async def test_each_kind_of_pause_holds_the_queue(async_fastpaca, queue, saver, options, durability):

@@ -19,7 +19,7 @@ from langchain.agents.middleware import (
     ToolCallLimitMiddleware,
 )
 from langchain_core.messages import AIMessage, RemoveMessage, convert_to_openai_messages
-from langchain_shop import OutageError, Shop, brief, calls, fail
+from langchain_shop import PER_CALL, OutageError, Shop, brief, calls, fail
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command
@@ -51,9 +51,9 @@ class Scenario:
             ToolCallLimitMiddleware(run_limit=2, exit_behavior=self.random.choice(["continue", "end"])),
         ]
         if self.can_resume:
-            mode = self.random.choice(["batched", "per_call"])
-            guards.append(HumanInTheLoopMiddleware({"pay": True}, interrupt_mode=mode))
-            self.is_batched = mode == "batched"
+            mode = self.random.choice([{}, PER_CALL])
+            guards.append(HumanInTheLoopMiddleware({"pay": True}, **mode))
+            self.is_batched = not mode
         guards = [guard for guard in guards if self.random.random() < 0.5]
         self.saver = InMemorySaver() if self.can_resume or (self.keeper == "nobody" and not connect) else None
         own = self.saver if self.keeper != "parent graph" else None
