@@ -45,8 +45,7 @@ function optionsOf(type) {
 /** Returns a symbol's declaration as it is written in the source. */
 const textOf = ({ declarations }) => declarations[0].resolve().getText().replaceAll(" | undefined", "");
 const commentOf = (symbol) => checker.getDocumentationCommentOfSymbol(symbol);
-// The manual's tests would run a block that is marked `ts`.
-const codeBlock = (code) => code && ["```typescript", code, "```"].join("\n");
+const codeBlock = (code) => code && ["```ts", code, "```"].join("\n");
 const oneLine = (text) => text.trim().replace(/\s+/g, " ");
 
 /** Returns the file and line of a symbol's declaration. */
@@ -57,7 +56,8 @@ function placeOf({ declarations }) {
 }
 
 function print(...blocks) {
-  for (const block of blocks) if (block) console.log(`\n${block}`);
+  // The manual's tests would run code that is marked `ts` or `tsx`.
+  for (const block of blocks) if (block) console.log(`\n${block.replace(/^```tsx?$/gm, "```typescript")}`);
 }
 
 /** Prints the tags `@param`, `@returns`, `@throws` and `@example` of a declaration. */

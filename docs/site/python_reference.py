@@ -35,8 +35,7 @@ def is_typed_dict(item: griffe.Class) -> bool:
 
 
 def code_block(code: str) -> str:
-    # The manual's tests would run a block that is marked `python`.
-    return f"```py\n{code}\n```"
+    return f"```python\n{code}\n```"
 
 
 def entry(term: str, description: str) -> str:
@@ -176,6 +175,7 @@ if __name__ == "__main__":
     for module in [package, *(package[name] for name in ADAPTERS)]:
         assert isinstance(module, griffe.Module)
         for text in module_sections(module):
-            print(f"\n{text}")
+            # The manual's tests would run code that is marked `python`.
+            print("\n" + text.replace("```python", "```py"))
     if undescribed:
         sys.exit("\n  ".join(["These options of the Python package need a description:", *sorted(undescribed)]))
