@@ -133,6 +133,7 @@ fn mistyped_arguments_are_named() {
 
 /// The nodes begin as `FASTPACA_TEST_LAST_RELEASE`, or else as this build with the last release's protocol.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "too long for CI: make soak runs it"]
 async fn one_chain_spans_a_rolling_upgrade_and_the_loss_of_a_node() {
     let Some(mut destination) = Destination::new() else { return };
     let mut cluster = Cluster::prepare(Shape::of(3), 0).unwrap();
