@@ -220,7 +220,7 @@ class Fastpaca(Client):
     ) -> Conversation[Any]:
         """Returns a handle for one conversation, without sending a request.
 
-        The first `append`, `sync` or `update` creates the conversation with the given settings and metadata. An
+        The first `append` or `sync` creates the conversation with the given settings and metadata. An
         existing conversation keeps its own until you `update` them.
 
         Args:

@@ -57,7 +57,7 @@ class AsyncFastpaca(Endpoints):
     ) -> AsyncConversation[Any]:
         """Returns a handle for one conversation, without sending a request.
 
-        The first `append`, `sync` or `update` creates the conversation with the given settings and metadata. An
+        The first `append` or `sync` creates the conversation with the given settings and metadata. An
         existing conversation keeps its own until you `update` them.
 
         Args:

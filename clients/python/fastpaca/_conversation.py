@@ -813,20 +813,28 @@ class AsyncConversation(Generic[Request]):
         return {"at_version": claims["at_version"], "fingerprint": claims["fingerprint"]}
 
     async def update(
-        self, /, *, metadata: Mapping[str, Any] | None = None, touch: bool = True, **settings: Unpack[Limits]
+        self,
+        /,
+        *,
+        metadata: Mapping[str, Any] | None = None,
+        touch: bool = True,
+        create: bool = False,
+        **settings: Unpack[Limits],
     ) -> None:
-        """Changes the conversation's settings or metadata. Like `append`, it creates a missing conversation.
+        """Changes the conversation's settings or metadata.
 
         Args:
             metadata: Keys to merge into the conversation's metadata. The value `None` removes a key.
             touch: Pass `False` for a label such as a title or a read mark. The metadata then does not move the
-                conversation to the top of the recent ones, and a missing conversation raises `Refused`.
+                conversation to the top of the recent ones.
+            create: Creates a missing conversation, as `append` does. By default, a missing one raises `Refused`, so
+                that a late job cannot bring back a conversation that was erased or has expired.
         """
         try:
             await self._update(metadata, touch, settings)
         except Refused as rejection:
             is_missing = rejection.code in ("not_found", "precondition_failed")
-            if not (is_missing and touch):
+            if not (is_missing and create):
                 raise
             # An empty sync creates the conversation, unless it was just erased or another writer was first.
             with ignoring("erased", "moved_on"):
@@ -838,9 +846,7 @@ class AsyncConversation(Generic[Request]):
             # Without the condition, this would bring an erased conversation back.
             await self._http.exchange("PUT", path(self.id), dict(settings), {}, {"if-match": "*"})
         if metadata:
-            await self._http.json(
-                "PATCH", path(self.id, "metadata"), {"metadata": metadata}, touch=touch and None
-            )
+            await self._http.json("PATCH", path(self.id, "metadata"), {"metadata": metadata}, touch=touch and None)
 
     async def patch_event(self, event: int | str, keys: Mapping[str, Any]) -> Json:
         """Merges keys into the metadata of one message, given its seq or its ID. `None` removes a key."""

@@ -25,16 +25,16 @@ def test_settings_apply_at_creation_only(fp):
 
 @pytest.mark.parametrize("option", ["metadata", "owned_by"])
 @pytest.mark.parametrize("settings", [{}, {"trigger_ratio": 0.5}])
-def test_an_update_creates_a_new_conversation_but_not_an_erased_one(fastpaca, option, settings):
+def test_an_update_creates_a_conversation_only_if_asked_to_and_not_after_its_erasure(fastpaca, option, settings):
     chat = fastpaca.conversation("chat", context_tokens=9_000, **{option: {"user": "7"}})
     with pytest.raises(Refused, match="404 not_found"):
-        chat.update(metadata={"title": "Late"}, touch=False)
-    chat.update(metadata={"title": "Stock"}, **settings)
+        chat.update(metadata={"title": "Late"})
+    chat.update(metadata={"title": "Stock"}, create=True, **settings)
     expected = {"token_budget": 9_000, "metadata": {"user": "7", "title": "Stock"}, **settings}
     assert expected.items() <= chat.get().items()
     chat.erase()
     with pytest.raises(Refused, match="404 not_found"):
-        chat.update(metadata={"title": "Late"})
+        chat.update(metadata={"title": "Late"}, create=True)
     assert list(fastpaca.conversations()) == []
 
 

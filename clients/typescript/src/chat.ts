@@ -705,13 +705,11 @@ export class Chat {
     return this.client.http.json("GET", path(this.id, "/fingerprint"));
   }
 
-  /**
-   * Changes settings, and merges `metadata`. Creates a missing conversation, unless it was just erased or `touch` is
-   * `false`. In those cases, it throws `not_found`.
-   */
+  /** Changes settings, and merges `metadata`. */
   async update({
     metadata,
     touch,
+    create,
     ...settings
   }: Settings & {
     /**
@@ -719,6 +717,11 @@ export class Chat {
      * is `true`.
      */
     touch?: boolean;
+    /**
+     * Creates a missing conversation, as `append` does. By default, a missing one throws `not_found`, so that a late
+     * job cannot bring back a conversation that was erased or has expired.
+     */
+    create?: boolean;
   }): Promise<Conversation> {
     // `PUT` alone would create an erased conversation again.
     const patch = async () => {
@@ -726,7 +729,7 @@ export class Chat {
       return this.get();
     };
     const current = await patch().catch(async (error) => {
-      if (touch === false || !isRefused(error, "not_found")) throw error;
+      if (!create || !isRefused(error, "not_found")) throw error;
       await this.createEmpty();
       return patch();
     });

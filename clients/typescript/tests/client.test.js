@@ -349,9 +349,9 @@ test("lists and errors have the names that mean the same in Python", async () =>
   await assert.rejects(fp.get("unknown"), ({ body }) => body.error === "not_found" && typeof body.message === "string");
 });
 
-test("an update creates a missing conversation with the handle's settings, unless it must not touch it", async () => {
+test("an update creates a missing conversation with the handle's settings, but only if asked to", async () => {
   const chat = fp.conversation(crypto.randomUUID(), { owned_by: { user: "ann" }, token_budget: 900 });
-  await assert.rejects(chat.update({ metadata: { title: "Late" }, touch: false }), { code: "not_found" });
-  const { metadata, token_budget } = await chat.update({ metadata: { title: "New" } });
+  await assert.rejects(chat.update({ metadata: { title: "Late" } }), { code: "not_found" });
+  const { metadata, token_budget } = await chat.update({ metadata: { title: "New" }, create: true });
   assert.deepEqual([metadata, token_budget], [{ user: "ann", title: "New" }, 900]);
 });
