@@ -1,7 +1,9 @@
 """Keeps the history of a LangChain agent in Fastpaca, and gives its model the window.
 
+```python
 agent = create_agent(model, tools, middleware=[FastpacaMiddleware(fp, context_tokens=200_000)])
 agent.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": "chat-1"}})
+```
 """
 
 from __future__ import annotations

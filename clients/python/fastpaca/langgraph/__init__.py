@@ -1,7 +1,9 @@
 """Keeps the checkpoints of any LangGraph graph in Fastpaca, so that approvals and time travel need no other database.
 
+```python
 graph = builder.compile(checkpointer=FastpacaSaver(fp))
 agent = create_agent(model, tools, middleware=[history], checkpointer=FastpacaSaver(history))
+```
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
 """Keeps a session of the OpenAI Agents SDK in Fastpaca, and gives its model the window.
 
+```python
 session = FastpacaSession("chat-1", fp, context_tokens=200_000)
 result = await session.run(agent, "Hello")
+```
 """
 
 from __future__ import annotations

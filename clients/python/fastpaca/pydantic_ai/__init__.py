@@ -1,7 +1,9 @@
 """Keeps the history of a Pydantic AI agent in Fastpaca, and gives its model the window.
 
+```python
 agent = Agent(model, capabilities=[FastpacaHistory(fp, context_tokens=200_000)])
 await agent.run("Hello", conversation_id="chat-1")
+```
 """
 
 from __future__ import annotations
