@@ -72,3 +72,8 @@ def test_a_summary_is_asked_for_dates_only_if_it_reads_times(fastpaca, zone):
     chat.append([user("Can I travel? " * 20), assistant("Yes.")] * 12)
     chat.summarise()
     assert ('"tomorrow"' in prompts[0]) == (zone is not None)
+
+
+def test_a_clash_with_the_applications_metadata_is_explained(fastpaca):
+    with pytest.raises(ValueError, match="rename your own key `window`"):
+        fastpaca.conversation("chat", time_zone="UTC").append(user("Hello") | {"metadata": {"window": "main"}})

@@ -54,6 +54,8 @@ def timed(message: Json, zone: tzinfo | None) -> Json:
     if isinstance(date, datetime):
         date = date.astimezone(zone).isoformat()
     window = (message.get("metadata") or {}).get("window") or {}
+    if not isinstance(window, dict):
+        raise ValueError("time_zone stores a flag in a message's `metadata.window`, so rename your own key `window`")
     return with_metadata(message, window={"timed": True, **window}) | {"created_at": date}
 
 
