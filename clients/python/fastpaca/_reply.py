@@ -102,6 +102,8 @@ class AsyncReply:
         self._final: list[Json] = []
         self._final_format: str | None = "ai-sdk"
         self._when_stored: Callable[[Json], object] | None = None
+        # The IDs of the agent's calls whose tools are running on a thread.
+        self._blocking_calls: set[str] = set()
 
     async def __aiter__(self) -> AsyncGenerator[Any, None]:
         """Yields each chunk once it is stored, and ends after the message was appended."""
@@ -280,8 +282,13 @@ class AsyncReply:
             for step in self._queue[self._taken :]:
                 if isinstance(step, Step):
                     self._reject(step)
-            cancel_reading()
             self._changed.notify()
+        try:
+            if self._outcome.get("status") == "stopped":
+                # Cancelling the agent would not stop a tool on a thread, but would discard its result.
+                await self._changed.until(lambda: self._is_read or not self._blocking_calls)
+        finally:
+            cancel_reading()
         if self._error is not None and self._writer is not None:
             # Log the error, because the caller may never wait for the reply.
             shown = summary(self._error) if self._chat._others.may_be_quoted else self._error

@@ -64,6 +64,9 @@ class App:
     def build(self):
         pass
 
+    def run_async(self, run):
+        asyncio.run(run())
+
     def fetch(self, crate: str) -> str:
         """Fetches a page."""
         return self.page
@@ -169,7 +172,7 @@ class PydanticAI(App):
                     return await (await history.reply(agent, text, conversation_id=id, deps=others)).wait()
                 self.kept.append((await agent.run(text, conversation_id=id, deps=others)).all_messages())
 
-        asyncio.run(run())
+        self.run_async(run)
 
 
 class Gateway(agents.OpenAIResponsesModel):
@@ -199,7 +202,7 @@ class AgentsSdk(App):
                 result = await session.run(agent, text, **dict(self.hooks))
                 self.kept.append([result.to_input_list(), result.to_state().to_string()])
 
-        asyncio.run(run())
+        self.run_async(run)
 
 
 def speaking(name):

@@ -8,6 +8,7 @@ from contextlib import suppress
 import pytest
 import remembering_apps as apps
 from agents_under_test import LangChain, OpenAIAgents, PydanticAI
+from anyio.from_thread import start_blocking_portal
 from fastpaca import Refused
 from langchain.agents.middleware import after_agent, after_model
 from langchain_shop import Shop
@@ -18,9 +19,7 @@ from support import until, user
 @pytest.mark.parametrize(
     "kind", [apps.LangChain, apps.LangChainWithSaver, apps.OwnGraph, apps.PydanticAI, apps.AgentsSdk]
 )
-def test_the_model_knows_of_a_running_tool_and_later_of_its_result(fastpaca, monkeypatch, kind):
-    # A heartbeat reports the stop, and an asynchronous run then cancels its tools. Here, the tool returns first.
-    monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 20)
+def test_the_model_knows_of_a_running_tool_and_later_of_its_result(fastpaca, kind):
     started, released = threading.Event(), threading.Event()
 
     class Slow(kind):
@@ -30,14 +29,19 @@ def test_the_model_knows_of_a_running_tool_and_later_of_its_result(fastpaca, mon
             released.wait(30)
             return "Booked."
 
+        def run_async(self, run):
+            # As in a web server, the event loop outlives each request.
+            portal.call(run)
+
     chat = fastpaca.conversation("now")
-    with apps.provider() as model, ThreadPoolExecutor(1) as background:
+    with apps.provider() as model, start_blocking_portal() as portal, ThreadPoolExecutor(1) as background:
         app = Slow(fastpaca, model.url, streams=True)
         first = background.submit(app.ask, "Fetch")
         assert started.wait(30) and chat.stop()
         app.ask("Are you there?")
-        released.set()
+        # The first reply has noticed its stop before the tool returns.
         first.result()
+        released.set()
         assert "interrupted" in str(model.calls[-1].request).lower()
         until(lambda: "Booked." in str(list(chat.events())))
         app.ask("And now?")
@@ -93,6 +97,11 @@ def test_no_tool_of_pydantic_ai_starts_after_a_stop_during_its_hooks(fastpaca):
         ran.append("hook")
         return args
 
+    async def report(ctx, *, error, **_):
+        ran.append("error")
+        raise error
+
     with apps.provider() as model:
-        Counting(fastpaca, model.url, streams=True, hooks=[Hooks(before_tool_execute=stop)]).ask("Fetch")
-    assert ran == ["hook"]
+        hooks = Hooks(before_tool_execute=stop, tool_execute_error=report)
+        Counting(fastpaca, model.url, streams=True, hooks=[hooks]).ask("Fetch")
+    assert ran == ["hook"] and len(model.calls) == 1

@@ -44,8 +44,7 @@ class Run:
         self.base = base
         self._metadata = metadata or None
         self._format = format
-        reply = _reply.current.get()
-        self.reply = reply if reply is not None and reply._chat.id == chat.id else None
+        self.reply = current_reply(chat.id)
         self._is_lock = self._has_saved = self._has_appended = False
         # The conversation's version after this run's last append, or when it took the lock.
         self._last_version: int | None = None
@@ -170,6 +169,17 @@ class Run:
         if (reply := self.reply) is not None and reply._writer is not None and not (probed and probed.is_open):
             await self.chat._http.runtime.wait(reply._step(lambda: reply._send_chunks([])))
 
+    def begin_blocking_tool(self, call_id: str) -> None:
+        """Keeps a stop from cancelling the run until `end_tool`, so that the tool's result can still be stored."""
+        if self.reply is not None and not self._is_lock:
+            self.reply._blocking_calls.add(call_id)
+
+    def end_tool(self, call_id: str) -> None:
+        """Reports that a tool has failed, or that its result is stored."""
+        if self.reply is not None and call_id in self.reply._blocking_calls:
+            self.reply._blocking_calls.remove(call_id)
+            self.reply._changed.notify()
+
     async def lock(self, if_version: int | None = None) -> None:
         """Begins the run's reply, or else an empty one until `unlock`. Raises `replying` if another run has one."""
         if self.reply is not None:
@@ -239,6 +249,12 @@ class Run:
         said = [event for event in new[turn + 1 :] if is_models(event)]
         if said or (self.reply is not None and self.reply._final):
             await self.discard_text("".join(map(text_of, said)))
+
+
+def current_reply(conversation: str) -> _reply.AsyncReply | None:
+    """Returns the reply whose stream the current code produces, if it belongs to this conversation."""
+    reply = _reply.current.get()
+    return reply if reply is not None and reply._chat.id == conversation else None
 
 
 def patience_of(reply: _reply.AsyncReply | None) -> float:

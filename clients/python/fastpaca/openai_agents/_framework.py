@@ -51,6 +51,11 @@ def result_item(tool: FunctionTool, call: ResponseFunctionToolCall, result: obje
     return dict(ItemHelpers.tool_call_output_item(call, result, output_json_schema=schema, output_type_adapter=adapter))
 
 
+def is_blocking(tool: agents.Tool) -> bool:
+    """Whether the SDK runs this tool's function on a thread."""
+    return isinstance(tool, FunctionTool) and hasattr(tool.on_invoke_tool, "__agents_sync_function_tool__")
+
+
 def paused_agent(state: RunState[Any]) -> Agent[Any] | None:
     return state._current_agent
 

@@ -31,7 +31,15 @@ from .._model_call.receipts import Receipt, with_receipt
 from .._runtime import Work, resolved
 from .._types import Json
 from ._call import has_recovery, model_name, run_settings
-from ._framework import HOOKS, await_session_mutation, paused_agent, paused_reasoning_ids, paused_response, result_item
+from ._framework import (
+    HOOKS,
+    await_session_mutation,
+    is_blocking,
+    paused_agent,
+    paused_reasoning_ids,
+    paused_response,
+    result_item,
+)
 from ._guards import GuardRunner
 from ._input import AWAITS_MODEL, Input
 from ._items import call_id, identity, interrupted_result, is_hosted, is_item, is_result, to_item
@@ -396,6 +404,8 @@ class AgentRun(RunHooks[Any]):
         with self._run.probing() as probed:
             await self._save(self._before_tools)
         await self._call(self._run.check(probed))
+        if isinstance(context, ToolContext) and is_blocking(tool):
+            self._run.begin_blocking_tool(context.tool_call_id)
 
     async def on_tool_end(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool, result: object) -> None:
         call = context.tool_call if isinstance(context, ToolContext) else None
@@ -407,6 +417,8 @@ class AgentRun(RunHooks[Any]):
                     self._guards.unchecked[call.call_id] = item["output"]
                 await self._save([item])
         await self._hooks.on_tool_end(context, agent, tool, result)
+        if isinstance(context, ToolContext):
+            self._run.end_tool(context.tool_call_id)
 
     async def on_agent_start(self, context: agents.AgentHookContext[Any], agent: Agent[Any]) -> None:
         self._input.agent_starts = True

@@ -125,6 +125,14 @@ def has_hooks_before_tools(ctx: RunContext[Any]) -> bool:
     return any(has_hook(each, name) for each in guards_of(ctx) for name in ("wrap_tool_execute", "before_tool_execute"))
 
 
+def is_blocking(ctx: RunContext[Any], name: str) -> bool:
+    """Whether Pydantic AI runs the function of the tool with this name on a thread."""
+    tool: object = (ctx.tool_manager.tools or {}).get(name) if ctx.tool_manager else None
+    while source := getattr(tool, "source_tool", None):
+        tool = source
+    return not getattr(tool, "is_async", True)
+
+
 def has_hook(capability: AbstractCapability[Any], name: str) -> bool:
     hook = getattr(type(capability), name)
     if isinstance(capability, Hooks) and hook is getattr(Hooks, name):

@@ -36,7 +36,8 @@ from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 from .._adapters import Chat, Run, Store, guards
 from .._adapters.cancellation import to_the_end
 from .._adapters.due import claim_in_run
-from .._http import log
+from .._adapters.run import current_reply
+from .._http import Refused, log
 from .._http.outage import Outage
 from .._model_call.recovery import Recovery
 from .._recall import other_chats
@@ -138,7 +139,8 @@ class RunHistory(AbstractCapability[Any]):
         return self._ordering()
 
     async def for_run(self, ctx: RunContext[Any]) -> RunHistory:
-        return RunHistory(self._setup, self._ordering, self._setup.store.id_of(ctx.conversation_id))
+        id = self._setup.store.id_of(ctx.conversation_id)
+        return (ReplyHistory if current_reply(id) else RunHistory)(self._setup, self._ordering, id)
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
         # A sub-agent's messages are the inside of a tool call, even if it has its caller's conversation.
@@ -334,6 +336,9 @@ class RunHistory(AbstractCapability[Any]):
         self._messages = ctx.messages
         if not await self._do(self._recorder.before_tool(ctx.messages, call, self._outgoing is not None)):
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
+        run = self._recorder.writer.run
+        if framework.is_blocking(ctx, call.tool_name):
+            run.begin_blocking_tool(call.tool_call_id)
         as_request = functools.partial(framework.result_request, ctx, call, tool_def)
         try:
             with setting(callers, (*callers.get(), self)), bypassing(call.tool_name != other_chats.NAME):
@@ -345,20 +350,13 @@ class RunHistory(AbstractCapability[Any]):
                 whole, notice = as_request(found[0]), as_request(guards.WITHHELD)
                 await self._do(self._recorder.after_failed_hook(call, whole, notice, error))
             raise
+        else:
+            if not isinstance(result, ToolDenied):
+                await self._do(self._recorder.after_tool(call, as_request(result)))
         finally:
             self._returned.pop(call.tool_call_id, None)
-        if not isinstance(result, ToolDenied):
-            await self._do(self._recorder.after_tool(call, as_request(result)))
+            run.end_tool(call.tool_call_id)
         return result
-
-    def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any] | None:
-        # Only the instance that `for_run` returns has a conversation.
-        return CheckedToolset(toolset, self._check_not_stopped) if self.chat_id else None
-
-    async def _check_not_stopped(self, ctx: RunContext[Any]) -> None:
-        """Repeats the check of `wrap_tool_execute`, because the user may stop the reply while other hooks run."""
-        if self.is_running and framework.has_hooks_before_tools(ctx):
-            await self._do(self._recorder.writer.run.check())
 
     async def after_tool_execute(self, ctx: RunContext[Any], *, call: m.ToolCallPart, result: Any, **_: Any) -> Any:
         self._returned[call.tool_call_id] = result
@@ -379,6 +377,28 @@ class RunHistory(AbstractCapability[Any]):
         """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""
         with self._outage.shared():
             return await to_the_end(self._setup.store.run(work), self.busy)
+
+
+class ReplyHistory(RunHistory):
+    """The hooks of a run inside a reply, which its user can stop at any moment.
+
+    Other runs get no wrapper toolset, because durable execution rejects a run's capability if its class defines one.
+    """
+
+    def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
+        return CheckedToolset(toolset, self._check_not_stopped)
+
+    async def _check_not_stopped(self, ctx: RunContext[Any]) -> None:
+        """Repeats the check of `wrap_tool_execute`, because the user may stop the reply while other hooks run."""
+        if not (self.is_running and framework.has_hooks_before_tools(ctx)):
+            return
+        try:
+            await self._do(self._recorder.writer.run.check())
+        except Refused as rejection:
+            if rejection.code != "reply_ended":
+                raise
+            # Any other error would reach the application's `on_tool_execute_error` as a failure of its tool.
+            raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT) from None
 
 
 def run_key(ctx: RunContext[Any]) -> object:
