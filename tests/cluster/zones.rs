@@ -56,7 +56,7 @@ async fn four_nodes_survive_the_loss_of_their_largest_zone() {
     lose(&mut cluster, &[0, 3], Loss::Kill);
     load.wait_served(&survivors).await;
     writers.stop().await;
-    load.ledger.check_logs(&survivors[1]).await;
+    load.check(&survivors[1]).await;
     block_in_place(|| cluster.wait_ready());
 }
 
@@ -154,14 +154,22 @@ impl Load {
             let path = format!("/v1/conversations/{id}/events");
             node.ask_until(Method::POST, &path, Some(&append), Response::is_success).await;
         });
-        let listings = nodes.iter().map(async |node| {
-            let page = node.get_served("/v1/conversations?order=updated&limit=1000").await.expect(200).json;
-            assert_eq!(
-                page["conversations"].as_array().unwrap().len(),
-                self.written.len() + self.probed.len()
-            );
-        });
+        // The order `updated` may omit a conversation that changes while the page is read.
+        let listings = nodes.iter().map(|node| self.check_listing(node, "created"));
         tokio::join!(join_all(appends), join_all(listings));
+    }
+
+    /// Checks the logs against the ledger, and that the listing is complete. No writer may be running.
+    async fn check(&self, node: &Client) {
+        self.ledger.check_logs(node).await;
+        self.check_listing(node, "updated").await;
+    }
+
+    /// Waits until a node serves the listing, which must contain all conversations.
+    async fn check_listing(&self, node: &Client, order: &str) {
+        let path = format!("/v1/conversations?order={order}&limit=1000");
+        let page = node.get_served(&path).await.expect(200).json;
+        assert_eq!(page["conversations"].as_array().unwrap().len(), self.written.len() + self.probed.len());
     }
 }
 
@@ -184,7 +192,7 @@ async fn lose_each_zone(cluster: &mut Cluster, load: &Load) {
             slowest = slowest.max(recovery);
         }
     }
-    load.ledger.check_logs(&cluster.client(0)).await;
+    load.check(&cluster.client(0)).await;
     assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
     assert!(slowest < RECOVERY_MAX, "one recovery took {slowest:?}");
 }
@@ -200,8 +208,8 @@ async fn outage(cluster: &mut Cluster, load: &Load, zone: &str, loss: Loss) -> D
         (0..NODES).map(|node| load.ledger.write(&cluster.client(node), &load.written, 1)).collect();
     load.ledger.acknowledged_more(&writers[0], 500).await;
 
-    lose(cluster, &lost, loss);
     let began = Instant::now();
+    lose(cluster, &lost, loss);
     let recover = async {
         load.wait_served(&survivors).await;
         let recovery = began.elapsed();
@@ -209,7 +217,7 @@ async fn outage(cluster: &mut Cluster, load: &Load, zone: &str, loss: Loss) -> D
         recovery
     };
     let (recovery, _) = tokio::join!(recover, timeout(OUTAGE, keep_asserting_ready(&survivors)));
-    load.ledger.check_logs(&survivors[0]).await;
+    load.check(&survivors[0]).await;
     assert!(!is_moving(&survivors[0].get("/v1/cluster").await.expect(200).json), "a lost zone moves nothing");
 
     cluster.network.as_ref().unwrap().heal();
