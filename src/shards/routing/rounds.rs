@@ -5,13 +5,20 @@
 //! so a group without a leader delays only the reads that need it.
 //!
 //! The first read in the queue runs the round. If that read is cancelled, the next one starts a new round.
+//! A read that has waited too long leaves the queue, and runs a round of its own.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
 use super::attempt::Missed;
+
+/// How long a read waits in the queue. Without a limit, one stall could fail all later reads: each would get
+/// its turn just before its deadline, and be cancelled during its round.
+const QUEUE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The group and the ID of each replica that a read needs.
 type Replicas = Vec<(u16, u64)>;
@@ -42,7 +49,7 @@ impl Rounds {
     pub(super) async fn share(&self, replicas: Replicas, round: impl Future<Output = Failures>) -> Failures {
         let queue = self.queue_for(replicas);
         let begun_before = queue.begun.load(Ordering::SeqCst);
-        let mut last = queue.last.lock().await;
+        let Ok(mut last) = timeout(QUEUE_WAIT_MAX, queue.last.lock()).await else { return round.await };
         if last.number <= begun_before {
             let number = queue.begun.fetch_add(1, Ordering::SeqCst) + 1;
             *last = FinishedRound { number, failures: round.await };
@@ -64,26 +71,24 @@ impl Rounds {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures_util::future::join_all;
-    use tokio::time::{Instant, sleep, timeout};
+    use tokio::time::{Instant, sleep, sleep_until};
 
     use super::*;
 
-    /// Runs reads, each given as its group, its arrival and its time limit. A round takes 10 seconds. Returns
-    /// the second in which each read was served.
-    async fn served_at(reads: &[(u16, u64, u64)]) -> Vec<Option<u64>> {
+    /// Runs reads, each given as its group, its arrival and its time limit. A round takes 10 ms. Returns the
+    /// millisecond in which each read was served.
+    async fn served_at(reads: &[(u16, u64, u64)]) -> Vec<Option<u128>> {
         let rounds = Rounds::default();
         let start = Instant::now();
         let read = async |(group, arrival, limit): (u16, u64, u64)| {
-            sleep(Duration::from_secs(arrival)).await;
+            sleep(Duration::from_millis(arrival)).await;
             let round = async {
-                sleep(Duration::from_secs(10)).await;
+                sleep(Duration::from_millis(10)).await;
                 Failures::new()
             };
-            timeout(Duration::from_secs(limit), rounds.share(vec![(group, 1)], round)).await.ok()?;
-            Some(start.elapsed().as_secs())
+            timeout(Duration::from_millis(limit), rounds.share(vec![(group, 1)], round)).await.ok()?;
+            Some(start.elapsed().as_millis())
         };
         join_all(reads.iter().copied().map(read)).await
     }
@@ -102,5 +107,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_cancelled_round_serves_no_read() {
         assert_eq!(served_at(&[(0, 0, 99), (0, 1, 14), (0, 2, 99)]).await, [Some(10), None, Some(25)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_stream_of_reads_recovers_from_a_stall() {
+        let rounds = Rounds::default();
+        let stall_end = Instant::now() + Duration::from_secs(2);
+        let read = async |arrival: u64| {
+            sleep(Duration::from_millis(arrival)).await;
+            let round = async {
+                sleep_until(stall_end).await;
+                sleep(Duration::from_millis(10)).await;
+                Failures::new()
+            };
+            let served = timeout(Duration::from_secs(1), rounds.share(vec![(0, 1)], round)).await;
+            served.is_err().then_some(arrival)
+        };
+        let failed = join_all((0..10_000).step_by(4).map(read)).await;
+        assert_eq!(failed.into_iter().flatten().max(), Some(1_008));
     }
 }
