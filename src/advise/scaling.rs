@@ -100,7 +100,9 @@ const READY_SYSTEMD: &str = "Before the next, wait for exit code 0 of `fastpaca 
 
 /// The comparison reveals a file that is behind the cluster. Applying such a file could delete pods.
 const APPLY: &str = "Check that `kubectl diff -f kubernetes.yaml` shows only your change, then run `kubectl apply -f kubernetes.yaml`";
-const UPGRADE: &str = "Apply the values, with the chart that is installed: `helm upgrade fastpaca CHART --reset-then-reuse-values --values values.yaml`";
+/// An upgrade with `--set image` leaves the file behind. Applying its old image would downgrade the nodes.
+const UPGRADE: &str = "Check that no other value in the file, such as `image`, contradicts `helm get values fastpaca`. \
+     Then apply it, with the chart that is installed: `helm upgrade fastpaca CHART --reset-then-reuse-values --values values.yaml`";
 const ROLLOUT: &str = "Wait: `kubectl rollout status statefulset/fastpaca`";
 
 const GROW_VOLUMES: &str = "Each volume, of a StorageClass with allowVolumeExpansion, with a NEW_SIZE such as 160G: \
