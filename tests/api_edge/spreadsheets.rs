@@ -9,14 +9,16 @@ use support::messages::{said, user};
 use crate::harness::{CONVERSATIONS, Client, fresh};
 
 const EXCEL: &str = "application/vnd.ms-excel";
+const MANY_ROWS: usize = 30_000;
 
-/// 10,000 rows of four tokens each.
-fn csv(media_type: &str) -> String {
-    format!("data:{media_type};base64,{}", STANDARD.encode("17,\"Widget\nA\",5\n".repeat(10_000)))
+/// A `data:` URL with rows of four tokens each.
+fn csv(media_type: &str, rows: usize) -> String {
+    format!("data:{media_type};base64,{}", STANDARD.encode("17,\"Widget\nA\",5\n".repeat(rows)))
 }
 
-fn input_file(media_type: &str) -> Value {
-    json!({"role": "user", "content": [{"type": "input_file", "filename": "a.csv", "file_data": csv(media_type)}]})
+fn input_file(media_type: &str, rows: usize) -> Value {
+    let data = csv(media_type, rows);
+    json!({"role": "user", "content": [{"type": "input_file", "filename": "a.csv", "file_data": data}]})
 }
 
 async fn window(events: &[Value], query: &str) -> Response {
@@ -29,7 +31,7 @@ async fn window(events: &[Value], query: &str) -> Response {
 #[tokio::test]
 async fn only_the_rows_that_the_provider_reads_must_fit() {
     for media_type in ["text/csv", EXCEL] {
-        let events = [input_file(media_type)];
+        let events = [input_file(media_type, MANY_ROWS)];
         let sent = window(&events, "format=openai-responses&model=gpt-5.5").await.expect(200).json;
         assert_eq!(sent["request"]["input"], json!(events));
         assert_eq!(sent["used_tokens"], 4 + 4 * 1_001);
@@ -40,12 +42,22 @@ async fn only_the_rows_that_the_provider_reads_must_fit() {
 }
 
 #[tokio::test]
+async fn older_messages_make_room_for_a_file_that_another_provider_reads_in_full() {
+    let older = json!({"role": "assistant", "content": "An old report.", "token_count": 12_000});
+    let file = input_file("text/csv", 2_500);
+    let events = [user("Report."), older, file, said("assistant", "Read."), user("And the last row?")];
+    let request = window(&events, "format=anthropic").await.expect(200).json["request"].to_string();
+    assert!(request.contains("Widget") && !request.contains("An old report."), "{request:.300}");
+}
+
+#[tokio::test]
 async fn an_older_file_that_was_counted_in_part_obeys_the_budget() {
-    let file = json!({"type": "file", "mediaType": EXCEL, "filename": "a.csv", "data": csv(EXCEL)});
+    let file =
+        json!({"type": "file", "mediaType": EXCEL, "filename": "a.csv", "data": csv(EXCEL, MANY_ROWS)});
     let counted_as_workbook = json!({"role": "user", "content": [file], "token_count": 3_204});
-    for message in [counted_as_workbook, input_file("text/csv")] {
+    for message in [counted_as_workbook, input_file("text/csv", MANY_ROWS)] {
         let events = [message, said("assistant", "Read."), user("Draft a letter.")];
-        for (budget, fits) in [(20_000, false), (50_000, true)] {
+        for (budget, fits) in [(20_000, false), (130_000, true)] {
             let query = format!("format=openai-chat&budget_tokens={budget}");
             let sent = window(&events, &query).await.expect(200).json;
             let request = sent["request"].to_string();

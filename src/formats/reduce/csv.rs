@@ -1,7 +1,7 @@
 //! Finds the CSV files of which a request has more than their token count covers.
 //!
-//! - An `input_file` is counted by its first rows, since OpenAI Responses reads no more. A request in another
-//!   format has the whole text.
+//! - A large `input_file` is counted by its first rows, since OpenAI Responses reads no more. A request in
+//!   another format has the whole text.
 //! - Releases up to 0.6.0 counted a CSV that Windows had typed as Excel like a workbook.
 
 use memchr::memmem;

@@ -20,6 +20,9 @@ const DECLARED_BLOB_CHARS_MIN: usize = 32;
 
 /// OpenAI Responses reads only the header and 1,000 rows of a CSV in an `input_file`.
 const CSV_ROWS_READ: usize = 1_001;
+/// A CSV of up to this size still counts in full, so that windows make room for it when another provider
+/// reads all of it. Its 90,000 tokens fit the packages' default budget.
+const WHOLE_CSV_BYTES_MAX: u64 = 360_000;
 
 /// Assumed quality of sound: 128 kbit/s.
 const AUDIO_BYTES_PER_SECOND: u64 = 16_000;
@@ -121,7 +124,8 @@ pub(super) fn part_tokens(part: &Map<String, Value>, model: &Model) -> Option<u3
         && (content.media_type == CSV || is_csv_typed_as_excel(content.media_type, content.name, file.0))
     {
         content.class = Some(Class::Text);
-        if part["type"] == "input_file" && matches!(model.framing.family, Family::Gpt { .. }) {
+        let is_large = content.bytes.is_some_and(|bytes| bytes > WHOLE_CSV_BYTES_MAX);
+        if is_large && part["type"] == "input_file" && matches!(model.framing.family, Family::Gpt { .. }) {
             content.bytes = end_of_first_rows(file).or(content.bytes);
         }
     }
