@@ -14,6 +14,8 @@ use crate::text::{self, Encoding, NotText};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
+/// Most bytes of a copied input that are kept in memory.
+const MEMORY_BYTES_MAX: usize = 8 << 20;
 /// Most bytes of a line or a text. No setting allows a message of more than 64 MiB.
 const TEXT_BYTES_MAX: u64 = 65 << 20;
 const TOO_LARGE: &str = "it is larger than 65 MiB, which no server accepts";
@@ -69,7 +71,7 @@ impl Input {
             Encoding::Utf8 { mark } => begin + mark as u64,
             Encoding::Utf16 { mark, big_endian } => {
                 source.seek(SeekFrom::Start(begin + mark as u64))?;
-                let mut in_utf8 = spool_dir.spool();
+                let mut in_utf8 = spool_dir.spool(MEMORY_BYTES_MAX);
                 text::copy_utf16(source, big_endian, &mut in_utf8)?;
                 source = Box::new(in_utf8);
                 0
@@ -205,7 +207,7 @@ fn repeatable(mut file: File, spool_dir: &SpoolDir) -> io::Result<Box<dyn Source
     if file.metadata()?.is_file() {
         return Ok(Box::new(file));
     }
-    let mut aside = spool_dir.spool();
+    let mut aside = spool_dir.spool(MEMORY_BYTES_MAX);
     io::copy(&mut file, &mut aside)?;
     aside.rewind()?;
     Ok(Box::new(aside))

@@ -10,9 +10,6 @@ use tempfile::SpooledTempFile;
 
 use crate::config::Config;
 
-/// Most bytes that are kept in memory.
-const MEMORY_BYTES_MAX: usize = 8 << 20;
-
 /// Where temporary files go.
 pub(super) struct SpoolDir(PathBuf);
 
@@ -24,8 +21,9 @@ impl SpoolDir {
         SpoolDir(if is_usable { env::temp_dir() } else { config.data_dir.clone() })
     }
 
-    pub(super) fn spool(&self) -> Spool {
-        Spool { data: SpooledTempFile::new_in(MEMORY_BYTES_MAX, &self.0), dir: self.0.clone() }
+    /// Returns an empty spool, which moves to a file when it exceeds `memory_bytes_max`.
+    pub(super) fn spool(&self, memory_bytes_max: usize) -> Spool {
+        Spool { data: SpooledTempFile::new_in(memory_bytes_max, &self.0), dir: self.0.clone() }
     }
 }
 

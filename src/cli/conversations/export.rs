@@ -29,6 +29,8 @@ use crate::config::Config;
 use crate::files;
 use crate::formats::json::get_field;
 
+/// A longer conversation waits in a temporary file until it is whole.
+const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// The header that says at which version the exported conversation began.
 const FIRST_VERSION: &str = "fastpaca-first-version";
 
@@ -116,7 +118,7 @@ struct Export<'a> {
 
 impl Export<'_> {
     async fn add(&mut self, described: &Described) -> Result<(), String> {
-        let mut held = self.spool_dir.spool();
+        let mut held = self.spool_dir.spool(MEMORY_BYTES_MAX);
         let temporary = |error: io::Error| format!("a temporary file: {error}");
         let mut write = |line: &[u8]| match self.is_single {
             true => self.out.write(line),
