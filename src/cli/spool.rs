@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use tempfile::SpooledTempFile;
 
-use crate::config::Config;
+use crate::config::{Config, Environment, ProcessEnvironment};
 
 /// Where temporary files go.
 pub(super) struct SpoolDir(PathBuf);
@@ -17,7 +17,8 @@ impl SpoolDir {
     /// Chooses `TMPDIR`, or else the system's default. If that is not writable, as in the container image,
     /// chooses the data directory.
     pub(super) fn choose(config: &Config) -> SpoolDir {
-        let is_usable = env::var_os("TMPDIR").is_some() || tempfile::tempfile().is_ok();
+        let is_named = ProcessEnvironment.variables().iter().any(|(name, _)| name == "TMPDIR");
+        let is_usable = is_named || tempfile::tempfile().is_ok();
         SpoolDir(if is_usable { env::temp_dir() } else { config.data_dir.clone() })
     }
 
