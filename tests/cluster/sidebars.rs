@@ -205,3 +205,18 @@ async fn no_sidebar_stays_stale_on_three_nodes() {
 async fn no_sidebar_stays_stale_on_nodes_that_lack_some_groups() {
     walk(4).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_contains_the_chats_that_change_while_it_is_read() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let dir = support::test_dir();
+    let server = support::small_node(&dir).start().unwrap();
+    let client = Client::of(&server);
+    let ids = support::create_conversations(&client, "busy", 100).await;
+    let writers = support::ledger::Ledger::default().write(&client, &ids, 32);
+    for _ in 0..200 {
+        let page = client.get("/v1/conversations?order=updated&limit=200").await.expect(200).json;
+        assert_eq!(page["conversations"].as_array().unwrap().len(), ids.len());
+    }
+    writers.stop().await;
+}

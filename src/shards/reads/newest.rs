@@ -5,30 +5,47 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::list::{SCANNED_MAX, SHARE_BYTES_MAX, has_prefix, matches};
+use crate::conversation::ConversationId;
 use crate::shards::routing::local::{Local, LocalReplica};
 use crate::shards::routing::placement::{GROUPS, group_of};
 use crate::shards::types::lists::ListShare;
 use crate::shards::{ListOrder, ListPosition, ListQuery, ReadError, Unavailable};
 use crate::store::{Label, Lists, StoreError};
 
-/// How many times to read a page, because a conversation on it changed meanwhile. The last attempt leaves
-/// such a conversation out.
+/// How many times to read a page, because a conversation on it changed meanwhile. After the last attempt,
+/// such a conversation is read by its ID.
 const ATTEMPTS_MAX: usize = 4;
 
-/// The part of a page that comes from some groups, newest first.
+/// The part of a page that comes from some groups. The merge of all parts sorts it.
 pub(super) fn share(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<ListShare, ReadError> {
     for _ in 1..ATTEMPTS_MAX {
-        if let (share, true) = attempt(local, groups, query)? {
+        let (share, moved) = attempt(local, groups, query)?;
+        if moved.is_empty() {
             return Ok(share);
         }
     }
-    Ok(attempt(local, groups, query)?.0)
+    let (mut share, moved) = attempt(local, groups, query)?;
+    for id in moved {
+        let group = replica(local, group_of(&id))?;
+        let current = group.store().peek(&id, |conversation, _| conversation.describe_in_list())?;
+        let Some(description) = current.filter(|description| matches(query, description)) else { continue };
+        let position = query.order.position_of(&id, &description);
+        let is_after_cursor = query.cursor.as_ref().is_none_or(|cursor| position > *cursor);
+        if is_after_cursor && share.conversations.iter().all(|(listed, _)| *listed != id) {
+            share.conversations.push((id, description));
+        }
+    }
+    Ok(share)
 }
 
-/// Also returns whether all conversations still had their positions when they were read.
-fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(ListShare, bool), ReadError> {
+/// Also returns the conversations that it has left out, because they no longer had their positions.
+fn attempt(
+    local: &dyn Local,
+    groups: &[u16],
+    query: &ListQuery,
+) -> Result<(ListShare, Vec<ConversationId>), ReadError> {
     let mut share = ListShare::default();
-    let Some(any) = groups.first() else { return Ok((share, true)) };
+    let Some(any) = groups.first() else { return Ok((share, Vec::new())) };
     let any = replica(local, *any)?;
     let lists = any.store().lists();
     let mut labels = labels(lists, query);
@@ -39,7 +56,7 @@ fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(List
     let mut last = query.cursor.clone();
     let mut bytes = 0;
     let mut looked = 0;
-    let mut is_settled = true;
+    let mut moved = Vec::new();
     // One more than the page takes shows whether there is a next page.
     let mut wanted = query.limit.saturating_add(1).min(SCANNED_MAX);
     loop {
@@ -48,7 +65,7 @@ fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(List
         for position in positions {
             if share.conversations.len() == query.limit || bytes > SHARE_BYTES_MAX || looked == SCANNED_MAX {
                 share.upto = last;
-                return Ok((share, is_settled));
+                return Ok((share, moved));
             }
             looked += 1;
             let group = group_of(position.id());
@@ -59,13 +76,13 @@ fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(List
                         share.conversations.push((position.id().clone(), description));
                     }
                     Some(_) => {}
-                    None => is_settled = false,
+                    None => moved.push(position.id().clone()),
                 }
             }
             last = Some(position);
         }
         if is_end {
-            return Ok((share, is_settled));
+            return Ok((share, moved));
         }
         // Most of what was looked at did not match.
         wanted = (wanted * 4).min(SCANNED_MAX);
