@@ -43,9 +43,7 @@ pub(super) fn checklist(plan: &Plan) -> Vec<String> {
     )];
     let mut add = |item: &str| items.push(item.to_owned());
     if several {
-        add(
-            "Each node on hardware of its own, in one region, less than 5 ms apart; port 4000 open between them",
-        );
+        add("Nodes on separate hardware in one region, less than 5 ms apart; port 4000 open between them");
         add(if plan.workload.zones {
             "The same number of nodes in each of three zones; `fastpaca cluster status` shows their zones"
         } else {
@@ -61,12 +59,8 @@ pub(super) fn checklist(plan: &Plan) -> Vec<String> {
     if plan.postgres.is_some() {
         add("Postgres: max_connections and shared_buffers as above, its own backups");
     }
-    add(
-        "Backups, not snapshots of volumes (advise explain backup): `fastpaca backups run`, and a restore drill",
-    );
-    add(
-        "Compliance: `fastpaca export` on a schedule where records must be kept apart (advise explain compliance)",
-    );
+    add("`fastpaca backups run` and a restore drill, not snapshots of volumes (advise explain backup)");
+    add("`fastpaca export` on a schedule, if records must be kept apart (advise explain compliance)");
     add("Logs: each node's standard error, lines of JSON, forwarded to where you search and keep them");
     add(
         "Prometheus scrapes /metrics of every node; `fastpaca advise alerts` loaded, one alert provoked and received",
