@@ -87,6 +87,15 @@ async fn an_empty_or_half_restored_cluster_displaces_nothing() {
 }
 
 #[test]
+fn a_daily_round_that_comes_a_little_early_takes_the_full_backup() {
+    let Some(mut destination) = Destination::new() else { return };
+    let server = Server::start();
+    destination.stores("full", 0, &server);
+    destination.stores("full", DAY - 5 * MINUTE, &server);
+    destination.stores("hourly", DAY - HOUR, &server);
+}
+
+#[test]
 fn nothing_is_pruned_after_a_failed_listing() {
     let Some(mut destination) = Destination::new().filter(|_| can_trace()) else { return };
     let server = Server::start();

@@ -14,6 +14,9 @@ use super::name::{Kind, Name};
 
 pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 pub(super) const DAY: Duration = Duration::from_secs(86_400);
+/// The daily full backup may begin this much early. Otherwise a daily round that comes a second too soon
+/// would postpone it, and all pruning, by another day.
+const FULL_TOLERANCE: Duration = Duration::from_secs(600);
 /// Most files in a chain. A restore holds one block of each in memory.
 pub(super) const CHAIN_MAX: usize = 25;
 
@@ -103,7 +106,7 @@ impl Catalog {
     /// Whether the daily full backup is due. An incomplete one is retried after an hour.
     pub(super) fn is_full_due(&self, now: Timestamp) -> bool {
         let is_recent_attempt = |name: Name| name.parent.is_none() && name.age(now) < HOUR;
-        self.newest_full().is_none_or(|full| full.age(now) >= DAY)
+        self.newest_full().is_none_or(|full| full.age(now) + FULL_TOLERANCE >= DAY)
             && !self.of_kind(Kind::Incomplete).any(is_recent_attempt)
     }
 
