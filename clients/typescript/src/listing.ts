@@ -1,6 +1,6 @@
 // Builds the request for a list of conversations, and watches such a list with long polls.
 
-import { confirmed, Http, queryString, RESPONSE_MAX_MS, sleep } from "./http/transport.js";
+import { confirmed, Http, isRefused, queryString, RESPONSE_MAX_MS, sleep } from "./http/transport.js";
 import type { ConversationPage, ListOptions, SearchOptions } from "./types.js";
 
 /** Below the 60 seconds after which many proxies close a silent connection. */
@@ -52,20 +52,25 @@ export async function* watchConversations(
   http: Http,
   { order = "updated", wait = WAIT_SECONDS, signal, ...filters }: WatchConversationsOptions,
 ): AsyncGenerator<ConversationPage> {
-  const path = listingPath({ ...filters, order, wait });
   let etag: string | null = null;
   let shown: string | undefined;
   let failures = 0;
+  let isAtLimit = false;
   while (!signal?.aborted) {
+    // A node that has reached its limit of long polls still serves a listing that does not wait.
+    const waitSeconds = isAtLimit ? 0 : wait;
+    const path = listingPath({ ...filters, order, wait: waitSeconds });
     const { node } = http;
     const startedAt = performance.now();
     let page: ConversationPage | undefined;
     try {
-      ({ page, etag } = await readIfChanged(http, path, etag, wait, signal));
+      ({ page, etag } = await readIfChanged(http, path, etag, waitSeconds, signal));
       failures = 0;
+      isAtLimit = false;
     } catch (error) {
       if (signal?.aborted) return;
       failures++;
+      isAtLimit = isRefused(error, "too_many_streams", "rate_limited");
       // Before the first page, the cause may be a wrong URL, which the caller must learn of.
       const givesUp = shown === undefined && failures === http.attemptsMax;
       if (givesUp || !http.mayRetry(error)) throw error;
@@ -76,7 +81,7 @@ export async function* watchConversations(
       shown = contentOf(page);
       yield page;
     }
-    const intervalMs = etag !== null && wait > 0 ? REQUEST_INTERVAL_MS : POLL_INTERVAL_MS;
+    const intervalMs = etag !== null && waitSeconds > 0 ? REQUEST_INTERVAL_MS : POLL_INTERVAL_MS;
     await sleep(Math.max(0, startedAt + intervalMs - performance.now()), signal);
   }
 }

@@ -46,6 +46,24 @@ test("a watch rejects a filter that is not indexed or has no value", async () =>
   await assert.rejects(fp.watchConversations({ metadata: { user: undefined } }).next(), /"user" is undefined/);
 });
 
+test("a watch polls while the node has no stream left", async (t) => {
+  const full = await embedded(undefined, { settings: { indexed_metadata: "user", stream_max_connections: 1 } });
+  const watch = (user) => collect(t, (signal) => full.watchConversations({ metadata: { user }, signal }));
+  const lists = [watch("a"), watch("b")];
+  t.after(() => full.close());
+  const statuses = [];
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, "fetch", async (url, init) => {
+    const response = await fetch(url, init);
+    if (init.headers["if-none-match"]) statuses.push([new URL(url).searchParams.get("metadata.user"), response.status]);
+    return response;
+  });
+  const rejectedUser = () => statuses.find(([, status]) => status === 503)?.[0];
+  await until(rejectedUser);
+  await full.put("chat", { metadata: { user: rejectedUser(), title: "Rome" } });
+  await until(() => lists.flatMap(titlesIn).flat().includes("Rome"));
+});
+
 test("a server that cannot wait is polled slowly, without a warning", async (t) => {
   const warned = warnings(t);
   const { fetch } = globalThis;
