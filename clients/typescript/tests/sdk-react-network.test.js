@@ -506,6 +506,50 @@ for (const status of [400, 413, 429]) {
   });
 }
 
+for (const send of ["sendMessage", "queueMessage"]) {
+  timed(`a lost edit with a notice after it rewinds nothing with the next \`${send}\``, async () => {
+    const [site, tab] = await openModerated(400, { rewind: true });
+    tab.fates.write.push("bad gateway");
+    await tab.chat.sendMessage({ text: "Edit", messageId: "m0" });
+    addNotice(tab);
+    await tab.chat[send]({ text: "Good" });
+    await endsWith(tab, "Fine.");
+    assert.deepEqual(texts(await site.stored()), ["Text 0", "Text 1", "Good", "Fine."]);
+    assert.deepEqual(texts(tab.chat.unsent), ["Edit"]);
+  });
+}
+
+timed("a rejected request does not withdraw an earlier message that no poll has confirmed yet", async () => {
+  const [site, tab] = await openModerated(400, { rewind: true });
+  tab.fates = { write: ["unreachable"], read: Array(20).fill("bad gateway") };
+  for (const text of ["One", "Two", "Bad", "Good"]) await tab.chat.sendMessage({ text });
+  assert.deepEqual(texts(await site.stored()).slice(2), ["One", "Two", "Fine.", "Good", "Fine."]);
+});
+
+timed("`queueMessage` begins a chat whose page shows only a rejected message and a notice", async () => {
+  const tab = await new Site([]).open();
+  tab.fates.write.push("signed out");
+  await tab.chat.sendMessage({ text: "First" });
+  addNotice(tab);
+  await tab.chat.queueMessage({ text: "Second" });
+  await shows(tab, ["Sorry", "Second", "Fine."]);
+});
+
+timed("a tab that returns during a retry reports only that retry's own failure", async () => {
+  const failure = [{ type: "error", error: "down" }];
+  const site = new Site([failure, failure]);
+  const tab = await site.open();
+  await tab.chat.sendMessage({ text: "Hello" });
+  await sleep(1_000);
+  behind(site, ({ method }, forward) => sleep(method === "POST" ? 3_000 : 0).then(forward));
+  void tab.chat.regenerate();
+  await sleep(300);
+  tab.leave();
+  await tab.open();
+  assert.equal(await within(2_000, () => tab.chat.error !== undefined), false);
+  await soon(() => tab.chat.error, 5_000);
+});
+
 timed("after a new login, `resend` sends the rejected message, although a notice follows it", async () => {
   const [site, tab] = await openModerated(401);
   await tab.chat.sendMessage({ text: "Bad" });

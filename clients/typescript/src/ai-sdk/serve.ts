@@ -107,12 +107,12 @@ async function repliesOf(
   client: Fastpaca,
   id: string,
 ): Promise<Pick<Update<never, never>, "replying" | "progress" | "failed">> {
-  type Replies = { replies: { id: string; next: number }[]; last?: { status: string } };
+  type Replies = { replies: { id: string; next: number }[]; last?: { id: string; status: string } };
   const { replies, last } = await client.http
     .json<Replies>("GET", path(id, "/replies"))
     .catch(ifAbsent<Replies>({ replies: [] }));
-  const failed = last?.status === "failed" || last?.status === "abandoned";
-  if (replies.length === 0) return { replying: false, ...(failed && { failed }) };
+  const hasFailed = last?.status === "failed" || last?.status === "abandoned";
+  if (replies.length === 0) return { replying: false, ...(hasFailed && { failed: last.id }) };
   return { replying: true, progress: replies.map((reply) => `${reply.id}:${reply.next}`).join() };
 }
 

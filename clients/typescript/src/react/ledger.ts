@@ -64,6 +64,8 @@ export interface PendingWork {
    * from its response. Without a requester token, this ID is the evidence that a reply belongs to this tab.
    */
   proof?: string;
+  /** The ID of the failed reply that the last poll reported. That failure does not belong to any later request. */
+  knownFailure?: string;
   /** The calls for which `onToolCall` has run. */
   ran: CallName[];
 }

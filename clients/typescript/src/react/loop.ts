@@ -112,7 +112,8 @@ export class Loop<Message extends UIMessage> {
     if (stored || replying) this.scheduler.recordActivity();
     show(context, result);
     context.isBehind = replying;
-    if (failed) this.reportMissedFailure();
+    if (failed && failed !== context.ledger.pending.knownFailure) this.reportMissedFailure();
+    context.ledger.record({ knownFailure: failed });
     this.hasReplyFailed &&= replying;
     const hasPendingStop = this.stop.isFor(context.log.transcript);
     const { hasReplyFailed } = this;

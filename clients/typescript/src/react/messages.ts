@@ -16,6 +16,11 @@ export function lastUserMessage<Message extends UIMessage>(messages: Message[]):
   return messages.filter(({ role }) => role === "user").at(-1);
 }
 
+/** Returns the messages after the last assistant message. Of a posted list, `turn` stores only these. */
+export function afterLastReply<Message extends UIMessage>(messages: Message[]): Message[] {
+  return messages.slice(messages.map(({ role }) => role).lastIndexOf("assistant") + 1);
+}
+
 export function callsOf(message?: UIMessage): Call[] {
   return message?.parts.filter((part): part is Call => "toolCallId" in part && part.state !== "input-streaming") ?? [];
 }

@@ -42,8 +42,8 @@ export interface Update<Message, Stored> {
   queued?: Queued<Message>[];
   due?: boolean;
   replying: boolean;
-  /** Whether the last reply failed before its first token. The cause is omitted, since it may be confidential. */
-  failed?: boolean;
+  /** The last reply's ID, if it failed before its first token. The cause is omitted, since it may be confidential. */
+  failed?: string;
   /** An opaque value that changes whenever an open reply gains a chunk. */
   progress?: string;
   /** How long the route holds a long poll, if it offers long polls. */

@@ -21,7 +21,9 @@ export async function partsOf(given: NewMessage): Promise<object[]> {
 export async function enqueue<Message extends UIMessage>(context: Context<Message>, message: Message): Promise<void> {
   const { routes, log, outbox, ledger, tab } = context;
   // Send a chat's first message normally, because `enqueue` on the route cannot create a chat.
-  if (tab.chat.messages.length === outbox.rejected.length) return void tab.chat.sendMessage(message as never);
+  const userMessages = tab.chat.messages.filter(({ role }) => role === "user");
+  const hasNotBegun = log.stored.version === 0 && userMessages.length === outbox.rejected.length;
+  if (tab.chat.messages.length === 0 || hasNotBegun) return void tab.chat.sendMessage(message as never);
   outbox.add(message, "queue");
   try {
     // Wait for earlier uploads, so that the messages are stored in order.

@@ -5,7 +5,7 @@ import { type ChatTransport, DefaultChatTransport, generateId, type UIMessage, t
 
 import type { Context } from "./context.js";
 import { REQUESTER_CHUNK } from "./markers.js";
-import { countSteps, isSame } from "./messages.js";
+import { afterLastReply, countSteps, isSame } from "./messages.js";
 import { FOR_QUEUE, outcomeOf, Post, wasDeclined } from "./post.js";
 import type { Stop } from "./stop.js";
 import { StreamRequest, abortError } from "./stream-request.js";
@@ -47,6 +47,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
   async sendMessages(sent: Sent<Message>): Promise<Chunks> {
     const { context } = this;
     const { routes, log, ledger, outbox, toolResponses } = context;
+    this.rejectEditBeforeNotice(sent.messages);
     const post = this.record(sent);
     const { trigger, messageId, message } = post;
     // Leave rejected messages out of a new request. A retry includes them, because the user has asked for it.
@@ -89,7 +90,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     } catch (error) {
       // The application's `body` may throw before there is a request.
       if (post.outcome === "sending") post.outcome = "rejected";
-      if (wasDeclined(post)) outbox.reject(messages);
+      if (wasDeclined(post)) outbox.reject(afterLastReply(messages));
       // After an error response, stop expecting a reply. If one appears, another tab has probably requested it.
       const mayGetReply = post.outcome === "accepted" || (post.outcome === "lost" && post.status === undefined);
       if (!mayGetReply && !wasInTurn) ledger.record({ turn: ledger.pending.turn.filter((id) => id !== message.id) });
@@ -110,6 +111,18 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const transport = new DefaultChatTransport<Message>({ fetch: (_, init = {}) => request.open(init, send) });
     const chunks = await transport.reconnectToStream(options);
     return chunks && this.observed(chunks, request, { isResumed: true });
+  }
+
+  /**
+   * Treats a lost edit as rejected if the application has added a notice after it. Otherwise `turn` would rewind the
+   * messages that the edit has removed from the page, but would not store the edit.
+   */
+  private rejectEditBeforeNotice(messages: Message[]): void {
+    const { post, outbox } = this.context;
+    if (post?.outcome !== "lost") return;
+    const end = messages.findIndex(({ id }) => id === post.message.id) + 1;
+    const hasNotice = messages.slice(end).some(({ role }) => role === "assistant");
+    if (hasNotice) outbox.reject(afterLastReply(messages.slice(0, end)).filter(({ id }) => outbox.find(id)?.isEdit));
   }
 
   /** Makes this the newest request, and puts a user's message into the outbox. */
