@@ -7,7 +7,7 @@ import {
   isFinal,
   isRefused,
   path,
-  Patience,
+  RetryBudget,
   queryString,
   randomId,
   Refused,
@@ -159,7 +159,7 @@ export class Reply<T> implements AsyncIterable<T> {
   private constructor(
     readonly id: string,
     private readonly http: Http,
-    private readonly patience: Patience,
+    private readonly patience: RetryBudget,
     private readonly batches: { ms: number; heartbeatMs: number; isUrgent?: (chunk: T) => boolean },
     private readonly conversation: string,
     private readonly format: ReplyFormat | undefined,

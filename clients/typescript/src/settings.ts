@@ -2,13 +2,13 @@
 
 import { encode } from "./data/json.js";
 import type { Endpoints } from "./endpoints.js";
-import { path, Patience } from "./http/transport.js";
+import { path, RetryBudget } from "./http/transport.js";
 import type { Conversation, Settings } from "./types.js";
 
 /** Bounds the memory of which conversations were compared. */
 const CHECKED_MAX = 10_000;
 /** A warning must not keep the process alive during an outage. */
-const ONCE: Patience = { totalMs: 0, attemptMs: 5_000 };
+const ONCE: RetryBudget = { totalMs: 0, attemptMs: 5_000 };
 
 /** For a new conversation. A context size chooses the budget and the policy, unless they are given. */
 export function withDefaults(settings: Settings, context_tokens?: number): Settings {

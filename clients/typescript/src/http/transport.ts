@@ -25,7 +25,7 @@ const URGENT_PAUSE_MAX_MS = 1_000;
 const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history", "wait"];
 
 /** Replaces the default number of attempts. */
-export interface Patience {
+export interface RetryBudget {
   /** How long to keep trying. */
   totalMs: number;
   /** How long the first attempts wait for a response. Later rounds wait longer. */
@@ -33,7 +33,7 @@ export interface Patience {
 }
 
 /** For what must not be lost, such as the result of a tool that has run. A reply waits as long by default. */
-export const OUTLASTS_OUTAGE: Patience = { totalMs: 60_000 };
+export const OUTLASTS_OUTAGE: RetryBudget = { totalMs: 60_000 };
 
 /** A key, a token, or a function that fetches a new token whenever the last one has expired. */
 export type Credential = string | (() => string | Promise<string>);
@@ -110,7 +110,7 @@ export class Http {
     method: string,
     path: string,
     body?: object | string,
-    { patience, headers: given, signal }: { patience?: Patience; headers?: object; signal?: AbortSignal | null } = {},
+    { patience, headers: given, signal }: { patience?: RetryBudget; headers?: object; signal?: AbortSignal | null } = {},
   ): Promise<T> {
     const text = typeof body === "object" ? encode(body) : body;
     const headers = { ...given, ...(text !== undefined && { "content-type": "application/json" }) };

@@ -4,14 +4,14 @@
 import { encode, parsed } from "../data/json.js";
 import { messagesIn } from "../data/messages.js";
 import { OwnerOptions, scopeOf } from "../http/owner.js";
-import { Http, path, Patience, queryString, Refused } from "../http/transport.js";
+import { Http, path, RetryBudget, queryString, Refused } from "../http/transport.js";
 import type { NextRequest } from "../types.js";
 import { hasMisnamed, OTHERS_TOOL, referenceOf, scan, withReplaced } from "./references.js";
 import { countOf, ToolDefinition } from "./this-chat.js";
 
 /** A turn goes on without excerpts, so these requests give up early. An attempt outlasts the server's own waits. */
-const SEARCH: Patience = { totalMs: 1_000, attemptMs: 15_000 };
-const EXPANSION: Patience = { totalMs: 1_000, attemptMs: 5_000 };
+const SEARCH: RetryBudget = { totalMs: 1_000, attemptMs: 15_000 };
+const EXPANSION: RetryBudget = { totalMs: 1_000, attemptMs: 5_000 };
 const ARGUMENT_CHARACTERS_MAX = 1_000;
 /** These mean that the application has asked for something wrong. */
 const OWN_FAULTS = [400, 401, 403];
