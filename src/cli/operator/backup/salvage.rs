@@ -41,6 +41,7 @@ pub(crate) async fn run(args: &SalvageArgs, config: &Config) -> Result<String, F
     let parent = check_paths(data_dir, path)?;
     let scratch = tempfile::Builder::new().prefix("fastpaca-salvage-").tempdir_in(parent);
     let scratch = scratch.map_err(|error| format!("{}: {error}", parent.display()))?;
+    remove_if_interrupted(scratch.path().to_owned())?;
     let indexes = scratch.path().join("indexes");
     files::create_private_dir(&indexes).map_err(|error| format!("{}: {error}", indexes.display()))?;
     let salvaged =
@@ -81,6 +82,20 @@ pub(crate) async fn run(args: &SalvageArgs, config: &Config) -> Result<String, F
     }
     let why = format!("{} is written, but is or may be incomplete", path.display());
     Err(Failed { why, code: EXIT_INCOMPLETE })
+}
+
+/// On SIGINT or SIGTERM, removes the temporary directory and exits. That needs a thread of its own, because
+/// reading the journal blocks the command's runtime.
+fn remove_if_interrupted(scratch: PathBuf) -> Result<(), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(text)?;
+    std::thread::spawn(move || {
+        if runtime.block_on(super::continuous::stop_signal()).is_ok() {
+            // An attempt fails if the command creates another file meanwhile.
+            let _ = (0..10).any(|_| std::fs::remove_dir_all(&scratch).is_ok());
+            std::process::exit(crate::cli::EXIT_FAILURE.into());
+        }
+    });
+    Ok(())
 }
 
 fn text(error: impl ToString) -> String {

@@ -132,7 +132,7 @@ pub(crate) async fn run(args: &BackupsArgs, config: &Config) -> Result<String, F
 
 /// Waits for SIGINT or SIGTERM. Without a handler, a signal would leave messages in the scratch directory,
 /// and would not stop the first process of a container at all.
-async fn stop_signal() -> Result<(), String> {
+pub(super) async fn stop_signal() -> Result<(), String> {
     let listen = |kind| signal(kind).map_err(|error| format!("signals cannot be received: {error}"));
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
