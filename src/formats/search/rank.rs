@@ -338,8 +338,7 @@ mod tests {
             Vec::from_iter((1..120).map(|first: u32| String::from_iter(from(first))))
         };
         let shifted = ["\t", "→", " | ", ": "].map(|separator| (numbered(separator), 1));
-        // Short runs and long reports take about the same room: some 500 letters, or two passages.
-        for (repeated, before_max) in [(runs, 13), (reports, 2), (reads, 1)].into_iter().chain(shifted) {
+        for (repeated, before_max) in [(runs, 5), (reports, 1), (reads, 1)].into_iter().chain(shifted) {
             let texts =
                 Vec::from_iter([wanted].into_iter().chain(repeated.iter().flat_map(|text| ["", text, ""])));
             let hits = ranked("overdue invoice", &texts);

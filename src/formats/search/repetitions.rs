@@ -16,6 +16,9 @@ use super::terms::is_separator;
 
 /// The score of a variant is halved for every this many triples of words that it shares with better ones.
 const TRIPLES_PER_HALVING: f32 = 50.0;
+/// People rarely state more facts than this in the same words. More variants suggest a template, so their
+/// scores fall faster, in proportion to their number.
+const FACTS_MAX: f32 = 30.0;
 /// A variant with a smaller share of its score left counts as a repetition. This bounds the comparisons.
 const SHARE_MIN: f32 = 0.02;
 /// Two copies of a long text may be cut into passages at different points. So a passage is looked for in a
@@ -29,16 +32,19 @@ pub(super) fn repetitions_last(
 ) -> Vec<Passage> {
     let (passages, scores): (Vec<Passage>, Vec<f32>) = scored.unzip();
     let triples = Vec::from_iter(passages.iter().map(|it| triples(&texts[it.text].text[it.bytes.clone()])));
-    let (shared, shared_count) = shared(&triples);
+    let (shared, occurrences) = shared(&triples);
     // For each shared triple, the positions of the passages that have it and are no repetitions.
-    let mut owners = vec![Vec::<usize>::new(); shared_count];
+    let mut owners = vec![Vec::<usize>::new(); occurrences.len()];
     let mut widened = vec![None; passages.len()];
     let mut share_of_score = |at: usize| {
         let mut shared_with = vec![0; at];
         shared[at].iter().flat_map(|triple| &owners[*triple]).for_each(|other| shared_with[*other] += 1);
         let mut variants = (0..at).filter(|other| 3 * shared_with[*other] > triples[at].len());
         let repeated: usize = variants.clone().map(|other| shared_with[other]).sum();
-        let share = 0.5_f32.powf(repeated as f32 / TRIPLES_PER_HALVING);
+        let all_occurrences: usize = shared[at].iter().map(|triple| occurrences[*triple]).sum();
+        let family_size = all_occurrences as f32 / shared[at].len().max(1) as f32;
+        let weight = (family_size / FACTS_MAX).max(1.0);
+        let share = 0.5_f32.powf(weight * repeated as f32 / TRIPLES_PER_HALVING);
         let own = LazyCell::new(|| wording(texts[passages[at].text].text, passages[at].bytes.clone()));
         let has_same_words = |other: usize| {
             widened[other].get_or_insert_with(|| with_margins(&passages[other], texts)).contains(&*own)
@@ -55,18 +61,18 @@ pub(super) fn repetitions_last(
     ranked.into_iter().map(|(at, _)| passages[at].clone()).collect()
 }
 
-/// Numbers the triples that several passages have. Returns the numbers of each passage, and how many there
-/// are in all. Most triples occur once, so a map of all would double the time of a search.
-fn shared(triples: &[Vec<u64>]) -> (Vec<Vec<usize>>, usize) {
+/// Numbers the triples that several passages have. Returns the numbers of each passage, and how often each
+/// triple occurs. Most triples occur once, so a map of all would double the time of a search.
+fn shared(triples: &[Vec<u64>]) -> (Vec<Vec<usize>>, Vec<usize>) {
     let all = triples.iter().enumerate().flat_map(|(at, own)| own.iter().map(move |triple| (*triple, at)));
     let mut all = Vec::from_iter(all);
     all.sort_unstable_by_key(|(triple, _)| *triple);
-    let (mut numbers, mut count) = (vec![Vec::new(); triples.len()], 0);
+    let (mut numbers, mut occurrences) = (vec![Vec::new(); triples.len()], Vec::new());
     for equal in all.chunk_by(|one, other| one.0 == other.0).filter(|equal| equal.len() > 1) {
-        equal.iter().for_each(|(_, at)| numbers[*at].push(count));
-        count += 1;
+        equal.iter().for_each(|(_, at)| numbers[*at].push(occurrences.len()));
+        occurrences.push(equal.len());
     }
-    (numbers, count)
+    (numbers, occurrences)
 }
 
 fn with_margins(Passage { text, bytes }: &Passage, texts: &[Text<'_>]) -> String {
