@@ -176,7 +176,7 @@ class Fastpaca(Client):
 
     @functools.cached_property
     def _inner(self) -> AsyncFastpaca:
-        # It shares this client's state, so its coroutines block instead of suspending.
+        # The asynchronous twin shares this client's state, so its coroutines block instead of suspending.
         return self._twin(AsyncFastpaca, self._http)
 
     @overload

@@ -217,7 +217,8 @@ class AsyncConversation(Generic[Request]):
         start = history.unchanged(known) if known else start_of_last_response(history.messages) or 0
         history.messages = requests.stamped(history.messages, start)
         if history.messages:
-            # Only the last message can have been sent just now. If it is stored already, it keeps its date.
+            # Add the current time only to the last message, because the user sent the others earlier. If the last
+            # message is already stored, the server keeps its original date.
             history.messages[-1] = times.timed(history.messages[-1], self._zone)
         synced = await self._sync(history, base, options)
         requests.stored(history.messages[start:])

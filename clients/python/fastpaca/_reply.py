@@ -42,7 +42,7 @@ current: contextvars.ContextVar[AsyncReply | None] = contextvars.ContextVar("fas
 
 
 class Parent(Handle, Protocol):
-    """What a reply needs of its conversation's handle."""
+    """The members of a conversation's handle that a reply uses."""
 
     _own_requests: Requests
     _estimator: str | None
@@ -55,7 +55,7 @@ class Parent(Handle, Protocol):
 @dataclass
 class Chunk:
     value: Any
-    # What the server stores, or `None` for a chunk that is only yielded to the caller.
+    # The JSON that the server stores, or `None` for a chunk that is only yielded to the caller.
     json: bytes | None
     # False for a chunk that is only sent to the server, such as a receipt.
     is_shown: bool = True

@@ -151,7 +151,9 @@ class Server {
   }
 }
 
-/** A release depends optionally on one package with the server for each platform, named after this one. */
+/**
+ * Returns the server's executable from this platform's optional package, or else `fastpaca`, to be found on the PATH.
+ */
 function program(): string {
   try {
     const load = createRequire(import.meta.url);
@@ -161,7 +163,9 @@ function program(): string {
   }
 }
 
-/** This process's variables, with `settings` in place of those meant for another server. */
+/**
+ * Returns the server's environment: this process's variables, with `settings` in place of all `FASTPACA_` variables.
+ */
 function environment(settings: object): Record<string, string | undefined> {
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith("FASTPACA_"));
   const own = Object.entries(settings).map(([name, value]) => [`FASTPACA_${name.toUpperCase()}`, String(value)]);

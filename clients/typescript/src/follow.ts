@@ -5,7 +5,10 @@ import { PING_SECONDS, serverSentEvents } from "./http/sse.js";
 import { Http, isFinal, isRefused, path, sleep } from "./http/transport.js";
 import type { FollowOptions, Frame } from "./types.js";
 
-/** If `isStale` says so when a token expires, the reader gets a `reset`, so that it reads the log again. */
+/**
+ * Yields a frame for each change to a conversation. If `isStale` returns true when a token expires, yields a `reset`
+ * frame, so that the reader reads the log again.
+ */
 export async function* follow(
   http: Http,
   id: string,

@@ -10,7 +10,10 @@ const CHECKED_MAX = 10_000;
 /** A warning must not keep the process alive during an outage. */
 const ONCE: RetryBudget = { totalMs: 0, attemptMs: 5_000 };
 
-/** For a new conversation. A context size chooses the budget and the policy, unless they are given. */
+/**
+ * Returns a new conversation's settings. With `context_tokens`, the budget defaults to that size, and the policy to
+ * `auto`.
+ */
 export function withDefaults(settings: Settings, context_tokens?: number): Settings {
   if (context_tokens === undefined) return settings;
   return { ...settings, token_budget: settings.token_budget ?? context_tokens, policy: settings.policy ?? "auto" };

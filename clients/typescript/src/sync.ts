@@ -83,7 +83,7 @@ export class SyncBase {
     this.base = undefined;
   }
 
-  /** The first reply from the position `added` on answers the handle's last request. */
+  /** Sends the list, with the receipt of the handle's last request on the first reply at or after the index `added`. */
   private send(list: readonly object[], added: number, options: SyncOptions, send: Send): Promise<Synced> {
     const fresh = list.slice(added);
     return this.receipts.write(fresh.some(isFromModel), (receipt) =>

@@ -1,4 +1,4 @@
-"""What the adapters share, and their only way into the client.
+"""Contains the adapters' shared code, which is their only access to the client.
 
 A `Store` has an adapter's conversations, a `Chat` is one of them, and a `Run` saves one run of an agent. `events`
 converts messages. No adapter uses a private attribute of the client or of another adapter, which the linter checks.

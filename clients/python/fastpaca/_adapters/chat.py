@@ -69,7 +69,7 @@ class Chat(AsyncConversation[Any]):
 
     @property
     def likely_version(self) -> int | None:
-        """A guess of the current version, which saves a read.
+        """Returns a guess of the conversation's current version, which saves a read.
 
         It is `None` once a guess was wrong, as happens with several workers.
         """
@@ -172,7 +172,7 @@ class Chat(AsyncConversation[Any]):
         read = functools.partial(self.read_window, call, preamble_id)
         while (window := await recovery.retry(error, receipt, read)) and window.get("fallback") in skips:
             if recovery.was_probe:
-                # That step was in force already.
+                # The probe omitted a fallback step that was already active.
                 break
             receipt = window["receipt"]
         return window
@@ -272,7 +272,7 @@ class Chat(AsyncConversation[Any]):
         return window
 
     def last_call(self) -> tuple[ModelCall, str | None] | None:
-        """What this process has last passed to `read_window`. The next turn probably has the same."""
+        """Returns the call and `preamble_id` of this process's last `read_window`. The next turn often repeats them."""
         read_for = self._client._cache.get(self.id).read_for
         return read_for[1:] if read_for and read_for[0] == self._limits else None
 

@@ -41,7 +41,10 @@ def kept_by(framework: str, message: Json) -> Json:
 
 
 def with_parts(event: Json, parts: list[Json]) -> Json:
-    """An edit in the stored form. The server keeps the event's metadata, except for the adapters' keys."""
+    """Builds an edit that replaces an event's parts, in the stored form.
+
+    The server keeps the event's metadata, except for the adapters' keys.
+    """
     return {name: value for name, value in event.items() if name not in (*LOG_FIELDS, "metadata")} | {"parts": parts}
 
 
@@ -84,7 +87,7 @@ def text_digest(parts: list[Json]) -> str:
 
 
 def event(framework: str, id: str, role: str, parts: list[Json], original: Any) -> Json:
-    """An event with readable `parts`. It takes over `original`, which must be plain JSON."""
+    """Builds an event with readable `parts`. `original` must be plain JSON, and may be modified."""
     parts = parts or [text("")]
     known: dict[str, JsonPath] = {}
     for path, string in long_strings(parts, []):
@@ -185,14 +188,14 @@ def text_of(parts: list[Json]) -> str:
 
 
 def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[T]:
-    """What `convert` makes of the `steps` of each message. Later reads share the results, so they must not change.
+    """Yields `convert`'s result for the `steps` of each message. Do not modify a result: later reads share it.
 
     It also gets the role and the parts to rebuild the message from: text, a user's files, tool calls, and their results
     as text. That serves summaries, shortened and redacted results, and messages that others have appended or edited.
     The results of a message that `is_rewritten` also have their `files`.
     """
     tools: dict[str, str] = {}
-    # The newest calls that lack a result. Formats without IDs answer them in order.
+    # The newest tool calls without a result. In formats without call IDs, results are matched in order.
     waiting: list[str] = []
     has_begun = False
     for message in window:

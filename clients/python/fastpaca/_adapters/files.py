@@ -11,7 +11,7 @@ from .._types import Json
 
 # The types of the parts that have a file. The group is its kind, as far as the type tells.
 TYPES = re.compile(r"(?:input_)?(?:(image|audio|video)|file|document|media|inline)(?:[-_]url|[-_]data|Data)?")
-# Where the formats have base64 or a URL.
+# The fields in which the formats store a file's base64 or URL.
 CONTENT = ("data", "url", "bytes", "base64", "image", "image_url", "file_data", "file_url", "fileUri", "file_uri")
 MEDIA_TYPES = ("mediaType", "media_type", "mimeType", "mime_type")
 URL_SAFE = str.maketrans("-_", "+/")

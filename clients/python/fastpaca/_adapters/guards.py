@@ -50,7 +50,7 @@ class Verdict(NamedTuple):
     """A correction of the event `seq`, whose text the hooks have masked or blocked."""
 
     seq: int
-    # What replaces the event. `None` removes it.
+    # The event's replacement, or `None` to remove the event.
     edit: Json | None
     format: Format | None = None
     # How the hooks have blocked its text. `None` if they have masked it.

@@ -34,7 +34,7 @@ UNGUARDED = "unguarded"
 ERASED = "erased"
 # The ID prefix of a message that stands in for the input of a run that has none. Such a message is not stored.
 NO_INPUT = "fastpaca-no-input"
-# Where models keep what they must get back during a tool round: Claude directly and on Bedrock, and Gemini.
+# The blocks and the key that must be sent back during a tool round: for Claude, also on Bedrock, and for Gemini.
 REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
 SIGNATURES = "__gemini_function_call_thought_signatures__"
 ROLES: dict[Any, str] = {HumanMessage: "user", AIMessage: "assistant", ToolMessage: "tool"}

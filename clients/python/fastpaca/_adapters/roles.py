@@ -25,14 +25,14 @@ class Dialect(Protocol[T]):
     """How to read and write the messages of one framework."""
 
     def role(self, message: T) -> str | None:
-        """`system`, `user`, `assistant` or `tool`. A message with `None` stays as it is."""
+        """Returns `system`, `user`, `assistant` or `tool`, or `None` for a message that must stay unchanged."""
 
     def text(self, message: T) -> str: ...
 
     def make(self, role: str, text: str) -> T: ...
 
     def join(self, first: T, second: T) -> T | None:
-        """One message for two of the same role, or `None` if they must stay apart."""
+        """Merges two messages of the same role. Returns `None` if they must stay apart."""
 
 
 @dataclass(frozen=True)

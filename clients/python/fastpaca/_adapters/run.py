@@ -1,4 +1,4 @@
-"""What an adapter does during one run of an agent: it saves messages, and keeps a tool from running twice.
+"""Saves the messages of one run of an agent, and keeps a tool from running twice.
 
 A run may be inside a reply, which then carries the text of the model call in progress. When that call's message is
 saved, the reply discards the text, so it is stored once. The last message is stored by the end of the reply.
@@ -143,7 +143,10 @@ class Run:
         return True
 
     async def discard_text(self, text: str = "") -> None:
-        """Keeps the reply's text from being stored, as when a guard has rejected it. `text` is all that was said."""
+        """Keeps the reply's text from being stored, as when a guard has rejected it.
+
+        `text` is the model's whole text, including any part that the stream has not delivered yet.
+        """
         if (reply := self.reply) is None or reply._writer is None:
             return
         reply._final = []
@@ -258,12 +261,12 @@ def current_reply(conversation: str) -> _reply.AsyncReply | None:
 
 
 def patience_of(reply: _reply.AsyncReply | None) -> float:
-    """How many seconds of an outage this reply survives, or any reply by default."""
+    """Returns how many seconds of an outage this reply survives. Without a reply, returns the default."""
     return ((reply and reply._options.get("idle_seconds")) or _reply.IDLE_SECONDS) + _reply.RESTART_SECONDS
 
 
 def overtakes(framework: str, event: Json) -> bool:
-    """Whether it is a user message that no run has stored as its input, so that none will reply to it."""
+    """Whether an event is a user message that no run has stored as its input, so that no run will reply to it."""
     is_input = framework in event["metadata"]
     return event["role"] == "user" and not (is_input or is_note(event) or event.get("taken_back"))
 

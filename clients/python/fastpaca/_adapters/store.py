@@ -109,7 +109,10 @@ class Store:
         return {name: value for name, value in given.items() if self.has_others or name not in self._scopes}
 
     def owner(self, of_run: Mapping[str, Any] | None) -> Json:
-        """What `owned_by` and `others` require, in the adapter's options and in those `of_run`. It may be empty."""
+        """Returns the metadata that `owned_by` and `others` require, which may be empty.
+
+        Combines the adapter's options with the run's options, `of_run`. Raises if the two contradict each other.
+        """
         given = required_owner(of_run or {})
         owner = given | self._owner
         if not has_owner(owner, given):

@@ -28,7 +28,7 @@ NAMES = ("name", "toolName", "tool_name")
 CONTENTS = ("content", "output", "response", "result")
 FINISHED = ("output-available", "output-error", "output-denied")
 TEXTS = ("text", "input_text", "output_text")
-# What the user has said during a reply.
+# The type of a part that contains a message which the user sent during a reply.
 STEERING = "steering-message"
 DENIED = "The user has denied this call."
 
@@ -66,19 +66,19 @@ def steps(event: Json) -> list[Json]:
 
 
 def steering_parts(steering: Json) -> list[Json]:
-    """Its texts and files. The server does not validate nested parts."""
+    """Returns the valid text and file parts of a steering message. The server does not validate nested parts."""
     nested = steering["parts"] if isinstance(steering.get("parts"), list) else []
     parts = [part for part in nested if isinstance(part, dict)]
     return [p for p in parts if p.get("type") == "file" or (p.get("type") == "text" and isinstance(p.get("text"), str))]
 
 
 def has_calls(event: Json) -> bool:
-    """Whether it has calls whose results belong in later events."""
+    """Whether an event contains tool calls whose results belong in later events."""
     return any(part["type"] in CALLS and "state" not in part for part in given_parts(event))
 
 
 def has_results(event: Json) -> bool:
-    """Whether it answers the calls of earlier events."""
+    """Whether an event contains results for the tool calls of earlier events."""
     is_users = event["role"] == "user" and any(part["type"] in RESULTS for part in given_parts(event))
     return is_users or bool(event["role"] == "tool")
 

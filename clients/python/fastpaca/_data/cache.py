@@ -22,7 +22,7 @@ from .._types import Json, ModelCall
 from .formats import encode
 
 T = TypeVar("T")
-# What a window was read for: the application's limits, the framework's call, and its `preamble_id`.
+# The parameters of a window's read: the application's limits, the framework's call, and its `preamble_id`.
 ReadFor = tuple[ModelCall, ModelCall, str | None]
 
 CACHE_BYTES = 128 << 20
@@ -95,7 +95,7 @@ def clone(value: T) -> T:
 
 @functools.lru_cache
 def is_plain_model(kind: type) -> bool:
-    """Whether it is a Pydantic model with no other state than `clone` knows of."""
+    """Whether a class is a Pydantic model whose whole state `clone` can copy."""
     slots = {name for each in kind.__mro__ for name in vars(each).get("__slots__", ())}
     return slots == MODEL_SLOTS and not getattr(kind, "__private_attributes__", True)
 
@@ -107,7 +107,7 @@ def is_plain_dataclass(kind: type) -> bool:
 
 @dataclass
 class Entry:
-    """What this process has last seen of a conversation."""
+    """The cached state of one conversation, as this process last saw it."""
 
     delta: str = "start"
     messages: list[Message] = dataclasses.field(default_factory=list)

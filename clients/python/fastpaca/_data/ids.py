@@ -44,5 +44,5 @@ def is_missing(value: object) -> bool:
 
 
 def is_nan(value: Any) -> bool:
-    """Whether it is one of the missing values of pandas."""
+    """Whether a value is NaN, or pandas' `NA` or `NaT`."""
     return math.isnan(value) if isinstance(value, float) else type(value).__name__ in ("NAType", "NaTType")

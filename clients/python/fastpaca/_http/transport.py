@@ -143,7 +143,8 @@ class Http:
         self.urls = node_urls(url)
         self._leaders = Leaders()
         self.headers = {"authorization": f"Bearer {key}"} if key else {}
-        # What the last response called the cluster's history. A restore changes it, and then versions recur.
+        # The ID of the cluster's history, from the last response. A restore changes the ID, because version numbers are
+        # then reused.
         self.history: str | None = None
         self._warned: set[str] = set()
 

@@ -1,4 +1,4 @@
-"""What the server needs to fit a whole model call: a description of the call, and the bills of earlier ones."""
+"""Describes a model call and the bills of earlier calls, so that the server can fit the whole call to the context."""
 
 from __future__ import annotations
 

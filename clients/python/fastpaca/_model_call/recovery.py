@@ -41,7 +41,7 @@ MODEL_CALL = re.compile(rb'"(messages|input|inputs|contents|prompt|role)"')
 
 
 class Handle(Protocol):
-    """What a recovery needs of a conversation's handle."""
+    """The members of a conversation's handle that `Recovery` uses."""
 
     id: str
     _http: Http
@@ -53,7 +53,7 @@ class Handle(Protocol):
 class Recovery:
     """The attempts of one model call. The server ends them, so a caller needs no limit of its own."""
 
-    # What to raise once there is no retry: the first rejection, unless a retry has failed in another way.
+    # The error to raise when the retries end: the first rejection, unless a retry has failed in another way.
     error: Exception
 
     def __init__(self, chat: Handle) -> None:
@@ -188,7 +188,8 @@ async def report_overflow(chat: Handle, receipt: str | None, error: object) -> b
     described = {} if error is None else describe(error)
     if receipt is None or described is None:
         return False
-    # That route takes no status, and an ordinary rate limit may advise a shorter prompt too.
+    # Do not report an ordinary rate limit. Its message may also advise a shorter prompt, and `/overflow` accepts no
+    # status with which to tell the two apart.
     if described.get("status") == 429 and "tokens per min" not in described["error"].lower():
         return False
     try:

@@ -40,7 +40,7 @@ TOOL = Tool(NAME, DESCRIPTION, ARGUMENTS)
 
 
 def definition(format: Format | None, tool: Tool) -> Json:
-    """An entry for the provider's list of tools."""
+    """Returns a tool's definition, as an entry for the provider's list of tools."""
     if format is None:
         raise ValueError("a tool needs a format, as in conversation(id, format='anthropic')")
     schema = tool.schema()

@@ -150,7 +150,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             messages: The thread's messages. System messages are sent, but not stored.
             config: The model's config, as for `model.invoke`. Defaults to the config of the running node.
             send: `messages` with changes for this call only, such as retrieved context. Defaults to `messages`.
-            save: Whether to store the reply. Pass `False` if the reply may not join the state. Defaults to `True`.
+            save: Whether to store the reply. Pass `False` if your node might leave the reply out of the graph's state.
+                Defaults to `True`.
 
         Raises:
             TypeError: `model` is another runnable, such as a chain.
@@ -174,7 +175,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             messages: The thread's messages. System messages are sent, but not stored.
             config: The model's config, as for `model.invoke`. Defaults to the config of the running node.
             send: `messages` with changes for this call only, such as retrieved context. Defaults to `messages`.
-            save: Whether to store the reply. Pass `False` if the reply may not join the state. Defaults to `True`.
+            save: Whether to store the reply. Pass `False` if your node might leave the reply out of the graph's state.
+                Defaults to `True`.
         """
         return await self._node(blocks=False).invoke(model, messages, config, send, save)
 

@@ -114,7 +114,10 @@ class Call:
         return await self._read()
 
     async def _retry(self, error: Exception) -> ModelRequest[Any] | None:
-        """A shorter or plainer request, or `None` if there is none that could help, or readers have output."""
+        """Returns a shorter or plainer request to retry with.
+
+        Returns `None` if no such request could help, or if readers have already received output.
+        """
         skips = unsafe_steps(self._request.messages, self._step.graph)
         if not self._may_cache:
             skips.append("uncached")
@@ -192,7 +195,10 @@ class Call:
 
 
 class MarkedResponse(ExtendedModelResponse[Any]):
-    """Also has the fields of a `ModelResponse`, which a subclass expects from `super().wrap_model_call`."""
+    """An extended response that also exposes the fields of `ModelResponse`.
+
+    A subclass of the middleware expects those fields from `super().wrap_model_call`.
+    """
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.model_response, name) if name in RESPONSE_FIELDS else super().__getattribute__(name)
@@ -317,7 +323,7 @@ def unsafe_steps(messages: Sequence[BaseMessage], graph: Graph) -> list[str]:
 
 
 def places(messages: list[Any]) -> Iterator[Place]:
-    """Where references to other chats may be."""
+    """Yields the places in the messages that may contain references to other chats."""
     tools: dict[str | None, str] = {}
     for message in messages:
         if isinstance(message, AIMessage):

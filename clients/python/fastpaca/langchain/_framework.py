@@ -45,7 +45,7 @@ def checkpointer() -> object:
 
 
 def loop_of(config: Mapping[str, Any]) -> Any:
-    """LangGraph's loop for the graph whose node has got this config, or `None`."""
+    """Returns LangGraph's loop for the graph whose node received this config, or `None`."""
     call = config.get("configurable", {}).get("__pregel_call")
     return getattr(getattr(call, "keywords", {}).get("schedule_task"), "__self__", None)
 

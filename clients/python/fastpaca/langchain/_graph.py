@@ -68,7 +68,8 @@ class Graph:
         self.seed: str = seed or uuid.uuid4().hex[:16]
         self.messages = with_ids(messages, self.seed)
         self.has_checkpointer = has_checkpointer
-        # Whether the run has yet to call the model. If so, these are the IDs of its messages before any hook.
+        # `is_first` is true until the run calls the model. Until then, `before_hooks` contains the IDs that the run's
+        # messages had before any hook ran.
         self.is_first = not state.get("fastpaca_running")
         self.before_hooks = {message.id for message in before_hooks if message.id}
         # The IDs that messages after the mark have got back, after a hook has rebuilt them.
@@ -158,7 +159,7 @@ def has_input(messages: Sequence[BaseMessage]) -> bool:
 
 
 def is_by_hook(message: BaseMessage) -> bool:
-    """Whether it is a response without the receipt of a model call."""
+    """Whether a hook wrote this assistant message, which then carries no receipt of a model call."""
     return message.type == "ai" and "window" not in message.response_metadata.get(MARK, {})
 
 

@@ -96,7 +96,7 @@ def unknown(messages: list[BaseMessage], log: list[Json]) -> list[BaseMessage]:
 
 
 def is_overtaken(graph: Graph, message: BaseMessage, log: list[Json]) -> bool:
-    """Whether it is the response to the marked call, and a user message has arrived since."""
+    """Whether a message is the reply to the model call at `graph.mark`, and a user message has arrived since."""
     is_response = bool(graph.mark) and message is graph.tail[0] and role_of(message) == "assistant"
     return is_response and any(overtakes(FRAMEWORK, event) for event in log[1:])
 
@@ -115,9 +115,10 @@ def without_rejected(new: list[BaseMessage]) -> list[BaseMessage]:
 
 
 def way_back(graph: Graph, log: list[Json], *, has_begun: bool) -> Edit | Remove | Rewind | None:
-    """Plans how to undo what the graph has undone. `log` is the whole log, read with `versions`.
+    """Plans the edit, removal or rewind that updates the transcript after the graph has changed or dropped messages.
 
-    Once the run's reply `has_begun`, the server rejects a rewind.
+    Returns `None` if none is needed. `log` is the whole log, read with `versions`. `has_begun` means that the run's
+    reply is open, so the server would reject a rewind.
     """
     edited = next(iter(edited_events(graph, log)), None)
     if dropped := first_dropped(graph, log):
@@ -167,7 +168,7 @@ def edits(graph: Graph, log: list[Json], *, may_be_undone: bool = False) -> list
 
 def first_dropped(graph: Graph, log: list[Json]) -> Json | None:
     """The first event that the graph lacks because it has gone back to an earlier state."""
-    # What appears later in a run comes from a concurrent run.
+    # Check only before the run's first model call. Events that appear later come from a concurrent run.
     later = beyond(graph, log) if graph.is_first and log else []
     if later and not replaces(graph, log, later[0]):
         later = list(itertools.dropwhile(is_copy, later))

@@ -48,7 +48,7 @@ def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: 
     """
     restored = set()
     events = missing(messages, log)
-    # What follows a new user message is new too, even if it equals a stored message, as a prefill does.
+    # Messages after a new user message are new too, even if they equal a stored message, as a prefill does.
     for message in takewhile(lambda each: role_of(each) != "user", unknown(messages, log)):
         same = (e for e in events if is_same(e, message) or (has_same_call(e, message) and may_change(e)))
         # A response that still has its mark has not been rebuilt, so an equal event is that of a concurrent run.

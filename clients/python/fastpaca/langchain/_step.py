@@ -160,7 +160,10 @@ class Step(Run):
         return mark
 
     async def check_not_empty(self) -> None:
-        """LangGraph starts a run without input if it is told to resume a thread that has no checkpoint."""
+        """Raises if the run has no input and the conversation has no messages.
+
+        LangGraph starts such a run when it is asked to resume a thread without a checkpoint.
+        """
         if not (self.graph.messages or await self._last_turn()):
             message = (
                 f"{self.chat.id!r} has no messages, and the run has no input. If the run was to resume an approval, "
@@ -213,7 +216,10 @@ class Step(Run):
         return is_finished and bool(await self._append_if_new(to_event(asked), if_version=self._alone_since))
 
     async def _note_version(self) -> None:
-        """Reads the version after which only this run may append, if its reply has yet to take the turn."""
+        """Records the conversation's version before the run's reply begins, so that a write can detect other writers.
+
+        Does nothing if a version is already recorded, or if `if_replying` is set to anything but `reject`.
+        """
         if self._must_begin and self.if_replying() in (None, "reject") and self._alone_since is None:
             self._alone_since = await self._version() or await self._create()
 
@@ -299,7 +305,10 @@ class Step(Run):
         await self._add(_plan.without_retried(messages, await self._last_turn()), version, is_end)
 
     async def _redelivered(self, messages: list[BaseMessage], seq: int) -> list[BaseMessage]:
-        """What is new of an input whose first message is stored at `seq`. Raises if its turn has finished."""
+        """Returns the unstored messages of a repeated input, whose first message is stored at `seq`.
+
+        Raises if no message is new and the turn has finished.
+        """
         log = [event async for event in self.chat.events(seq, include_taken_back=False)]
         stored = {event.get("id") for event in log}
         new = [message for message in messages if message.id not in stored]
@@ -350,7 +359,7 @@ class Step(Run):
             # Input that is still new at the end of an agent's run has reached no model, so a guard has blocked it.
             new = new[len(new) - after_input :]
         events = list(map(to_event, new))
-        # What follows the input before a model is called comes from a hook.
+        # Before the first model call, any message after the input comes from a hook.
         if self.leaves_waiting or (self.graph.is_first and self.calls_model):
             for at in range(len(new) - after_input, len(new)):
                 if is_by_hook(new[at]):

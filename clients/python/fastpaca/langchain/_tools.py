@@ -185,7 +185,7 @@ class ToolCall:
 
 
 def with_messages(result: Any, change: Callable[[BaseMessage], BaseMessage]) -> Any:
-    """A copy of what a tool has returned, with each message changed."""
+    """Returns a copy of a tool's result, with `change` applied to each message."""
     if isinstance(result, Command) and isinstance(result.update, dict) and "messages" in result.update:
         return replace(result, update=result.update | {"messages": with_messages(result.update["messages"], change)})
     if isinstance(result, list):

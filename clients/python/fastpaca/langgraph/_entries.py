@@ -32,7 +32,7 @@ ENTRIES_PER_REQUEST = 500
 HEAD_KEY = "0" * 16
 # A new head is due once the entries after it take half its size, and at least this. So it costs a constant factor.
 TAIL_BYTES_MIN = 16 << 10
-# What an entry takes in a response besides its data.
+# The estimated overhead of one entry in an HTTP response, in bytes, excluding the entry's data.
 ENTRY_BYTES = 40
 
 
@@ -117,7 +117,7 @@ class Entry(NamedTuple):
 
     @property
     def is_lazy(self) -> bool:
-        """Data is read when a checkpoint needs it. All else is small, and is mirrored."""
+        """Whether the entry is read only when a checkpoint needs it. Other entries are small, and are mirrored."""
         return self.node.kind == Kind.DATA
 
 
@@ -180,7 +180,10 @@ class Entries:
         return self._tail_bytes > max(TAIL_BYTES_MIN, self._head_bytes // 2)
 
     def put_head(self, roots: dict[str, Node]) -> None:
-        """Call it while nothing is unsent, with the checkpoints and writes of the latest state."""
+        """Queues a new head: one compressed entry that contains the entries of the latest state.
+
+        `roots` are the checkpoints and writes of that state. Call this method only while no entry is unsent.
+        """
         needed = self.reachable(roots.values())
         chains = {key: entry.node for key, entry in self.detached(needed).items()}
         entries = {key: self.nodes[key] for key in needed} | chains | roots
@@ -212,7 +215,7 @@ class Entries:
         return (key is None or key in self.nodes) and all(map(self._has_keys_of, node.children))
 
     async def fetch(self, keys: Sequence[str]) -> dict[str, Node]:
-        """Some of these entries, at least one."""
+        """Reads one page of the entries with these keys. Raises `Stale` if the server returns none."""
         page = await self._page(",".join(keys[:ENTRIES_PER_REQUEST]))
         if not page["entries"]:
             raise Stale
@@ -269,7 +272,7 @@ class Entries:
         self._tail_bytes += ENTRY_BYTES + (0 if is_lazy else len(entry["data"]))
 
     def items(self, chain: Node) -> tuple[Node, ...]:
-        """All items of a chain."""
+        """Returns all items of a chain, including the items that it shares with its base."""
         parts = [chain.children]
         base, wanted = chain.detail
         while wanted:
@@ -294,7 +297,7 @@ class Entries:
         return found
 
     def detached(self, keys: Iterable[str]) -> dict[str, Entry]:
-        """Whole chains to replace those among these keys whose base is not among them."""
+        """Returns a self-contained replacement for each chain in `keys` whose base is not in `keys`."""
         nodes = {key: self.nodes[key] for key in keys}
         return {
             key: Entry(key, Node(Kind.CHAIN, Base(None, 0), self.items(node)))

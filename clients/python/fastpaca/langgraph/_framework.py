@@ -52,14 +52,17 @@ def only_passes_on(task_path: str, writes: Sequence[tuple[str, Any]]) -> bool:
 
 
 def parents_of(namespace: str, metadata: Mapping[str, Any]) -> dict[str, str]:
-    """For a subgraph that lives only as long as its task: the checkpoint of each graph around it, by namespace."""
+    """Returns the checkpoint ID of each graph that encloses a subgraph, by namespace.
+
+    The result is empty unless the subgraph lives only as long as its task.
+    """
     # A subgraph with a checkpointer of its own has no task's ID in its namespace.
     parents = metadata.get("parents", {}) if ":" in namespace else {}
     return {graph: id for graph, id in parents.items() if graph != namespace}
 
 
 def root_checkpoint(config: RunnableConfig) -> str | None:
-    """In a subgraph's config: the checkpoint of the outermost graph."""
+    """Returns the ID of the outermost graph's checkpoint, given a subgraph's config."""
     id: str | None = config["configurable"].get("checkpoint_map", {}).get("")
     return id
 

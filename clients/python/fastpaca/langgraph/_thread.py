@@ -39,7 +39,7 @@ PRUNED = Node(Kind.DICT, ())
 
 @dataclass(eq=False)
 class Writes:
-    """Those of one task, on their way to the server."""
+    """The writes of one task, on their way to the server."""
 
     detail: WritesDetail
     values: Sequence[Any]
@@ -73,7 +73,7 @@ class Saved:
         return self.node is not None and self.node.children[1] != PRUNED
 
     def checkpoint(self, values: Values) -> Checkpoint:
-        """Without the values of its channels."""
+        """Decodes the checkpoint, without the values of its channels."""
         return cast(Checkpoint, values.decode(self.node.children[0]) if self.node else {"channel_versions": {}})
 
     def metadata(self, values: Values) -> dict[str, Any]:
@@ -113,7 +113,7 @@ class Saved:
         return [(order[1], channel, value) for order, channel, value in sorted(writes.values(), key=lambda w: w[0])]
 
     def pruned(self, channels: Collection[str]) -> dict[str, Node]:
-        """New entries that have only the values of these channels, and the writes to them."""
+        """Returns new entries that contain only the values of these channels, and the writes to them."""
         assert self.node is not None
         seeds = {name: node for name, node in self.channels.items() if name in channels}
         detail = self.node.detail._replace(channels=tuple(seeds))
@@ -138,7 +138,7 @@ class Thread:
         self._had_entries = False
         # The `owned_by` that the conversation was last found to have.
         self.owner: object = None
-        # What this process has merged into the conversation's metadata.
+        # The keys that this process has merged into the conversation's metadata.
         self._metadata: Mapping[str, Any] = {}
         # The writes that arrive during another operation share the next request.
         self._waiting: list[Writes] = []
@@ -160,7 +160,10 @@ class Thread:
     async def _run(
         self, serde: Serde, work: Callable[[Values], Awaitable[T]], *, refresh: bool = False, whole: bool = False
     ) -> T:
-        """`refresh` reads what others have written. With `whole`, the work needs all checkpoints."""
+        """Runs `work` under the thread's lock.
+
+        `refresh` first reads the entries of other writers. Pass `whole` if `work` needs all checkpoints.
+        """
         while not self._lock.acquire(blocking=False):
             await self._unlocked.until(lambda: not self._lock.locked())
         try:
@@ -226,11 +229,14 @@ class Thread:
     async def get(
         self, serde: Serde, thread_id: Any, namespace: str, id: str | None, root: str | None, *, refresh: bool = True
     ) -> CheckpointTuple | None:
-        """`root` is the checkpoint of the outermost graph, if a running subgraph asks."""
+        """Returns the checkpoint `id`, or else the namespace's latest. Returns `None` if it is missing or incomplete.
+
+        If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint.
+        """
 
         async def work(values: Values) -> CheckpointTuple | None:
             found = id or self._latest.get(namespace, "")
-            # The head has the subgraphs of its own step, so one that is missing has yet to begin.
+            # The head contains the subgraphs of its own graph step, so a missing subgraph has not begun yet.
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
@@ -366,7 +372,10 @@ class Thread:
             raise Refused(409, {"error": "erased", "message": message})
 
     async def _send(self, values: Values, node: Node, waiting: Sequence[Writes], *, begins_run: bool = False) -> None:
-        """Also stores the writes that are `waiting`. If that fails, their callers try themselves, and get the error."""
+        """Stores a node together with the writes that are `waiting`.
+
+        If a waiting write fails here, its own caller tries again, and receives the error.
+        """
         taken: dict[Writes, Node] = {}
         for writes in list(waiting):
             with suppress(Exception):

@@ -77,7 +77,7 @@ class Message:
     # The message as the graph has saved it, for comparisons. It is never returned, since graphs change messages in
     # place.
     value: BaseMessage
-    # What a read returns a clone of. It differs from `value` if the message was redacted during a run.
+    # The message that reads clone and return. It differs from `value` if the message was redacted during a run.
     stored: BaseMessage
     # The serialised form of `stored`. For a message that comes from an event, it is `None` until it is needed.
     data: tuple[str, bytes] | None
@@ -134,7 +134,10 @@ class Values:
         return Node(Kind.DATA, Serialised(type, bytes(data)))
 
     def _split(self, value: Any, depth: int, is_input: bool) -> Node | None:
-        """`None` if nothing in the value belongs to a message. `is_input`: LangGraph turns it into messages."""
+        """Encodes a value with its messages as separate nodes. Returns `None` if no part of it belongs to a message.
+
+        `is_input` means that LangGraph will convert the value to messages.
+        """
         kind = type(value)
         if kind in SCALARS or depth == 0:
             return self._input(value) if is_input and kind is str else None
@@ -446,7 +449,10 @@ class Values:
         self._remember(node, with_mark(event, mark) if event else self._after_redaction(node))
 
     def _after_redaction(self, node: Node) -> BaseMessage:
-        """A guard's edit, if one has replaced the message. Hooks would take a placeholder for the message's text."""
+        """Returns the replacement for a redacted message: a guard's edit if one exists, or else a placeholder.
+
+        The edit is preferred because hooks would mistake the placeholder for the message's text.
+        """
         known = self._known
         seq = known.guarded.get(node.detail.id, 0)
         edit = known.events.get(seq) if seq > known.redacted.get(node.detail.id, 0) else None

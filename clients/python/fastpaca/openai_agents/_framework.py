@@ -31,7 +31,7 @@ def check() -> None:
 
 
 def replayed(items: list[Json], reasoning_ids: Any) -> list[Json]:
-    """What the SDK does to stored items before a model gets them."""
+    """Normalises stored items, as the SDK does before it sends them to a model."""
     normalised = normalize_input_items_for_api(cast(Any, items))
     return cast(list[Json], apply_reasoning_item_id_policy(normalised, reasoning_ids))
 

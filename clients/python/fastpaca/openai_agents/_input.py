@@ -1,4 +1,4 @@
-"""What a model of the OpenAI Agents SDK gets from the log.
+"""Builds the input that a model of the OpenAI Agents SDK receives from the log.
 
 The SDK decides on a model's input, with its limits, callbacks and the filters of handoffs. This module only takes away
 from that: a user message that is sent again, and whatever the window has lost since the run began.
@@ -74,7 +74,8 @@ class Input:
         self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
         self._window: Json = {}
         self._shown: list[Json] = []
-        # The items that the next call's input is made from, with the events that contain their times.
+        # The next model call's input, as pairs of an event and an item. `with_times` reads each item's timestamp from
+        # its event.
         self._sources: convert.Found = []
         # Whether the SDK asks `retry` after a rejection.
         self.can_retry = False
@@ -395,7 +396,7 @@ def unwrapped(config: Json, name: str) -> Any:
 
 
 def cut_cleanly(history: list[Json], limit: int) -> list[Json]:
-    """What the SDK does to a limited history, unless there is a callback."""
+    """Repairs a history that `limit` has truncated, as the SDK does when there is no input callback."""
     for item in history if len(history) == limit else []:
         if item.get("type") == "reasoning" or item.get("role") in ("user", "developer", "system"):
             break

@@ -24,7 +24,7 @@ from .._types import Json
 Found = list[tuple[Json | None, Json]]
 
 FRAMEWORK = "openai_agents"
-# What the server adds to a message.
+# The fields that the server adds to a message.
 STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_at", "created_at", "taken_back"}
 # Fields that the SDK or this adapter removes before a model sees an item.
 UNSTABLE_FIELDS = ("id", "status", "metadata", "created_by", "_agents_tool_description", "_agents_tool_title")
@@ -50,7 +50,7 @@ def is_hosted(item: Json) -> bool:
 
 
 def call_id(item: Json) -> str | None:
-    """What links a call that the application must handle to its result."""
+    """Returns the ID that links a tool call or an approval request to its result."""
     is_request = item.get("type") == "mcp_approval_request"
     return item.get("id") if is_request else item.get("call_id") or item.get("approval_request_id")
 
@@ -100,7 +100,7 @@ def with_interrupted_results(found: Found) -> Found:
 
 def to_event(item: Json) -> Json:
     if item.get("role") == "user":
-        # A user message without this key, such as a queued one, has yet to meet the guards.
+        # A user message without this key, such as a queued one, has not been checked by the guards yet.
         kept: Json = {"is_input": True}
         # The server decides about content of another shape.
         with suppress(KeyError, TypeError):
@@ -204,7 +204,7 @@ def rewritten_items(event: Json) -> list[Json]:
 
 
 def content_of(parts: list[Json]) -> str | list[Json]:
-    # A file in the provider's store has kept its own shape.
+    # Do not convert parts that are already in OpenAI's format, such as a reference to a file uploaded to OpenAI.
     own = [part for part in parts if part["type"] in CONTENT_TYPES]
     files = [*map(file_content, files_of([part for part in parts if part not in own])), *own]
     words = text_of(parts)
@@ -286,7 +286,7 @@ async def window_items(chat: Chat, window: Json) -> Found:
 
 
 def without_stale_ids(found: Found, next_seq: int | None = 1) -> Found:
-    """OpenAI rejects an item's ID without the reasoning that has led to it, and reasoning without its item.
+    """Removes the IDs and reasoning that OpenAI would reject: an item's ID and its reasoning require each other.
 
     So from a gap in the log to the next reasoning, a response loses its IDs, and the reasoning right before them.
 
@@ -310,7 +310,10 @@ def without_stale_ids(found: Found, next_seq: int | None = 1) -> Found:
 
 
 def has_own_id(event: Json | None, item: Json, *prefixes: str) -> bool:
-    """Whether it has such an ID of OpenAI's. The server has decided about the IDs of the items that it translates."""
+    """Whether a stored item's ID begins with one of these OpenAI prefixes.
+
+    False without an `event`, because the server handles the IDs of the items that it translates.
+    """
     return bool(event) and str(item.get("id")).startswith(prefixes)
 
 
@@ -339,7 +342,7 @@ def groups(events: list[Json]) -> Iterator[list[Json]]:
 
 
 def rounds(events: list[Json]) -> list[list[Json]]:
-    """Each response with the results of its calls. Any other event is alone."""
+    """Groups each model response with the results of its tool calls. Any other event forms its own group."""
     found: list[list[Json]] = []
     for last, event in zip([None, *events], events, strict=False):
         if last is None or any("to_seq" in each or is_opaque(each) for each in (last, event)):

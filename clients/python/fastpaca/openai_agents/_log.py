@@ -19,7 +19,7 @@ from . import _items as convert
 
 # Tells `FastpacaSession.add_items`, which a subclass may override, for which run it saves.
 saving: contextvars.ContextVar[Run | None] = contextvars.ContextVar("fastpaca_agents_run", default=None)
-# Whether it saves a response that may end the run.
+# Whether the response that is being saved may end the run.
 is_final: contextvars.ContextVar[bool] = contextvars.ContextVar("fastpaca_agents_final", default=False)
 
 
@@ -40,7 +40,10 @@ class View:
 
     @cached_property
     def identities(self) -> dict[int, str]:
-        """What each event was when a window first had it, since later ones may shorten it or replace its files."""
+        """Returns each event's identity in this window, by seq.
+
+        Later windows may shorten an event or replace its files, which would change the identity.
+        """
         named = zip(self.found, self.fingerprints, strict=True)
         return {e["seq"]: convert.identity(item, name) for (e, item), name in named if e and "to_seq" not in e}
 

@@ -117,7 +117,8 @@ class AgentRun(RunHooks[Any]):
         self.started = Future[bool]()
         self.is_running = False
         self._saving = asyncio.Lock()
-        # What must be saved before a tool starts, and what of the last response and its results was saved early.
+        # The items to save before a tool starts, and the items of the last response and its results that were saved
+        # early.
         self._before_tools: list[Json] = []
         self._saved: set[str] = set()
         self._awaits_model = False

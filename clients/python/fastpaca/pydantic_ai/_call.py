@@ -44,7 +44,7 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
 
 
 def places(messages: list[m.ModelMessage]) -> Iterator[Place]:
-    """Where references to other chats may be."""
+    """Yields the places in the messages that may contain references to other chats."""
     for part in (part for message in messages for part in message.parts):
         if part.part_kind == "user-prompt":
             yield Place(vars(part), "content", False)

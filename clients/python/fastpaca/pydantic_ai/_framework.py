@@ -49,7 +49,7 @@ RUN_KINDS = {
 }
 # An error that comes from these packages is no guard's, unless a capability of the framework has raised it.
 NOT_GUARDS = ("fastpaca", "pydantic_ai", "pydantic_graph", "asyncio", "anyio")
-# What these modules call only reads the run: the body of `async with`, or an `event_stream_handler`.
+# Code that these modules call only reads the run: the body of `async with`, or an `event_stream_handler`.
 READ_BY = ("pydantic_ai.agent", "pydantic_ai.run", "pydantic_ai.result")
 # These functions call the other handlers of events.
 HANDLED_BY = {"on_event", "_run_handler"}
@@ -179,7 +179,10 @@ def is_failure(error: Exception) -> bool:
 
 
 def failed_after(call: m.ToolCallPart, error: Exception) -> list[Any]:
-    """If an `after_tool_execute` has raised the error: the call's result, as the earlier hooks have left it."""
+    """Recovers a tool's result from the traceback, if an `after_tool_execute` hook raised the error.
+
+    Returns a list with the result as the earlier hooks left it, or an empty list.
+    """
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     own = [frame for frame in frames if package_of(str(frame.f_globals.get("__name__"))) == "pydantic_ai"]
     hooks = [frame.f_locals for frame in own if frame.f_code.co_name == "after_tool_execute"]
@@ -191,7 +194,7 @@ def package_of(module: str) -> str:
 
 
 def result_request(ctx: RunContext[Any], call: m.ToolCallPart, tool: ToolDefinition, value: Any) -> m.ModelRequest:
-    """What the framework will make of a tool's return value when the round ends."""
+    """Builds the request that Pydantic AI will create from a tool's return value when the round ends."""
     result, content = build_tool_return_part(value, call=call, tool_kind=tool.tool_kind)[:2]
     added = tool_user_parts(ctx.tool_manager, call, content) if content and ctx.tool_manager else []
     return m.ModelRequest([result, *(part for part in added if isinstance(part, m.UserPromptPart))], run_id=ctx.run_id)

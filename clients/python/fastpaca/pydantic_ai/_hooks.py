@@ -64,7 +64,7 @@ lacks_input: ContextVar[bool] = ContextVar("fastpaca_pydantic_ai_lacks_input", d
 
 @dataclass
 class Setup:
-    """What the runs of one `FastpacaHistory` share."""
+    """The state that all runs of one `FastpacaHistory` share."""
 
     store: Store
     metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None
@@ -407,7 +407,7 @@ def run_key(ctx: RunContext[Any]) -> object:
 
 
 def without(answers: DeferredToolResults, calls: set[str]) -> DeferredToolResults | None:
-    """Drops the answers to calls that have their result, from an earlier attempt."""
+    """Drops the deferred results and approvals for `calls`, whose results an earlier attempt has stored."""
     rest = replace(
         answers,
         calls={id: answer for id, answer in answers.calls.items() if id not in calls},

@@ -32,7 +32,7 @@ def loaded(ctx: RunContext[Any]) -> Json:
 
 
 async def last_loaded(chat: Chat, window: list[Json]) -> Json:
-    """What the last run has recorded. `window` may be empty."""
+    """Returns the last run's record of what it had loaded. `window` may be empty."""
     events = window[-1:]
     if not (events and events[0]["metadata"].get(FRAMEWORK, {}).get(ENDS_RUN)):
         events = await since(chat, lambda event: FRAMEWORK in event["metadata"], page=2)
@@ -71,7 +71,7 @@ def without_old_removals(messages: Sequence[m.ModelMessage], offered: Collection
 
 
 def removed_by(part: object) -> Sequence[str]:
-    # Older versions record no removals.
+    # Older versions of Pydantic AI have no `tools_removed`.
     return getattr(part, "tools_removed", ())
 
 

@@ -134,7 +134,7 @@ def to_messages(events: list[Json], conversation_id: str | None) -> list[m.Model
 
 
 def converted(events: list[Json]) -> list[m.ModelMessage]:
-    """One message for each step of an event. Later reads share them, so the framework may only get clones."""
+    """Converts each step of each event to a message. Pass only clones to Pydantic AI: later reads share the results."""
     return list(filter(None, shared.converted(events, to_message)))
 
 
@@ -180,7 +180,7 @@ def parsed(original: Json) -> m.ModelMessage:
 
 
 def rebuilt_response(parts: list[Json], event: Json, original: Json) -> m.ModelMessage:
-    """A response that the window has changed, with its signatures, and its reasoning unless that was left out."""
+    """Rebuilds a response that the window has changed. Restores its signatures, and its reasoning if that was kept."""
     response = plain_response(parts, event)
     signed = {part["tool_call_id"]: part for part in original["parts"] if part["part_kind"] == "tool-call"}
     for call in response.tool_calls:
@@ -246,7 +246,7 @@ def results_of(messages: Sequence[m.ModelMessage]) -> list[m.ToolReturnPart]:
 
 
 def call_of(message: m.ModelMessage) -> str | None:
-    """The ID of the call that a stored result answers."""
+    """Returns the tool call ID of a stored result, or `None` for any other message."""
     first = message.parts[0] if message.parts else None
     return first.tool_call_id if isinstance(first, m.ToolReturnPart) else None
 

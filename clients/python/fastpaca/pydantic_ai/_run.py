@@ -36,11 +36,11 @@ class Drift(IntEnum):
     """How the last window differs from the request that the hooks have seen, from least to most."""
 
     NONE = auto()
-    # It has the same messages, but the input was stored in another form than the request has.
+    # The window contains the same messages, but the stored input differs in form from the request's.
     INPUT = auto()
-    # It has shortened, edited or dropped some of the messages.
+    # The window has shortened, edited or dropped some of the messages.
     CHANGED = auto()
-    # It has further messages, such as a new summary or one from the queue.
+    # The window contains further messages, such as a new summary or a message from the queue.
     ADDED = auto()
 
 
@@ -82,7 +82,7 @@ class Recorder:
         self.unsaved.has_prompt = has_prompt
 
     async def earlier_parts(self) -> list[m.ModelRequestPart]:
-        """What the framework must know of earlier runs: their loads, and the state that the model still sees."""
+        """Returns the parts that restore what earlier runs have loaded, and the state that the model still sees."""
         # The first request's window has both, so it is read now if its call can be guessed.
         if not self.writer.turn.history and (guess := self._chat.last_call()):
             self.window.read_for = guess
@@ -98,7 +98,7 @@ class Recorder:
         return [*load_parts(names), *(clone(part) for part in data if part.timestamp not in given)]
 
     async def resume(self, response: m.ModelResponse) -> None:
-        """Takes the turn, to answer the calls of an earlier run."""
+        """Claims the turn, so that this run can supply the results for an earlier run's tool calls."""
         await self.writer.write(self.unsaved.pop())
         round = self.unsaved.round
         round.resume(response)
@@ -292,7 +292,10 @@ class Recorder:
         return events, is_as_given
 
     def _drift(self, seen: list[Json], input_count: int) -> Drift | None:
-        """`None` if the window has only gained the input's events since the hooks have `seen` it."""
+        """Returns how the window differs from the events that the hooks have `seen`.
+
+        Returns `None` if the window has only gained the input's events.
+        """
         unseen = self.window.added_since(seen)
         if len(unseen) > input_count or any("to_seq" in event for event in unseen):
             return Drift.ADDED

@@ -185,7 +185,7 @@ async def user_message(chat: Chat, id: str) -> Json | None:
 
 
 async def count_unanswered(chat: Chat, asked_id: str | None, replaces: Json | None) -> int:
-    """How many user messages the log keeps after its last finished turn, or after the message `asked_id`."""
+    """Counts the user messages that the log keeps after its last finished turn, or after the message `asked_id`."""
 
     def is_kept(event: Json) -> bool:
         return not replaces or event["seq"] < replaces["seq"]
@@ -200,7 +200,7 @@ async def open_round(chat: Chat, id: str | None, asked_id: str | None, sent: lis
     """The log's last turn, if it ends with the browser's round. `sent` are the IDs of its calls since `asked_id`."""
     events = await since(chat, is_user)
     found = resumed(events, id)
-    # Models reuse call IDs, so an answer must belong to the same user message and the same round.
+    # Models reuse call IDs, so a result or an approval must belong to the same user message and the same round.
     is_same_turn = asked_id is None or (events and events[0].get("id") == asked_id)
     stored = call_ids(found.history)
     is_same_round = any(0 < sent.count(call) == stored.count(call) for call in found.open_calls | found.answered)

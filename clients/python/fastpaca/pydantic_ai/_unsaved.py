@@ -64,7 +64,7 @@ class Round:
         return m.ModelRequest([result_of(c, FINAL_RESULT, "success") for c in self.calls if c.tool_call_id == call_id])
 
     def interrupted(self) -> m.ModelRequest:
-        """A result for each call whose tool may have started."""
+        """Returns a request with an "interrupted" result for each call whose tool may have started."""
         calls = [call for call in self.calls if self.resumed is None or call.tool_call_id in self.resumed]
         return m.ModelRequest([result_of(call, m.INTERRUPTED_TOOL_RETURN_CONTENT, "interrupted") for call in calls])
 
@@ -120,7 +120,7 @@ class Unsaved:
         self.messages = [rest for request in self.messages if (rest := self._unstored(request, known)).parts]
 
     def events(self, messages: Sequence[m.ModelMessage], content: list[m.UserPromptPart] | None = None) -> list[Json]:
-        """Converts the next messages to store. That opens their calls, and closes those that they answer."""
+        """Converts the next messages to events. Marks their tool calls as open, and calls with a result as closed."""
         events: list[Json] = []
         for message in messages:
             if isinstance(message, m.ModelResponse):
@@ -148,7 +148,7 @@ class Unsaved:
             return prompts[:-1]
         if request.run_id != self._run_id or self._has_response:
             return prompts
-        # The run's first request has the caller's own input, unless it answers deferred calls.
+        # The run's first request contains the caller's own input, unless the run resumes deferred calls.
         return [] if self.round.resumed is None else prompts[:-1] if self.has_prompt else prompts
 
     def _response_events(self, response: m.ModelResponse) -> list[Json]:

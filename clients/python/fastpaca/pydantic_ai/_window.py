@@ -75,7 +75,7 @@ class LastWindow:
         return merged(to_messages(self.kept_events(), self.conversation_id))
 
     def count_pieces(self) -> int:
-        """How many events the model's last response has. Each has its own results."""
+        """Counts the events that store the model's last response. Each event has its own tool results."""
         return 1 + sum(map(guards.is_response, guards.unseen(self.kept_events())))
 
     def waiting_results(self) -> list[Json]:

@@ -169,7 +169,8 @@ export function pendingApprovals(messages: ModelMessage[]): string[] {
 }
 
 /**
- * Returns the tools that take context. A tool with `deferLoading` counts once a `toolSearch` of this call has found it.
+ * Returns the tools whose definitions occupy the model's context. A tool with `deferLoading` is included only after a
+ * `toolSearch` in one of `steps` has found it.
  */
 export function loadedTools(tools: Tools = {}, steps: Step["steps"] = []): Tools {
   const outputs = steps.flatMap(({ content }) => content).map((part) => Object(part).output?.tools);

@@ -11,7 +11,10 @@ export function conversationId(id: unknown): string {
   return String(id);
 }
 
-/** Also true for a function that was not called, and for a promise or another object that has no text of its own. */
+/**
+ * Whether a value cannot be meant as an ID, such as `null`, NaN, an uncalled function, a promise, or another object
+ * without its own `toString`.
+ */
 export function isMissing(value: unknown): boolean {
   if (typeof value === "object") return value === null || String(value).startsWith("[object ");
   return !["string", "number", "bigint"].includes(typeof value) || Number.isNaN(value);

@@ -28,7 +28,7 @@ export function encode(value: unknown, mend = (_name: string, text: string) => t
     : json;
 }
 
-/** `undefined` if the text is not JSON. */
+/** Parses a string as JSON. Returns `undefined` if the string is not valid JSON. */
 export function parsed(json: string): unknown {
   try {
     return JSON.parse(json);
@@ -50,7 +50,10 @@ export function chunkEncoder(): (chunk: unknown) => string {
   return (chunk) => encode(chunk, mend);
 }
 
-/** A short name for a value, apart from its cache breakpoints. Not `crypto.subtle`, which a page has only with HTTPS. */
+/**
+ * Returns a short hash of a value, ignoring its cache breakpoints. Avoids `crypto.subtle`, which is available only on
+ * pages with HTTPS.
+ */
 export function digest(value: unknown): string {
   const text = JSON.stringify(value, (name, each) =>
     ["cache_control", "providerOptions"].includes(name) ? undefined : each,
@@ -81,7 +84,10 @@ export function isEqual(a: any, b: any): boolean {
   return true;
 }
 
-/** A framework may run the application in another realm than `fetch`, so the prototype does not tell. */
+/**
+ * Whether a value is a plain object. Comparing prototypes would fail, because a framework may run the application in a
+ * different realm from `fetch`.
+ */
 function isPlain(value: any): boolean {
   return (
     value?.constructor?.name === "Object" ||

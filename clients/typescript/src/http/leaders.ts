@@ -33,7 +33,7 @@ export class Leaders {
     this.leaderOf.set(conversation, leader);
   }
 
-  /** Also forgets the label, since another node may have the address later. */
+  /** Avoids a node for `AVOID_MS`. Also forgets the node's label, since another node may take over the address. */
   avoid(node: number): void {
     this.nodes[node] = { avoidUntil: Date.now() + AVOID_MS };
   }

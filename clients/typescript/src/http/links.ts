@@ -25,7 +25,10 @@ export function hasSignedLinks(events: object[]): boolean {
   return events.some((event) => /\/files\/[0-9a-f]{32}\?/.test(JSON.stringify(event)));
 }
 
-/** A copy of an event, or of its frame, with `url` before its links. Each format has them in other fields. */
+/**
+ * Returns a copy of an event or its frame, with `url` prefixed to its file links. Checks every string, because each
+ * format stores links in different fields.
+ */
 export function withUrls<Event>(event: Event, url: string): Event {
   // A message may quote a link, but only to an earlier event.
   const isLink = (text: string) => Number(LINK.exec(text)?.[1]) === Object(event).seq;

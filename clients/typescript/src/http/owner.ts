@@ -114,7 +114,7 @@ export class Owner<Client extends { http: Http }> {
   }
 }
 
-/** @internal A client that checks `owned_by` before its first request, if the options have it. */
+/** @internal Returns a client that checks `owned_by` before its first request, if that option is set. */
 export function owned<Client extends { http: Http }>(client: Client, id: Id, options: OwnerOptions): Client {
   return Owner.of(client, id, options)?.client ?? client;
 }
@@ -150,7 +150,7 @@ function isEmpty(value: unknown): boolean {
   return Object.values(value).length === 0 || Object.values(value).some(isEmpty);
 }
 
-/** A view of `target` with other members. It shares all state with `target`. */
+/** Returns a proxy of `target` in which `members` are overridden. The proxy shares all state with `target`. */
 function replacing<T extends Members, Members extends object>(target: T, members: Members): T {
   return new Proxy(target, { get: (_, name) => members[name as keyof Members] ?? target[name as keyof T] });
 }

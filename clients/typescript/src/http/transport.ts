@@ -71,7 +71,10 @@ export function isRefused(error: unknown, ...codes: string[]): error is Refused 
 export class Http {
   /** The index of the URL in use, unless another one leads the conversation. It changes only when that node fails. */
   node = 0;
-  /** What the last response called the cluster's history. A restore changes it, and then versions and seqs recur. */
+  /**
+   * The ID of the cluster's history, from the last response. A restore changes the ID, because versions and seqs are
+   * then reused.
+   */
   history: string | undefined;
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
@@ -100,7 +103,7 @@ export class Http {
     return ROUNDS_MAX * this.urls.length;
   }
 
-  /** Where a page finds the files that links name. */
+  /** The base URL for links to files. */
   get filesUrl(): string {
     return this.publicUrl ?? this.urls[this.node];
   }
@@ -155,7 +158,9 @@ export class Http {
     return failures % this.urls.length === 0 ? backoff(failures / this.urls.length, error) : 0;
   }
 
-  /** A successful response with its body unread. Retries only to renew an expired token. */
+  /**
+   * Sends a request, and returns the successful response with its body unread. Retries only to renew an expired token.
+   */
   async open(path: string, init: RequestInit, node = this.node, mayRenew = true): Promise<Response> {
     const token = this.authenticate();
     const authorization = token ? `Bearer ${await token}` : this.basic[node];
@@ -187,7 +192,10 @@ export class Http {
     this.warned.add(message);
   }
 
-  /** For options that this package reads itself. The server reports the others. `rest` is what was not read. */
+  /**
+   * Warns once about the unknown options in `rest`. Use this method where the package reads the options itself. The
+   * server reports the unknown options that it receives.
+   */
   warnOfUnknown(method: string, rest: object): void {
     const names = Object.keys(rest).join(", ");
     if (names) this.warnOnce(`${method} ignored these unknown options: ${names}`);
@@ -262,7 +270,7 @@ export function segment(id: string): string {
   return encodeURIComponent(id);
 }
 
-/** A list repeats its parameter. */
+/** Builds a URL's query string. Omits `undefined` values, and repeats a parameter for each item of a list. */
 export function queryString(...queries: object[]): string {
   const given = queries
     .flatMap(Object.entries)
@@ -270,7 +278,7 @@ export function queryString(...queries: object[]): string {
   return given.length === 0 ? "" : `?${new URLSearchParams(given)}`;
 }
 
-/** Unlike `crypto.randomUUID`, this also works on pages without HTTPS. */
+/** Returns 128 random bits in hex. Unlike `crypto.randomUUID`, this also works on pages without HTTPS. */
 export function randomId(): string {
   return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 }

@@ -5,7 +5,10 @@ import type { Format, Instructions, NextRequest } from "../types.js";
 /** A cache breakpoint, in any format. */
 const MARK = /"(cache_control|cacheControl|cachePoint)":/;
 
-/** What the model gets: a text, or the format's blocks if they have more than text. Absent if there is nothing. */
+/**
+ * Returns the instructions as the model receives them: a string, or the format's blocks if they contain more than text.
+ * Returns `undefined` for empty instructions.
+ */
 export function normalised(format: Format, instructions?: Instructions): string | object[] | undefined {
   if (typeof instructions !== "object") return instructions || undefined;
   const blocks = blocksOf(format, instructions);
@@ -62,7 +65,10 @@ export function withInstructions(
   }
 }
 
-/** In the AI SDK each block is a system message, and many chat templates accept only one. */
+/**
+ * Merges `system` into the last block of `own`. In the AI SDK each block is a system message, and many chat templates
+ * accept only one.
+ */
 function joinedWithLast(own: Instructions, system: Instructions = []): Instructions {
   const added = blocksOf("ai-sdk", system);
   if (added.length === 0) return own;

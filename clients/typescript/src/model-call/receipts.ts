@@ -1,5 +1,5 @@
-// Remembers which request a handle's next reply answers. The server needs that to keep the reply's reasoning valid,
-// and to compare its bill with what was sent.
+// Remembers which request a handle's next reply belongs to. The server needs the request's receipt to keep the reply's
+// reasoning valid, and to compare the billed tokens with the tokens that were sent.
 
 import type { RetryQuery } from "./recovery.js";
 import type { GivenRequest } from "./tool-runs.js";
@@ -15,7 +15,7 @@ export function changed(receipt = ""): string {
 export class Receipts {
   /** The receipt of the last request. */
   newest?: string;
-  /** What requests add to their query while a reply's call can be repeated. */
+  /** The query parameters that requests add while a reply's model call can be retried. */
   retry?: RetryQuery;
   /** The last request, if it was read with that query. */
   repeatable?: { query: RetryQuery; given: GivenRequest; probe?: boolean };
@@ -23,7 +23,10 @@ export class Receipts {
   private waiting = { receipt: CHANGED, count: 0 };
   private hasWritten = false;
 
-  /** If different requests await their replies, nothing tells which reply answers which. */
+  /**
+   * Records a request's receipt. If different requests await replies, marks the receipt as changed, because a reply
+   * cannot be matched to its request.
+   */
   add(receipt?: string): void {
     if (this.hasWritten) this.waiting = { receipt: CHANGED, count: 0 };
     this.newest = receipt;
@@ -34,7 +37,7 @@ export class Receipts {
     waiting.count++;
   }
 
-  /** After a write or a failed call, the next request replaces the earlier ones. */
+  /** Records a write or a failed call, after which the next request replaces the earlier requests. */
   moveOn(): void {
     this.hasWritten = true;
     this.retry = undefined;

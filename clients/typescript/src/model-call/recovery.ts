@@ -39,9 +39,9 @@ export interface Caller {
 
 /** The request of one attempt. */
 export interface Attempt {
-  /** That of its window. */
+  /** The `receipt` that was returned with the request. */
   receipt?: string;
-  /** The tokens that it had beyond its window. */
+  /** The tokens that the request contained in addition to its window. */
   added_tokens?: number;
 }
 
@@ -60,7 +60,7 @@ interface Advice {
   probe?: boolean;
 }
 
-/** What a read adds to its query if a rejection of its request will be retried. */
+/** The query parameters for reading a request that will be retried if the provider rejects it. */
 export interface RetryQuery {
   retry?: string;
   probe?: boolean;
@@ -69,13 +69,13 @@ export interface RetryQuery {
 
 /** The attempts of one model call. The server ends them, so a caller needs no limit of its own. */
 export class Recovery {
-  /** What to throw once there is no retry: the first rejection, unless a retry has failed in another way. */
+  /** The error to throw when the retries end: the first rejection, unless a retry has failed in another way. */
   error: unknown;
   /** The parameters that the next read of the window adds. */
   query: RetryQuery;
   /** Whether the last rejection was that of a probe. The next request then has the steps that were in force. */
   wasProbe = false;
-  /** What the last report has recorded. */
+  /** The overflow that the server recorded for the last reported error. */
   overflow?: Overflow;
   /** Whether the last error is a rejection that a plainer request may cure. */
   mayFallBack = false;
@@ -190,7 +190,8 @@ export function firstQuery({ fallback }: Pick<Caller, "fallback">): RetryQuery {
 export async function reportOverflow(caller: Caller, attempt: Attempt, error?: unknown): Promise<Overflow | undefined> {
   const described: Partial<ReturnType<typeof describe>> = error === undefined ? {} : describe(error);
   if (attempt.receipt === undefined || described === undefined) return undefined;
-  // That route takes no status, and an ordinary rate limit may advise a shorter prompt too.
+  // Do not report an ordinary rate limit. Its message may also advise a shorter prompt, and `/overflow` accepts no
+  // status with which to tell the two apart.
   if (described.status === 429 && !/tokens per min/i.test(described.error ?? "")) return undefined;
   const report = caller.http.json<Overflow>("POST", path(caller.id, "/overflow"), {
     ...attempt,
@@ -251,7 +252,10 @@ function isUnconnected(error: any): boolean {
   return error instanceof Error && UNCONNECTED.test(`${error.constructor.name} ${error.message} ${Object(error).code}`);
 }
 
-/** A function that uses `fetch` may throw only the provider's words, and a framework may wrap its error. */
+/**
+ * Whether an error may come from the model's provider. Also checks its message and its cause: a function that uses
+ * `fetch` may throw only the provider's message, and a framework may wrap the error.
+ */
 function mayBeFromProvider(error: any): boolean {
   const isSo = (each: unknown) => typeof each === "object" && each !== null && isProviders(each);
   return isSo(error) || isSo(error?.cause) || isUnconnected(error) || QUOTE.test(describe(error)?.error ?? "");

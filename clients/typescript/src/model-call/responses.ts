@@ -26,7 +26,7 @@ function readResponse(response: unknown, format: Format): Read {
   throw new TypeError(`expected a whole response in the format ${format}. Streams need reply().`);
 }
 
-/** `fetch` reports a rejection by its status, whereas an SDK throws. */
+/** Throws if a `fetch` response has an error status, as a provider's SDK would. */
 export async function throwIfRejected(response: unknown, hasExcerpts: boolean): Promise<void> {
   if (!(response instanceof Response) || response.ok) return;
   const body = await response.clone().text();

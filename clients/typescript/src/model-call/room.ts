@@ -41,7 +41,10 @@ export function readFor<T>(
   return isPosted ? http.json("POST", url, room) : http.json("GET", url);
 }
 
-/** `undefined` leaves it to the node, since an append with an unknown name is rejected. */
+/**
+ * Returns the token estimator for a Claude or Gemini model. For other models, returns `undefined` so that the server
+ * chooses, because the server rejects an append with an unknown estimator.
+ */
 export function estimatorFor(model = ""): string | undefined {
   const [name, family] = FAMILY.exec(model.toLowerCase()) ?? [];
   return name && `${family === "claude" ? "anthropic" : "gemini"}:${name}`;

@@ -33,7 +33,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     return this.newest?.hasStreamed ?? false;
   }
 
-  /** Whether the newest request resumes a reply. */
+  /** Whether the newest request resumes a reply. Also true before the first request. */
   get isResumed(): boolean {
     return this.newest?.posted === undefined;
   }

@@ -195,7 +195,10 @@ export class Others {
   }
 }
 
-/** A model may pass `null` or an empty text for an argument that it does not use. Its text must fit into a URL. */
+/**
+ * Converts a tool's argument to a string that fits into a URL. Returns `undefined` for `null` or an empty string, which
+ * a model may pass for an unused argument.
+ */
 function textOf(value: unknown): string | undefined {
   return String(value ?? "").slice(0, ARGUMENT_CHARACTERS_MAX) || undefined;
 }

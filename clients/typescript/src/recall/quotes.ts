@@ -14,7 +14,7 @@ export function labelOf(error: any): string {
   return `The model call failed${which}. Its message may quote other chats, and is not stored.`;
 }
 
-/** A chunk of any provider's stream, with only the type and the code of its error. Any other chunk is returned itself. */
+/** Reduces the error in a chunk of any provider's stream to its type and code. Returns other chunks unchanged. */
 export function withoutQuotes(chunk: any): any {
   if (typeof chunk !== "object" || chunk === null) return chunk;
   if (chunk.type === "error" && !chunk.error) return bare(chunk);

@@ -12,17 +12,17 @@ const IN_RESULT = new RegExp(`^()${REFERENCE}`, "g");
 /** A fallback turns Gemini's result into the JSON of its object. */
 const OBJECT = String.raw`\{"\w+": ?"`;
 const IN_PLAIN_RESULT = new RegExp(`^(|${OBJECT})${REFERENCE}`, "g");
-/** The fallback's step `text` makes a result a record. */
+/** Matches the label that precedes a tool result after the fallback step `text` has rewritten it as plain text. */
 const LABEL = String.raw`\[Record: the tool ${OTHERS_TOOL} returned this output\.[^\]\n]*\]\n`;
 const IN_RECORD = new RegExp(`((?:^|\n)${LABEL}(?: |${OBJECT}))${REFERENCE}`, "g");
 const NOT_CONTENT = ["type", "cache_control", "providerOptions"];
 
-/** Where a text is. */
+/** The location of a string: the object that contains it, and its key. */
 type Place = [holder: any, key: string];
 
 /**
- * With `isPlain`, a fallback may have rewritten the messages. A reference is misplaced if it is elsewhere than at the
- * start of its result, as after `JSON.stringify`.
+ * Finds the references to other chats in the messages. Pass `isPlain` if a fallback step may have rewritten the
+ * messages. A reference is misplaced if it is not at the start of its tool result, as after `JSON.stringify`.
  */
 export function scan(messages: readonly object[], isPlain: boolean): { references: string[]; hasMisplaced: boolean } {
   const places = [...placesIn(messages, isPlain)];
@@ -38,7 +38,7 @@ export function referencesIn(messages: readonly object[], isPlain: boolean): str
   return scan(messages, isPlain).references;
 }
 
-/** A copy of the messages. */
+/** Returns a copy of the messages in which `textOf` has replaced each reference to other chats. */
 export function withReplaced<Messages extends readonly object[]>(
   messages: Messages,
   isPlain: boolean,

@@ -51,12 +51,12 @@ export async function recall(http: Http, id: string, input: unknown, options: Re
   return (await http.json<{ text: string }>("GET", path(id, "/recall", given))).text;
 }
 
-/** `undefined` unless the model has written a positive integer. */
+/** Parses a tool's argument as a positive integer. Returns `undefined` for any other value. */
 export function countOf(value: unknown): number | undefined {
   return /^[1-9]\d{0,14}$/.test(String(value)) ? Number(value) : undefined;
 }
 
-/** An entry of the format's list of tools. Only the AI SDK runs its tools itself. */
+/** Returns a tool's definition in this format. Only the AI SDK uses `execute`, since it runs its tools itself. */
 export function toolFor(
   format: Format | undefined,
   { name, description, properties }: ToolDefinition,

@@ -128,10 +128,13 @@ class Changes:
 def replacement(
     old: m.ModelMessage, new: dict[int, Piece], short: dict[int, Piece], whole: Replacement | None
 ) -> Replacement | None:
-    """Chooses what replaces a stored message: its masked version, the `whole` result after a trial, or nothing.
+    """Returns the replacement for a stored message that the guards have checked, or `None` to keep the message.
 
-    Both dictionaries are keyed by the `id()` of a stored piece. `new` contains the piece after the hooks, and `short`
-    the shortened version that the hooks received, if any.
+    `whole` is the verdict of a trial, an extra call of the hooks, on the unshortened message. That verdict is
+    preferred, unless it passes text that the real run has masked. Otherwise the real run's masked message is used.
+
+    `new` and `short` are keyed by the `id()` of a stored piece. `new` contains the piece after the hooks, and `short`
+    the shortened piece that the hooks received, if any.
     """
     masked = with_pieces(old, new)
     shown = next((short[id(each)] for each in (old, *old.parts) if id(each) in short), None)
