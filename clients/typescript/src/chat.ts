@@ -1,4 +1,4 @@
-// One conversation, with its format, settings and summariser given once.
+// Defines `Chat`, the handle for one conversation. The handle remembers the format, settings and summariser.
 
 import { conversationId, Id } from "./data/ids.js";
 import { digest } from "./data/json.js";
@@ -70,7 +70,10 @@ import type {
 /** How often `stop` looks for a reply that has not begun yet. */
 const STOP_POLL_MS = 100;
 
-/** A list as the first argument belongs to the other form of `append`, which checks the options. */
+/**
+ * The arguments of `append(...messages)`. This type rejects `append(list, options)`, so that TypeScript matches such a
+ * call only against the overloads that check the options.
+ */
 type Spread<Messages extends object[]> = Messages &
   (Messages extends [infer First, unknown] ? NotList<First> : unknown);
 type NotList<T> = T extends readonly unknown[] ? never : unknown;
@@ -143,11 +146,14 @@ export class Chat {
   private readonly cacheTtl?: RequestOptions["cache_ttl"];
   private readonly settings: Settings;
   private readonly create: Settings;
-  /** The limits of the last read. Summaries are planned for them. */
+  /** The model, context size, instructions and tools of the last window read. Summaries are planned to fit these. */
   private room: Room;
   private readonly receipts = new Receipts();
   private readonly base = new SyncBase(this.receipts);
-  /** How many functions of `complete` are running, and whether an SDK runs the tools of the last request. */
+  /**
+   * Counts the running callbacks of `complete`, and records whether the provider's SDK runs the last request's tools
+   * itself. `recallOthers` warns in either case.
+   */
   private readonly calls = { running: 0, runsTools: false };
 
   /** @internal */
@@ -330,15 +336,16 @@ export class Chat {
   }
 
   /**
-   * Reads the request for a model call that may be retried. A call that runs tools is never retried, so it gets no
-   * probe.
+   * Reads the request for a model call that may be retried. If the provider's SDK runs the tools itself, the call is
+   * never retried, so the read omits `query`, which could select a probe (see `model-call/recovery.ts`).
    */
   private async repeatableRequest(options: RequestOptions, query: RetryQuery | undefined) {
     const tools = options.tools ?? this.options.tools;
     this.calls.runsTools = areRunnable(tools);
     const retry = this.calls.runsTools ? undefined : query;
     let read = await this.requestWithReceipt({ ...options, ...retry });
-    // A reply may read its request twice. The server would take a second announcement for a probe that has failed.
+    // Announce a probe only once, even if a reply reads its request twice. The server would conclude from a second
+    // announcement that the first probe had failed.
     const { repeatable } = this.receipts;
     const isAnnounced = repeatable?.probe && repeatable.query === retry;
     const skipping = isAnnounced ? undefined : await announceProbe(this.caller, read, retry);
@@ -377,7 +384,7 @@ export class Chat {
     const { systemInstruction, ...rest } = instructions
       ? withInstructions(format, window, instructions, isAuto)
       : window.request;
-    // Gemini's SDK ignores the field anywhere else.
+    // Move `systemInstruction` into `config`, because Gemini's SDK ignores the field anywhere else.
     const request = systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
     return { request, receipt: window.receipt, probe: window.probe };
   }
@@ -449,8 +456,8 @@ export class Chat {
   }
 
   /**
-   * Merges the handle's room with that of one read. Instructions alone make no room: programs without a context size
-   * expect the whole budget for messages.
+   * Merges the handle's `Room` options with the options of one read. Returns no options if only `instructions` is set,
+   * because an application that states no context size expects the whole token budget to be available for messages.
    */
   private roomWith(given: Room): Room {
     const { instructions, ...room } = { ...splitRoom(this.options)[0], ...given };
@@ -482,7 +489,8 @@ export class Chat {
       if (isRefused(error, "not_found")) return [];
       throw error;
     }
-    // A translation would turn `UIMessage`s into `ModelMessage`s, which no page can show.
+    // Let the server translate the transcript if some messages have another format. Do not translate `UIMessage`s,
+    // because they would become `ModelMessage`s, which a page cannot show.
     return hasForeign && !hasUIMessages ? this.translated() : messages;
   }
 
@@ -562,7 +570,7 @@ export class Chat {
     for (const deadline = Date.now() + 1000 * wait_seconds; ; await sleep(STOP_POLL_MS)) {
       const { replies } = await http
         .json<{ replies: { id: string }[] }>("GET", path(this.id, "/replies"))
-        // The request that is awaited may also create the conversation.
+        // Keep waiting if the conversation does not exist, because the request that begins the reply may create it.
         .catch((error) =>
           wait_seconds > 0 && isRefused(error, "not_found") ? { replies: [] } : Promise.reject(error),
         );
@@ -648,7 +656,7 @@ export class Chat {
    * afterwards.
    */
   switch(toSeq: number, options?: SwitchOptions): Promise<Switched> {
-    // Otherwise a list of the old branch would be continued on the new one.
+    // Forget the last sync. Otherwise the next sync would append the rest of the old branch's list to the new branch.
     this.base.forget();
     this.receipts.moveOn();
     return this.client.switch(this.id, toSeq, options);
@@ -723,7 +731,7 @@ export class Chat {
      */
     create?: boolean;
   }): Promise<Conversation> {
-    // `PUT` alone would create an erased conversation again.
+    // Check that the conversation exists before the `PUT` below, which would recreate an erased conversation.
     const patch = async () => {
       if (metadata) await this.client.patchMetadata(this.id, metadata, { touch });
       return this.get();
@@ -736,7 +744,9 @@ export class Chat {
     return Object.keys(settings).length === 0 ? current : this.client.put(this.id, settings);
   }
 
-  /** Creates the conversation, unless it was just erased or another writer was first. */
+  /**
+   * Creates the conversation without messages. Does nothing if it was just erased, or another writer has created it.
+   */
   private async createEmpty(): Promise<void> {
     try {
       await this.client.sync(this.id, [], { format: "openai-chat", create: this.create });

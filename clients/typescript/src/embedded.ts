@@ -12,9 +12,12 @@ import { Fastpaca } from "./client.js";
 import { randomId, sleep } from "./http/transport.js";
 
 const START_MAX_MS = 60_000;
-/** After a reload, the server of the previous process may still be stopping. */
+/**
+ * How long to retry while another process uses the data directory. After the application restarts, its previous server
+ * may still be shutting down.
+ */
 const IN_USE_MAX_MS = 10_000;
-/** How many of the server's last lines explain why it did not start. */
+/** How many of the server's last log lines are included in the error if the server does not start. */
 const LOG_LINES_MAX = 10;
 const KEY_NAME = "embedded";
 
@@ -127,7 +130,7 @@ class Server {
     for (const deadline = Date.now() + START_MAX_MS; !this.hasExited && Date.now() < deadline; await sleep(20)) {
       const response = this.url && (await fetch(`${this.url}/health/ready`, { method: "HEAD" }).catch(() => undefined));
       if (!this.url || !response || !response.ok) continue;
-      // A program that never calls `close` still exits.
+      // Unreference the child process and its pipes, so that a program can exit without calling `close`.
       for (const handle of this.handles()) handle.unref();
       return this.url;
     }

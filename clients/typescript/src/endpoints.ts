@@ -54,7 +54,7 @@ export interface WithFormat {
 
 function nodeUrls(given: string | readonly string[]): string[] {
   const listed = (typeof given === "string" ? given.split(",") : given).map((url) => url.trim()).filter(Boolean);
-  // A page may name a path of its own origin, or "" for the origin itself.
+  // Accept relative URLs for browsers: a path on the page's own origin, or "" for the origin itself.
   if (listed.length === 0 && given !== "") throw new TypeError("the list of URLs is empty");
   const wrong = listed.find((url) => !/^(https?:\/\/|\/)/i.test(url));
   if (wrong) throw new TypeError(`"${withoutPassword(wrong)}" must begin with http:// or https://`);
@@ -68,9 +68,11 @@ export class Endpoints {
   readonly urls: readonly string[];
   /** @internal */
   readonly http: Http;
-  /** @internal The replies and summaries that `close` waits for. None of them rejects. */
+  /**
+   * @internal The background jobs, such as replies and summaries, that `close` waits for. The promises never reject.
+   */
   readonly jobs = new Map<string, Promise<unknown>>();
-  /** @internal The conversations whose settings were compared with those of a handle, and those settings. */
+  /** @internal The pairs of a conversation ID and a handle's settings that `warnOfIgnored` has already checked. */
   readonly checked = new Set<string>();
   /** @internal */
   readonly recent = new Recent();
@@ -100,7 +102,7 @@ export class Endpoints {
     const urls = nodeUrls(url ?? variable("FASTPACA_URL") ?? "http://localhost:4000");
     this.url = urls[0];
     this.urls = urls;
-    // The server reads the same variable, as a list.
+    // Use the first key in `FASTPACA_API_KEY`. The server reads the same variable as a comma-separated list of keys.
     this.#key = key ?? variable("FASTPACA_API_KEY")?.split(",")[0].trim();
     this.#keyName = keyName;
     this.http = new Http(urls, this.#key, publicUrl && nodeUrls(publicUrl)[0]);
@@ -269,7 +271,7 @@ export class Endpoints {
   ): AsyncGenerator<EventPage<Event>> {
     const order = query.order ?? (query.q ? "desc" : undefined);
     let left = query.limit ?? Infinity;
-    // The queries `id` and `after` exclude `from_seq`.
+    // Omit the default `from_seq`, because the server does not accept `from_seq` together with `id` or `after`.
     const from_seq = fromSeq === 1 ? undefined : fromSeq;
     let range: object = { from_seq, to_seq: toSeq };
     while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
@@ -279,7 +281,7 @@ export class Endpoints {
         ? { ...page, events: page.events.map((event) => withUrls(event, this.http.filesUrl)) }
         : page;
       if (!page.has_more || page.next_cursor === null) return;
-      // The cursor replaces the bound from which the reading began.
+      // Continue from the cursor, which replaces the starting bound. Keep only the bound at which the read ends.
       range = { after: undefined, cursor: page.next_cursor, ...(order === "desc" ? { from_seq } : { to_seq: toSeq }) };
       left -= page.events.length;
     }

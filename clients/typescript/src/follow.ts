@@ -47,29 +47,33 @@ export async function* follow(
           if (isStale()) yield named({ type: "reset", version: cursor ?? 0 });
         } else if (frame.type === "event" && media === "link") yield named(withUrls(frame, http.filesUrl));
         else if (frame.type !== "ping" && seen.keepsNew(frame)) yield named(frame);
-        // An `erased` frame with a `seq` redacts one message.
+        // Stop once the conversation is deleted or erased. An `erased` frame with a `seq` only redacts one message.
         if (frame.type === "tombstoned" || (frame.type === "erased" && frame.seq === undefined)) return;
       }
     } catch (error) {
       if (isNotRestored(http, history, error)) {
-        // The cursor stays, so that the server sends another `reset` once the conversation exists.
+        // Yield one `reset`, but keep the cursor, so that the server sends another `reset` once the conversation exists
+        // again.
         if (!isWaiting) yield named({ type: "reset", version: 0 });
         isWaiting = true;
       } else if (isFinal(error)) throw error;
       failure = error;
     }
-    // A stream that has worked is usually opened again at the first attempt.
+    // Report a lost connection only after an attempt to connect has failed, since the first attempt usually succeeds.
     if (failures > 0 && !signal?.aborted) onConnection?.(false);
     await sleep(http.failOver(node, failures, failure), signal);
   }
 }
 
-/** Whether a conversation is missing because its `history` was replaced. A restore may still bring it back. */
+/**
+ * Whether a `not_found` error comes from a cluster whose history ID has changed, as during a restore from backup. The
+ * restore may still bring the conversation back.
+ */
 export function isNotRestored(http: Http, history: string | undefined, error: unknown): boolean {
   return isRefused(error, "not_found") && Boolean(history && http.history && history !== http.history);
 }
 
-/** The server sends the chunks of open replies from the start on every connection. */
+/** Removes duplicate chunks after a reconnect, because the server resends each open reply from its start. */
 class SeenChunks {
   private next = new Map<string, number>();
 

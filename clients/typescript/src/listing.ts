@@ -3,13 +3,15 @@
 import { confirmed, Http, isRefused, queryString, RESPONSE_MAX_MS, sleep } from "./http/transport.js";
 import type { ConversationPage, ListOptions, SearchOptions } from "./types.js";
 
-/** Below the 60 seconds after which many proxies close a silent connection. */
+/**
+ * The default duration of a long poll. It is below the 60 seconds after which many proxies close a silent connection.
+ */
 const WAIT_SECONDS = 55;
-/** How much longer than its wait a request may take, before the node counts as failed. */
+/** How long a response may be overdue after a long poll's wait has ended, before the node counts as failed. */
 const LATE_MAX_MS = 10_000;
 /** The shortest time between two requests, so that a busy list is not read after every message. */
 const REQUEST_INTERVAL_MS = 500;
-/** The time between two requests if the server does not wait, as releases up to 0.7.0 do not. */
+/** The time between two requests when long polls are unavailable, as with servers up to release 0.7.0. */
 const POLL_INTERVAL_MS = 5_000;
 
 /** The filters must include `queue`, or a key of `metadata` that the server indexes. */
@@ -39,7 +41,10 @@ export function listingPath({
   return `/v1/conversations${queryString(query, ...filters)}`;
 }
 
-/** Names a filter's query parameters. Rejects `undefined`: a query omits it, and would select everybody's conversations. */
+/**
+ * Converts a metadata filter to query parameters, by adding `prefix` to each key. Throws for an `undefined` value,
+ * because the query would omit that filter and list every user's conversations.
+ */
 function prefixed(prefix: string, filter: object): object {
   const parameters = Object.entries(filter).map(([key, value]) => {
     if ([value].flat().includes(undefined)) throw new TypeError(`the filter for the metadata "${key}" is undefined`);
@@ -71,7 +76,7 @@ export async function* watchConversations(
       if (signal?.aborted) return;
       failures++;
       isAtLimit = isRefused(error, "too_many_streams", "rate_limited");
-      // Before the first page, the cause may be a wrong URL, which the caller must learn of.
+      // Limit the attempts only until the first page has arrived, so that a wrong URL is reported to the caller.
       const givesUp = shown === undefined && failures === http.attemptsMax;
       if (givesUp || !http.mayRetry(error)) throw error;
       await sleep(http.failOver(node, failures, error), signal);
@@ -86,7 +91,7 @@ export async function* watchConversations(
   }
 }
 
-/** Makes one attempt. Returns no page if the list still has this ETag after the wait. */
+/** Requests the list once, without retries. Returns no page if the list's ETag is unchanged after `waitSeconds`. */
 async function readIfChanged(
   http: Http,
   path: string,

@@ -19,16 +19,25 @@ import { Caller, recovering, Recovery } from "./model-call/recovery.js";
 import { labelOf, withoutQuotes } from "./recall/quotes.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
-/** Keeps a silent reply open. With a short `idle_seconds`, heartbeats come six times in that. */
+/**
+ * The longest interval between heartbeats, which keep a reply open while the model is silent. With a short
+ * `idle_seconds`, the interval is a sixth of `idle_seconds`.
+ */
 const HEARTBEAT_MAX_MS = 5_000;
-/** Between attempts of the long poll, and the time that it gets to complete after the reply. */
+/**
+ * The pause before retrying the long poll that detects a stop. Also how long that poll may stay open after the reply
+ * has ended.
+ */
 const POLL_MS = 1_000;
-/** The server's default. */
+/** The server's default for `idle_seconds`. */
 const IDLE_SECONDS = 30;
-/** After an election or a restart, the server counts a writer's silence anew. */
+/**
+ * How much longer than `idle_seconds` a write is retried. The reply may still be open by then, because the server
+ * resets its idle timer after an election or a restart.
+ */
 const RECOVERY_MS = 30_000;
 const ATTEMPT_MAX_MS = 5_000;
-/** A request takes no further chunk beyond either bound. */
+/** The most chunks and characters in one write. A single chunk that exceeds the character limit is sent alone. */
 const BATCH_CHUNKS_MAX = 500;
 const BATCH_CHARACTERS_MAX = 250_000;
 const ERROR_CHARACTERS_MAX = 2_000;
@@ -76,11 +85,13 @@ export interface ReplyOptions {
    * new message.
    */
   continues?: number | undefined;
-  /** @internal Chooses the chunks that do not wait for their batch. By default, only the first. */
+  /**
+   * @internal Returns whether to write a chunk without waiting for `batch_ms`. By default, only the first is urgent.
+   */
   isUrgent?: ((chunk: any) => boolean) | undefined;
 }
 
-/** @internal The requests that the reply's conversation has made. */
+/** @internal The handle's state that a reply needs to record its request's receipt, and to retry a rejected call. */
 export interface Requests {
   receipts: Receipts;
   caller: Caller;
@@ -91,9 +102,12 @@ export interface Requests {
  * does not stop the reply.
  */
 export class Reply<T> implements AsyncIterable<T> {
-  /** Receipts take a number like any chunk, but readers get only the model's. */
+  /**
+   * All chunks so far, in order. A receipt is stored as a chunk too, but is `undefined` here, so that readers receive
+   * only the model's chunks.
+   */
   private readonly chunks: (T | undefined)[] = [];
-  /** The JSON of the chunks after the `stored` ones. */
+  /** The chunks that the server has not confirmed yet, as JSON. */
   private readonly unsent: string[] = [];
   private stored = 0;
   private readonly model = new AbortController();
@@ -101,11 +115,13 @@ export class Reply<T> implements AsyncIterable<T> {
   private readonly sleepers = new Set<() => void>();
   /** @internal */
   readonly outcome: Promise<Outcome>;
-  /** When the next write is due, if that is before the end of its batch. */
+  /** The deadline for the next write: 0 to write immediately, or `Infinity` to wait until the batch interval ends. */
   private dueAt = Infinity;
   /** Requests that must not overlap with a write of chunks. */
   private readonly steps: (() => Promise<void>)[] = [];
-  /** Whether the model may have got excerpts of other chats, which its errors may quote. */
+  /**
+   * Whether the model may have received excerpts of other chats. If so, the provider's errors may quote the excerpts.
+   */
   private mayQuote: boolean;
   private queued = 0;
   private isOver = false;
@@ -123,13 +139,14 @@ export class Reply<T> implements AsyncIterable<T> {
   ): Promise<Reply<T>> {
     const { id = randomId(), batch_ms = 0, isUrgent, ...body } = options;
     const idleMs = 1000 * (options.idle_seconds ?? IDLE_SECONDS);
-    // A silent node must be left while there is time to reach another.
+    // Keep each attempt short, so that the writer can fail over to another node before the reply's idle timeout.
     const patience = { totalMs: idleMs + RECOVERY_MS, attemptMs: Math.min(ATTEMPT_MAX_MS, idleMs / 4) };
     try {
       const url = path(conversation, `/replies/${segment(id)}`);
       const put = (body: object) => http.json<{ writer?: string; next: number }>("PUT", url, body);
       let begun = await put(body);
-      // Nobody else knows a random ID, so it was our own first response that got lost.
+      // Take over the reply if its random ID already exists. Nobody else knows the ID, so an earlier attempt of this
+      // request began the reply, and its response was lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });
       if (begun.writer === undefined) throw new Refused(409, "exists", `reply ${id} has begun before`);
       const batches = {
@@ -178,7 +195,8 @@ export class Reply<T> implements AsyncIterable<T> {
     this.outcome = this.write().finally(() => {
       this.isOver = true;
       unwatch();
-      // The end also completes the long poll. Aborting that would cost its connection.
+      // Give the long poll a moment to return by itself, as it does when the reply ends. Aborting the poll would close
+      // a reusable connection.
       const timer = setTimeout(() => writing.abort(), POLL_MS);
       void watched.then(() => clearTimeout(timer));
       if (this.modelEnd === undefined) this.model.abort();
@@ -226,7 +244,8 @@ export class Reply<T> implements AsyncIterable<T> {
       );
     const { seqs } = await take().catch(async (error) => {
       if (!isRefused(error, "unsaved_output")) throw error;
-      // The version rules out a new reply, which would begin if this one was forgotten.
+      // Restart the reply to discard its output. If the server no longer knows the reply, this `PUT` would begin a new
+      // one, so pass an impossible `if_version` to prevent that.
       const restart = { format: this.format, restart: true, if_version: Number.MAX_SAFE_INTEGER };
       ({ writer: this.writer, next: this.next } = await http.json<{ writer: string; next: number }>(
         "PUT",
@@ -268,7 +287,10 @@ export class Reply<T> implements AsyncIterable<T> {
     for (const wake of this.sleepers) wake();
   }
 
-  /** Resolves at the next `notify`, or after `ms`. An `AbortSignal` would build an exception for each chunk. */
+  /**
+   * Resolves at the next `notify`, or after `ms`. Avoids `AbortSignal`, because aborting would create an exception
+   * object for each chunk.
+   */
   private changed(ms = this.batches.heartbeatMs): Promise<void> {
     return new Promise((resolve) => {
       const wake = () => {
@@ -283,9 +305,10 @@ export class Reply<T> implements AsyncIterable<T> {
 
   private async read(source: Source<T>, { receipts, caller }: Requests): Promise<void> {
     const encode = chunkEncoder();
-    // A generator makes its request only when it is read, so the receipt is taken at an attempt's first chunk or error.
+    // Holds the current attempt's receipt, which is taken at the attempt's first chunk or error. The receipt may not
+    // exist earlier, because a generator reads its request only once it is iterated.
     let attempt: { receipt?: string } | undefined;
-    // An attempt that has made no request must not be taken for an earlier one.
+    // Report no receipt if this attempt has read no request, so that its error is not blamed on an earlier request.
     const recovery = new Recovery(caller, () => (attempt && !attempt.receipt ? {} : { receipt: receipts.newest }));
     const open = async (): Promise<Reader<T>> => {
       attempt = undefined;
@@ -300,7 +323,8 @@ export class Reply<T> implements AsyncIterable<T> {
     };
     const shouldRetry = async (error: unknown) => {
       attempt ??= { receipt: receipts.take() };
-      // A write between the attempt's start and its read has cleared the query, and must not be repeated.
+      // Retry only if the request was read with this attempt's `query`. If `source` wrote to the conversation before
+      // reading its request, the write has cleared the query, and a retry would repeat that write.
       const request = receipts.repeatable?.query === recovery.query ? receipts.repeatable : undefined;
       return (await recovery.shouldRetry(error, request?.given)) && request !== undefined;
     };
@@ -312,13 +336,13 @@ export class Reply<T> implements AsyncIterable<T> {
           if (attempt.receipt) this.add(encode({ fastpaca_receipt: attempt.receipt }));
         }
         const chunk = this.mayQuote ? withoutQuotes(step.value) : step.value;
-        // Encoded immediately, since some SDKs change a chunk after yielding it.
+        // Encode the chunk immediately, because some SDKs modify a chunk after yielding it.
         this.add(encode(this.format === "openai-responses" ? withoutInstructions(chunk) : chunk), chunk);
       }
       if (!this.signal.aborted) this.modelEnd = { failed: false };
     } catch (error) {
       if (!this.signal.aborted) this.modelEnd = { failed: true, error };
-      // The model may still be running, if it was one of its chunks that failed.
+      // Abort the model call, which is still running if the error came from processing one of its chunks.
       this.model.abort();
     }
     this.notify();
@@ -331,7 +355,10 @@ export class Reply<T> implements AsyncIterable<T> {
     this.notify();
   }
 
-  /** Learns of a stop immediately, so that no tool starts after it. A write would tell only a heartbeat later. */
+  /**
+   * Long-polls the reply's status, and aborts the model call as soon as the reply ends, so that no tool starts after a
+   * stop. Without this poll, the writer would learn of a stop only at its next write or heartbeat.
+   */
   private async abortWhenEnded(signal: AbortSignal): Promise<void> {
     while (!this.isOver) {
       const response = this.http.open(`${this.url}?wait=60`, { signal });
@@ -347,7 +374,7 @@ export class Reply<T> implements AsyncIterable<T> {
     try {
       const { failed, error } = await this.writeChunks().catch((error) => {
         if (!isFinal(error) || isRefused(error, "reply_ended", "taken_over")) throw error;
-        // The server has rejected a chunk. Without an end, the reply would block its conversation.
+        // The server has rejected a chunk. End the reply as failed, because an open reply would block its conversation.
         this.model.abort();
         return { failed: true, error };
       });
@@ -363,7 +390,7 @@ export class Reply<T> implements AsyncIterable<T> {
     }
   }
 
-  /** Keeps one request in flight. What arrives meanwhile is the next batch. */
+  /** Writes chunks until the model ends, one request at a time. Chunks that arrive meanwhile form the next batch. */
   private async writeChunks(): Promise<{ failed: boolean; error?: unknown }> {
     if (this.batches.isUrgent) await this.collect();
     for (let chunksMax = BATCH_CHUNKS_MAX; ;) {
@@ -379,7 +406,7 @@ export class Reply<T> implements AsyncIterable<T> {
             .waiting ?? 0;
       } catch (error) {
         if (batch.length <= 1 || !isRefused(error, "invalid_json", "invalid_request", "too_large")) throw error;
-        // Smaller batches save the chunks before the one that is rejected.
+        // Retry with half the batch, so that the chunks before the rejected chunk are still stored.
         chunksMax = Math.ceil(batch.length / 2);
         continue;
       }
@@ -391,7 +418,10 @@ export class Reply<T> implements AsyncIterable<T> {
     }
   }
 
-  /** Lets the next batch grow, unless something waits for it. */
+  /**
+   * Waits for the batch interval, so that more chunks accumulate. Returns early for an urgent chunk, a flush, a request
+   * in `steps`, or the end of the model call.
+   */
   private async collect(): Promise<void> {
     const end = Date.now() + this.batches.ms;
     const leftMs = () => Math.min(end, this.dueAt) - Date.now();
@@ -418,7 +448,10 @@ function describe(error: unknown): string {
   return (error instanceof Error ? error.message : String(error)).slice(0, ERROR_CHARACTERS_MAX);
 }
 
-/** Removes the instructions that OpenAI's Responses API echoes. They may contain notes that no erasure would reach here. */
+/**
+ * Removes the instructions that OpenAI's Responses API echoes in its chunks. They may contain the application's notes
+ * about a user, and erasing those notes would not remove a copy in the stored chunks.
+ */
 function withoutInstructions(chunk: any): unknown {
   return chunk?.response?.instructions ? { ...chunk, response: { ...chunk.response, instructions: null } } : chunk;
 }

@@ -1,4 +1,4 @@
-// Reads what a reply was sent.
+// Reads the record of which messages the model was sent for a reply.
 
 import { eventPath, Http, path } from "./http/transport.js";
 import type { Format, LogEvent, SeqRange } from "./types.js";
@@ -46,7 +46,7 @@ export interface SentOptions {
   step?: "first" | "last" | undefined;
 }
 
-/** An older server has no `excerpts`. */
+/** One page of the `/sent` response. Older servers omit `excerpts`. */
 type Page = Omit<Sent, "excerpts"> & { excerpts?: number[]; next_cursor: number | null };
 
 export async function readSent(http: Http, id: string, reply: number | string, { step }: SentOptions): Promise<Sent> {

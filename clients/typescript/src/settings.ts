@@ -1,13 +1,16 @@
-// The settings that the code gives: completed for a new conversation, and compared with those of one that exists.
+// Adds defaults to the application's settings for a new conversation, and compares the application's settings with the
+// stored settings of an existing conversation.
 
 import { encode } from "./data/json.js";
 import type { Endpoints } from "./endpoints.js";
 import { path, RetryBudget } from "./http/transport.js";
 import type { Conversation, Settings } from "./types.js";
 
-/** Bounds the memory of which conversations were compared. */
+/** The most entries in `client.checked`. The set is cleared at this size, to limit its memory. */
 const CHECKED_MAX = 10_000;
-/** A warning must not keep the process alive during an outage. */
+/**
+ * A retry budget without retries. The read serves only a warning, so it must not keep the process alive in an outage.
+ */
 const ONCE: RetryBudget = { totalMs: 0, attemptMs: 5_000 };
 
 /**
@@ -19,7 +22,10 @@ export function withDefaults(settings: Settings, context_tokens?: number): Setti
   return { ...settings, token_budget: settings.token_budget ?? context_tokens, policy: settings.policy ?? "auto" };
 }
 
-/** The settings that the conversation does not have as given. Its metadata and expiry date may have changed since. */
+/**
+ * Returns the given settings that differ from the conversation's stored settings. Ignores metadata and an existing
+ * expiry date, because they may have been changed on purpose since the conversation was created.
+ */
 export function differences(settings: Settings, conversation: Conversation): Settings {
   const policy = typeof settings.policy === "string" ? { strategy: settings.policy } : settings.policy;
   const compared = Object.entries({
@@ -31,7 +37,7 @@ export function differences(settings: Settings, conversation: Conversation): Set
   return Object.fromEntries(compared.filter(([name, value]) => !has(Object(conversation)[name], value)));
 }
 
-/** The server fills in defaults, so a stored object may have more fields. */
+/** Whether a stored setting matches the given one. Ignores extra stored fields, because the server adds defaults. */
 function has(stored: unknown, given: unknown): boolean {
   if (given === undefined) return true;
   if (typeof given !== "object" || given === null) return given === (stored ?? null);
@@ -39,12 +45,15 @@ function has(stored: unknown, given: unknown): boolean {
   return Object.entries(given).every(([name, value]) => has(Object(stored)[name], value));
 }
 
-/** The keys of `metadata` that the conversation lacks. */
+/** Returns the entries of `metadata` whose keys are missing from the conversation's metadata. */
 export function missingMetadata({ metadata = {} }: Settings, conversation: Conversation): [string, unknown][] {
   return Object.entries(metadata).filter(([key, value]) => value != null && !Object.hasOwn(conversation.metadata, key));
 }
 
-/** Warns if a handle's settings have no effect. Reads each conversation once, and no model call waits for that. */
+/**
+ * Warns if a handle's settings have no effect, because the conversation already exists with other settings. The check
+ * runs once for each conversation and its settings, in the background, so it never delays a model call.
+ */
 export function warnOfIgnored(client: Endpoints, id: string, settings: Settings, isNew = false): void {
   const key = encode([id, settings]);
   if (Object.keys(settings).length === 0 || client.checked.has(key)) return;

@@ -1,18 +1,23 @@
-// Summarises by the server's plan, with the application's model.
+// Writes summaries. The server chooses which messages to summarise, and the application's model writes the text.
 
 import { Http, isRefused, path } from "./http/transport.js";
 import { describe } from "./model-call/recovery.js";
 import { estimatorFor, readFor } from "./model-call/room.js";
 import type { Plan, Room } from "./types.js";
 
-/** How often a summary is written again because the conversation changed under it. */
+/** The most times that a summary is rewritten because its messages changed while the model was summarising them. */
 export const STALE_MAX = 3;
 const CHARACTERS_PER_TOKEN = 4;
-/** Every model accepts this much, so a rejection of less has another cause. */
+/**
+ * The smallest input with which a rejected summary is retried. Every model accepts this many tokens, so shortening the
+ * input further would not help.
+ */
 const INPUT_TOKENS_MIN = 400;
-/** The line that the server puts before a timed message. */
+/** Matches the line, such as `[Sent Friday 2027-03-26 10:00 +01:00]`, that tells the model when a message was sent. */
 const SENT_LINE = /\[Sent \w+ \d{4}-\d\d-\d\d \d\d:\d\d [+-]\d\d:\d\d\]/;
-/** Added to the prompt if messages are timed, since the summary is read on later days. */
+/**
+ * An instruction that is added to the prompt if messages have send times, because the summary is read on later days.
+ */
 const DATES = 'Replace relative times such as "tomorrow" with dates, using the [Sent ...] line of each message. ';
 
 /**
@@ -20,7 +25,7 @@ const DATES = 'Replace relative times such as "tomorrow" with dates, using the [
  */
 export type Summarise = (prompt: string, plan: Plan) => string | Promise<string>;
 
-/** Takes steps until nothing is due, and returns how many summaries were stored. */
+/** Writes and stores summaries until the server reports that none is due. Returns how many summaries were stored. */
 export async function summariseByPlan(http: Http, id: string, summarise: Summarise, room: Room): Promise<number> {
   let last: Plan | undefined;
   let input_tokens: number | undefined;
@@ -58,7 +63,8 @@ export async function summariseByPlan(http: Http, id: string, summarise: Summari
 }
 
 function prompt({ transcript, max_tokens }: Plan): string {
-  // Models count words better than tokens. Half leaves a margin in most languages.
+  // State the limit in words, which models count better than tokens. One word for every two tokens leaves a margin in
+  // most languages.
   const words = Math.max(1, Math.floor(max_tokens / 2));
   return (
     `<conversation>\n${transcript}\n</conversation>\n\n` +

@@ -55,7 +55,8 @@ export class SyncBase {
     const first = found < 0 ? list.length : found;
     const messages = list.slice(first).map((message) => encode(message));
     const extended = last && digest(messages.slice(0, last.count)) === last.digest ? last : undefined;
-    // With its own base, the caller knows better. A repeated key needs the same body.
+    // Do not shorten the list if the caller passes `base_version` or `idempotency_key`. In the first case, the caller
+    // tracks the base itself. In the second, a repeated call must send the same body.
     const isOwn = options.base_version !== undefined || options.idempotency_key !== undefined;
     const stored = isOwn || options.rewind ? undefined : extended?.stored;
     const known = stored ? first + stored.count : 0;
@@ -66,10 +67,12 @@ export class SyncBase {
       synced = await this.send(list.slice(known), added, { fingerprint: !isOwn, ...options, ...partial }, send);
     } catch (error) {
       if (!(stored && isRefused(error, "moved_on") && error.details.unknown_base)) throw error;
-      // A restore has lost the base. The whole list brings back what was lost, or is rejected.
+      // The server no longer knows the base version, as after a restore from backup. Send the whole list, so that the
+      // server either stores the lost messages again or rejects the list.
       return this.sync(list, { ...options, base: extended && { ...extended, stored: undefined } }, send);
     }
-    // If the list lacks what others have appended, it may gain that later, and only the older base matches it then.
+    // Choose the base for the next sync. Keep the old base if others have appended messages that the list omits: the
+    // application may add those messages later, and the list would then match only the old base.
     const next =
       isOwn || synced.unseen > 0 || synced.deduped
         ? stored

@@ -45,12 +45,14 @@ export interface WatchOptions extends ShowOptions, Pick<FollowOptions, "onConnec
   signal?: AbortSignal | undefined;
 }
 
-/** The history in which a watch has last seen its conversation. */
+/**
+ * Holds the cluster's history ID from when the watch last saw the conversation. A restore from backup changes the ID.
+ */
 interface Seen {
   history?: string | undefined;
 }
 
-/** How often `wait` looks for the conversation, and a failed read is repeated. */
+/** The pause between checks for a conversation that does not exist yet, and before a failed read is retried. */
 const POLL_MS = 500;
 const ERASED: Transcript = { status: "erased", events: [], replies: [] };
 
@@ -72,7 +74,7 @@ export async function* watch(client: Endpoints, id: string, options: WatchOption
         if (signal?.aborted) return;
         hasBegun = true;
         isOver = transcript.status !== "active";
-        // Replies continue the transcript, not another branch.
+        // Hide the open replies while another branch is shown, because they continue only the current transcript.
         yield transcript.events.at(-1)?.taken_back
           ? { status: transcript.status, events: transcript.events, replies: [] }
           : transcript;
@@ -84,7 +86,8 @@ export async function* watch(client: Endpoints, id: string, options: WatchOption
       }
       // The conversation was erased while there was no connection.
       if (hasBegun && isRefused(error, "not_found")) return yield ERASED;
-      // A page that shows its connection also waits for the first one.
+      // Retry a transient error. Before the first snapshot, retry only if the caller has passed `onConnection`, and so
+      // can show that the page is offline.
       if (!(hasBegun || onConnection) || isFinal(error)) throw error;
       onConnection?.(false);
       await sleep(POLL_MS, signal);
@@ -98,7 +101,10 @@ async function* emptyUntilCreated(client: Endpoints, id: string, signal?: AbortS
   while (!signal?.aborted && !(await exists(client, id)));
 }
 
-/** Reads the log and applies frames. Ends with the conversation, or if only the log can tell what the events are. */
+/**
+ * Reads the log, then applies the stream's frames, and yields the transcript after each change. Returns when the
+ * conversation is deleted or erased, or when a change requires `watch` to read the log again.
+ */
 async function* fromLog(
   client: Endpoints,
   id: string,
@@ -110,7 +116,7 @@ async function* fromLog(
   const query = { ...show, order: "desc", include_taken_back: false, limit: last } as const;
   const events: LogEvent[] = [];
   for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
-  // An edit between the two reads has moved the events.
+  // Start again if an edit between the two reads has moved all events to seqs beyond `last_seq`.
   if (events.length === 0 && last_seq > 0 && (await client.get(id)).version !== version) return;
   let transcript: Transcript = { status: status as Transcript["status"], events: events.reverse(), replies: [] };
   let queued = await queuedAt(client, id, version);
@@ -130,7 +136,7 @@ async function* fromLog(
     if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
     if (frame.type === "compaction" && frame.removed) return;
     if (show.branch !== undefined && ["event", "rewind", "rewrite", "metadata"].includes(frame.type)) return;
-    // Older events may belong on the page now.
+    // Read the log again if this change may have brought older events into the newest `last` events.
     if (
       last !== undefined &&
       (frame.type === "rewrite" || (frame.type === "rewind" && rewindsAll(transcript, frame.range)))
@@ -140,18 +146,19 @@ async function* fromLog(
       if (frame.change === "added")
         queued = [...queued, ...(await queuedAt(client, id, frame.version)).filter((it) => it.queued === frame.queued)];
       else queued = queued.filter((it) => frame.change === "withdrawn" && it.queued !== frame.queued);
-      // The events of joined messages come next.
+      // Do not yield yet if queued messages have joined the transcript, because their events arrive in the next frames.
       if (frame.change !== "joined") yield withQueued({ ...transcript });
       continue;
     }
     let next = apply(transcript, frame);
     if (frame.type === "rewrite") next = { ...next, events: await rewritten(client, id, next.events, frame, show) };
     if (frame.type === "event" && show.versions) next = { ...next, events: await addVersions(next.events) };
-    // A reply may also have ended before the stream connected.
+    // Read the outcome of a reply that left no message. Also check when a new stream lists no open reply, because a
+    // reply may have ended before the stream connected.
     const mayHaveOutcome =
       frame.type === "replies" ? frame.open.length === 0 : frame.type === "reply_ended" && frame.seqs.length === 0;
     if (mayHaveOutcome) next = await withOutcome(client, id, next);
-    // The event that replaces a reply's text comes next. Waiting for it avoids a flicker.
+    // Skip the snapshot between the end of a reply and the event that stores its text, or the text would flicker.
     const isBetween =
       frame.type === "reply_ended" &&
       frame.seqs.length > 0 &&
@@ -165,7 +172,11 @@ function rewindsAll({ events }: Transcript, { from_seq }: SeqRange): boolean {
   return from_seq > 1 && events.every(({ seq }) => seq >= from_seq);
 }
 
-/** Reads only the events that are no copies of shown ones. Their versions may have changed too, if those are shown. */
+/**
+ * Returns the events after a `rewrite` frame, which reports an edit or a switch. Reuses the shown events that the
+ * rewrite has copied, and reads only the rest. With `show.versions`, reads the copies too, because their message
+ * versions may have changed.
+ */
 async function rewritten(
   client: Endpoints,
   id: string,
@@ -177,7 +188,7 @@ async function rewritten(
   const next = events.filter(({ seq }) => rewound === undefined || seq < rewound.from_seq);
   let missing = appended.from_seq;
   const readUpTo = async (seq: number) => {
-    // If they have been rewound since, a frame for that follows.
+    // Ignore `taken_back`. If these events have been rewound since, a later frame will remove them.
     for await (const { taken_back: _, ...event } of client.events(id, missing, seq, show)) next.push(event);
   };
   for (const { from_seq, to_seq, was_seq } of show.versions ? [] : kept) {
@@ -193,7 +204,7 @@ async function rewritten(
   return next;
 }
 
-/** The messages of that version that still wait. */
+/** Returns the messages that were queued up to this conversation version, and are still in the queue. */
 async function queuedAt(client: Endpoints, id: string, version: number): Promise<QueuedMessage[]> {
   const { messages } = await client.http.json<{ messages: QueuedMessage[] }>("GET", path(id, "/queue"));
   return messages.filter(({ queued }) => queued <= version);
@@ -204,7 +215,10 @@ async function withOutcome(client: Endpoints, id: string, transcript: Transcript
   return last ? { ...transcript, outcome: last } : transcript;
 }
 
-/** Frames have no versions, so these are read for each new event. One read covers all that a switch has copied. */
+/**
+ * Returns a function that adds `versions` to the newest event, because frames omit that field. The function also reads
+ * and caches the later events, so one read covers all the events that a switch has copied.
+ */
 function versionReader(client: Endpoints, id: string): (events: LogEvent[]) => Promise<LogEvent[]> {
   const ahead = new Map<number, Pick<LogEvent, "versions" | "copy_of">>();
   return async (events) => {
@@ -219,12 +233,14 @@ function versionReader(client: Endpoints, id: string): (events: LogEvent[]) => P
       }
     }
     const { versions } = Object.assign(newest, ahead.get(newest.seq));
-    // Replies that were written side by side are all in the transcript.
+    // Update the other versions too. Replies that were written concurrently are all in the transcript.
     return events.map((event) => (versions?.includes(event.seq) ? { ...event, versions } : event));
   };
 }
 
-/** Like a stream, the wait outlasts an outage. */
+/**
+ * Whether the conversation exists. Returns `false` after a transient error, so that a watch waits through an outage.
+ */
 function exists(client: Endpoints, id: string): Promise<boolean> {
   return client.get(id).then(
     () => true,

@@ -1,4 +1,4 @@
-// What the HTTP API takes and returns. Fields keep the names that they have there.
+// The types of the HTTP API's requests and responses. Fields have the same names as in the API.
 
 /** The message format of a provider's API or of an SDK. */
 export type Format = "openai-chat" | "openai-responses" | "anthropic" | "gemini" | "bedrock" | "ai-sdk";

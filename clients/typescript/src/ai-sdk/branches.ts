@@ -42,7 +42,8 @@ export async function branches<Message = any>(
   client = owned(client, id, rest);
   const nodes = new Map<string, Node>();
   /**
-   * The branches still to read: each one's first seq, and its parent's ID. The loop below also visits later entries.
+   * Maps the first seq of each unread branch to its parent message's ID. The loop over this map also visits the entries
+   * that are added while the loop runs.
    */
   const unread = new Map<number, string | null>();
   const seqs = new Set<number>();

@@ -54,7 +54,8 @@ export function checkSteps(messages: ModelMessage[], steps: Pick<StepResult<Tool
 }
 
 /**
- * Whether the last run of user messages contains the message's texts. That run may include converted system messages.
+ * Whether the request's last group of user messages contains every text part of this message. The whole group is
+ * searched, because it may include system messages that were converted to user messages.
  */
 function hasTexts(messages: ModelMessage[], { parts }: UIMessage): boolean {
   const roles = messages.map(({ role }) => role);

@@ -127,8 +127,8 @@ export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
     // Some providers use the same IDs in every step, so the nth call with an ID gets the nth response.
     const hasItsId = ({ toolCallId }: Part) => toolCallId === call.toolCallId;
     const own = calls.filter(hasItsId);
-    // Use only the last responses, because `useChat` copies the previous message's parts into the reply to a queued
-    // one.
+    // If there are more responses than calls with this ID, use the last responses. The earlier ones are copies:
+    // `useChat` copies the previous message's parts into the reply to a queued message.
     const response = responses.filter(hasItsId).slice(-own.length)[own.indexOf(call)];
     return response ? withResult(withApproval(call, response), response) : call;
   });

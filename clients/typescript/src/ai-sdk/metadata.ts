@@ -20,7 +20,10 @@ export interface WindowFields {
   requester?: string | null;
 }
 
-/** Adds the fields to the message as soon as they are known, so that a reply that is stopped later has them too. */
+/**
+ * Inserts a metadata chunk into the stream whenever the fields of `metadata.window` change. The fields are written as
+ * early as possible, so that they are stored even if the reply is stopped.
+ */
 export async function* withWindow(
   chunks: AsyncIterable<Chunk>,
   fieldsBefore: (chunk: Chunk) => WindowFields,

@@ -1,4 +1,4 @@
-// Wraps the model of one step, so that a request that it rejects is made shorter or plainer, and sent again.
+// Wraps the model for one call. If the provider rejects the request, the wrapper sends a shorter or simpler request.
 
 import type { ModelMessage } from "ai";
 

@@ -13,7 +13,10 @@ import { withoutModelOutput } from "./outputs.js";
 import type { Chunk } from "./sdk.js";
 import { followed, forInstalledVersion, withoutAutoSend } from "./stream.js";
 
-/** How many of the newest events `resume` searches for the page's last message, which notes may follow. */
+/**
+ * How many of the newest events `resume` searches for the page's last message. One event is not enough, because hidden
+ * events such as notes may follow that message.
+ */
 const TAIL_MAX = 20;
 const NEWEST_FIRST = { format: "ai-sdk", order: "desc", include_taken_back: false } as const;
 
@@ -137,7 +140,8 @@ export async function readEvents(
 }
 
 /**
- * Puts files back inline in tool outputs and data parts. They are the application's own JSON, which expects no links.
+ * Replaces file links with the original inline data in tool outputs and data parts. These parts contain the
+ * application's own JSON, in which the application does not expect links.
  */
 async function restoreOwnData(client: Fastpaca, id: string, { seq, message }: Event, branch?: number): Promise<void> {
   const isChanged = (part: Part) => !part.type.endsWith("file") && hasSignedLinks([part]);
@@ -233,8 +237,8 @@ export async function resumeFor(
   const connection = new AbortController();
   const stored = followed(client.http, id, afterVersion ?? undefined, connection.signal);
   const chunks = withoutAutoSend(forInstalledVersion(forPage(namesRequester ? withRequester(stored) : stored)));
-  // Respond only once there is a chunk. Until then `useChat` stays ready, so a reply whose route crashed cannot block
-  // it.
+  // Wait for the first chunk before responding. `useChat` stays `ready` until the response begins, so an empty reply
+  // whose route has crashed cannot block the page.
   const first = await chunks.next();
   const fits =
     !first.done &&
@@ -258,7 +262,10 @@ export async function resumeFor(
   );
 }
 
-/** Whether the page shows the message that the reply follows. If another tab sent that message, the reply must wait. */
+/**
+ * Whether the page shows the message that the reply follows. If the page has not loaded that message yet, as when
+ * another tab sent it, the reply must not be streamed to the page.
+ */
 async function belongsOnPage(
   client: Fastpaca,
   id: string,

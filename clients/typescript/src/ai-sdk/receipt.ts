@@ -66,7 +66,8 @@ export class MessageReceipt {
     const results = turn
       .filter((part) => part.type === "tool-result")
       .filter(({ toolCallId }) => calls.includes(toolCallId));
-    // An asynchronous tool has two results. Only the first must be in call order, as the second's position is stored.
+    // Check that the results are in the order of their calls. An asynchronous tool has two results: a "running" notice
+    // and the real result. Check only the notice, because the position of the real result is stored.
     const running = new Set(results.filter(isRunningResult).map(({ toolCallId }) => toolCallId));
     const firstResults = results.filter((result) => isRunningResult(result) || !running.has(result.toolCallId));
     const isInCallOrder = firstResults.every(({ toolCallId }, at) => toolCallId === calls[at]);

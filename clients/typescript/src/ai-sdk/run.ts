@@ -80,13 +80,13 @@ export class Run {
   /** The largest request that the provider accepts, in estimated tokens, as learned from its rejections. */
   private limit = Infinity;
   /**
-   * The size limit suggested by the first time that halving the window cured a rejection. That error may have been
-   * transient, so the limit applies only after a second rejection.
+   * The request size, in tokens, that the provider accepted when halving the window first fixed a rejection. That
+   * rejection may have been transient, so this size becomes `limit` only after a second rejection.
    */
   private liftedLimit?: number;
   /**
-   * The window parameters of a successful retry. Later reads repeat them, as the server learns them only from the
-   * reply.
+   * The query parameters with which a retry read its window. Later reads repeat these parameters, because the server
+   * does not apply them by itself until the reply is stored.
    */
   private retry: Recovery["query"] = {};
   /** The retry state of the newest step. */
@@ -99,8 +99,8 @@ export class Run {
   private checked = 0;
 
   /**
-   * @param added Absent if the application has rewritten the messages.
-   * @param results The SDK's list of finished steps, which it extends.
+   * @param added The application's own messages around the window. Absent if the application has rewritten the window.
+   * @param results The SDK's list of finished steps. The SDK appends to this list as the call proceeds.
    */
   constructor(
     private readonly context: RunContext,
@@ -221,7 +221,8 @@ export class Run {
     if (!isSameRoom || !this.surelyFits(fresh, bill)) await this.countTail();
     if (this.uncounted.length === 0) this.learn(bill);
     this.tail = { ...this.tail, messages: [...this.tail.messages, ...fresh] };
-    // Allow a probe (a request without the chat's stored fallback) only now that a rejection is certain to be retried.
+    // Let the server return a probe: a request that omits the chat's fallback steps, to test whether they are still
+    // needed. A probe is safe only from here on, because the model will be wrapped to retry a rejection.
     if (isFirst) this.retry = firstQuery(this.context.options);
     if (!isSameRoom || (isFirst && this.retry.probe && this.window.fallback)) await this.readAgain(room);
     if (isFirst) await this.announceProbe();

@@ -75,7 +75,10 @@ export const CHUNK_TYPES = [
   "tool-output-denied",
 ] as const;
 
-/** The known fields of a step that contain messages. We rebuild each request, so an unknown field's would be lost. */
+/**
+ * The known fields of a step that contain messages. The adapter rebuilds each request, so messages in any other field
+ * would never reach the model.
+ */
 const MESSAGE_FIELDS = ["messages", "initialMessages", "responseMessages", "experimental_steeringMessages"];
 
 export function unsupported(why: string): Error {

@@ -88,7 +88,7 @@ async function updateFor(
     requester: query.has("have") ? await requesterOf(client, id, stored) : undefined,
     history,
   };
-  // Read last, so that the page never resumes a reply that `stored` contains.
+  // Read the open replies after the messages, so that the page never resumes a reply that `stored` already contains.
   const replies = await repliesOf(client, id);
   const hasQueue = query.get("queued") === numbersOf(queued) && !isRestored;
   // Offer long polls only for a chat that exists, because the server cannot follow any other.

@@ -1,4 +1,5 @@
-// Shortens the steps of a reply that is still open, as the policy `auto` does with those in the log.
+// Shortens the earlier steps of an open reply, in the way that the policy `auto` shortens stored messages. A *round* is
+// one model response together with its tool results.
 
 import type { ModelMessage } from "ai";
 
@@ -23,7 +24,8 @@ export async function shortenTo(
   const whole = rounds.pop() ?? [];
   const old = rounds.map((round) => shortened(round, CUT_CHARACTERS));
   let used = await count(old.flat());
-  // The first round stays: it may have the result of a stored call, or the reasoning that Claude requires.
+  // Drop old rounds, but keep the first round. The first round may contain the result of a stored tool call, or the
+  // reasoning that Claude requires.
   while (used > max / 4 && old.length > 1) {
     old.splice(1, Math.floor(old.length / 2));
     used = await count(old.flat());
@@ -92,7 +94,10 @@ function lengthOf(reference: string): number {
   return CHARACTERS_PER_TOKEN * statedTokens(reference);
 }
 
-/** Shortens a tool's output to `length` characters. At the default length, which is for old results, files go too. */
+/**
+ * Shortens a tool's output to `length` characters. At the default length, which is used for old results, also replaces
+ * each file with a placeholder.
+ */
 export function cutOutput(output: any, length = CUT_CHARACTERS): any {
   if (output.type !== "content") {
     const value = ends(output.value, length);

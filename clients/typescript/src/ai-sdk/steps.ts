@@ -82,7 +82,7 @@ function unseen({ tools }: Call): StepRequest {
 }
 
 export class Steps implements Calls {
-  /** The calls that have begun, but not yet their first step. */
+  /** The SDK calls for which `onStart` has run, but `prepareStep` has not run yet. */
   private readonly started: Started[] = [];
   /** The run of each SDK call. The key is the call's `steps` array, which stays the same object throughout the call. */
   private readonly runs = new Map<unknown[], Run>();

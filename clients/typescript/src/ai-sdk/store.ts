@@ -106,8 +106,8 @@ export class Store {
     if (known?.erased) throw movedOn("the message was redacted");
     // Check for a stale page, unless the request only continues a stored message, which rewinds nothing.
     if (!known || last.role === "user" || trigger === "regenerate-message") await this.checkSeen();
-    // If the page's last message is on another branch, switch to that branch. Not for an edit, whose text would be
-    // lost.
+    // If the page's last message is on another branch, switch to that branch. Do not switch for an edit, because the
+    // edited text would be lost.
     if (
       event?.taken_back &&
       !event.erased &&
@@ -145,7 +145,8 @@ export class Store {
     if (version === undefined) throw changed();
     const isPartOfTurn = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
     const newest = await this.newest(isPartOfTurn);
-    // A message that skipped the queue is never `due`, so also accept one whose reply has not begun.
+    // Require a user message that awaits its reply. The queue's state `due` shows that, except for a message that
+    // joined the transcript without waiting. So also accept a message whose reply has failed or has not begun.
     if (newest?.message.role !== "user" || !(queue === "due" || (await this.lastAttempt()) !== "begun"))
       throw movedOn("no queued message awaits a reply");
     const message = { ...newest.message, parts: newest.message.parts ?? [] };
@@ -186,7 +187,8 @@ export class Store {
   }
 
   /**
-   * Calls `add`, and leaves out earlier messages that are too large. `useChat` posts them again with every new message.
+   * Calls `add`, and retries without any earlier unstored message that is too large. `useChat` posts such a message
+   * again with every new message, so it would otherwise block the chat.
    */
   private async addWhatFits(sent: UIMessage[]): Promise<Stored> {
     const lost: UIMessage[] = [];
@@ -228,8 +230,8 @@ export class Store {
         isNew = false;
       }
     }
-    // The placeholder's message is gone. Reject the request, or the messages before it would count as deleted by the
-    // page.
+    // The list begins with a placeholder for a stored message, but that message was redacted or erased. Reject the
+    // request, because the messages before the placeholder would otherwise count as deleted by the page.
     if (isMarker(sent[0])) throw movedOn("the page has a message that was redacted or erased");
     const unloaded = rewind && sent.length <= LOOKUPS_MAX ? await this.newestUnseen() : undefined;
     if (unloaded) return this.sync([unloaded.message, ...(await this.unshown(unloaded)), ...rest], { rewind });
@@ -276,8 +278,8 @@ export class Store {
     const before = sent.at(-2);
     const query = { order: "desc", limit: 1, include_taken_back: false } as const;
     const preceding = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
-    // A failed reply to queued messages is not empty on the page, because `useChat` copied the previous message into
-    // it.
+    // Recognise a failed reply to queued messages before the check for an empty reply. The page's copy of such a reply
+    // is not empty, because `useChat` has copied the previous message's parts into it.
     if (preceding?.message.role === "assistant" && !preceding.taken_back && (await this.isFollowedByDue(preceding)))
       return { ...(await this.awaitingReply()), messageId: failed.id };
     if (!isEmptyReply(failed)) throw invalid("a new message must have the role user");
@@ -331,7 +333,10 @@ export class Store {
     return last.status === "failed" || last.status === "abandoned" ? "failed" : "begun";
   }
 
-  /** Returns the next messages that even a current page may not show: system, interrupted, and those without an ID. */
+  /**
+   * Returns the messages directly after an event that even an up-to-date page may omit: system messages, interrupted
+   * replies, and messages without an ID.
+   */
   private async unshown({ seq }: Event): Promise<UIMessage[]> {
     if (seq >= this.lastSeq) return [];
     const later = (await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false }))

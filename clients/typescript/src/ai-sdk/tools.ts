@@ -43,8 +43,8 @@ export function checkNames(tools?: Tools): void {
 }
 
 /**
- * Makes each tool wait until its call is stored, so that whatever ran is in the log, and nothing starts after a stop.
- * `isStored` rejects if the reply has ended.
+ * Wraps each tool so that it waits until its call is stored. The log therefore contains the call of every tool that has
+ * run, and no tool starts after a stop. `isStored` rejects if the reply has ended.
  */
 export function waitingUntilStored<T extends Tools>(
   tools: T,

@@ -267,7 +267,8 @@ export async function turn<T extends Tools | undefined = undefined>(
 }
 
 /**
- * Applies the settings to an existing conversation, and returns it. Applications often create it before its first turn.
+ * Applies the settings to the conversation and returns the conversation, or `undefined` if it does not exist.
+ * Applications often create a conversation before its first turn, so settings cannot apply only at creation.
  */
 async function withSettings(chat: Chat, settings: Settings): Promise<Conversation | undefined> {
   const conversation = await chat

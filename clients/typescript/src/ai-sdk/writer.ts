@@ -16,7 +16,8 @@ import { drain, framed, withoutAutoSend, written } from "./stream.js";
 /** How long the reply waits for the route to call `save`, before it ends as failed. */
 const SAVE_MAX_MS = 120_000;
 /**
- * How long a tool waits for its call to appear in a silent stream. It then runs, as a subagent's calls never appear.
+ * How long a tool waits for its call to appear in the stream while no chunks arrive. After this time the tool runs
+ * anyway, because a subagent's calls never appear in the stream.
  */
 const CALL_MAX_MS = 1_000;
 const CALL_POLL_MS = 2;

@@ -1,4 +1,5 @@
-// Turns the application's IDs into text. A missing value must not become an ID that all users share.
+// Converts the application's IDs to strings. Rejects missing values, because all users would otherwise share one
+// conversation with an ID such as "undefined".
 
 /**
  * A conversation's ID, which is converted to a string. Other database keys, such as an `ObjectId`, work too at runtime.

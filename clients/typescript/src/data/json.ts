@@ -1,9 +1,13 @@
-// JSON as the server takes it: bytes as base64, and no half characters, which `slice` can leave in a string.
+// Encodes, copies, compares and hashes JSON. Encoding converts bytes to base64, and replaces unpaired surrogates, which
+// the server rejects. `slice` leaves an unpaired surrogate when it cuts through an emoji.
 
 const REPLACEMENT = "\ufffd";
-/** `JSON.stringify` escapes a surrogate only if it has no partner. An escaped backslash is matched to pass it. */
+/**
+ * Matches an unpaired surrogate in JSON, since `JSON.stringify` escapes only unpaired ones. Also matches an escaped
+ * backslash, so that its second character is not mistaken for the start of an escape.
+ */
 const ESCAPED_SURROGATE = /\\\\|\\ud[89a-f][0-9a-f]{2}/g;
-/** The fields in which providers stream the pieces of a text. A chunk of the format `text` has the name "". */
+/** The names of the fields in which providers stream pieces of text. "" stands for a chunk that is a plain string. */
 const DELTAS = new Set([
   "",
   "delta",
@@ -18,7 +22,7 @@ const DELTAS = new Set([
 
 export function encode(value: unknown, mend = (_name: string, text: string) => text): string {
   const json = JSON.stringify(value, function (name, converted) {
-    // A Buffer has already been through its `toJSON`.
+    // Test the original value, because `converted` is already the result of a Buffer's `toJSON`.
     if (this[name] instanceof Uint8Array) return base64(this[name]);
     return typeof converted === "string" ? mend(name, converted) : converted;
   });
@@ -37,7 +41,10 @@ export function parsed(json: string): unknown {
   }
 }
 
-/** Encodes the chunks of one stream. A character that is split between two deltas moves into the second. */
+/**
+ * Returns a function that encodes the chunks of one stream as JSON. If a surrogate pair is split between two text
+ * deltas, the function moves the whole character into the second delta.
+ */
 export function chunkEncoder(): (chunk: unknown) => string {
   const halves = new Map<string, string>();
   const mend = (name: string, piece: string) => {
@@ -66,7 +73,10 @@ export function digest(value: unknown): string {
   return `${hash(0x01000193)}-${hash(0x5bd1e995)}`;
 }
 
-/** Copies lists and plain objects. Texts are shared, so this and `isEqual` cost a fraction of a serialisation. */
+/**
+ * Deeply copies arrays and plain objects. The copy shares its strings with the original, so copying and `isEqual` are
+ * much faster than serialising to JSON.
+ */
 export function copy<T>(value: T): T {
   if (Array.isArray(value)) return value.map(copy) as T;
   if (!isPlain(value)) return value;

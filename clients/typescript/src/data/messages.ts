@@ -1,4 +1,4 @@
-// Each format has its own name for the messages of a request.
+// Reads and replaces the messages of a model request. The name of their field depends on the provider's format.
 
 const FIELDS = ["messages", "input", "contents"];
 

@@ -3,7 +3,8 @@
 import type { AppendOptions } from "../types.js";
 
 export function withMetadata(messages: readonly any[], { pin, usage, receipt }: AppendOptions): object[] {
-  // The model's response may have several items. A later response in the list had another request.
+  // Attach the receipt only to the first model response, which may consist of several consecutive messages. Any later
+  // response in the list came from a different request.
   const first = messages.findIndex(isFromModel);
   if (usage && first < 0) throw new TypeError("`usage` needs a message of the assistant");
   let isResponse = false;
@@ -16,7 +17,10 @@ export function withMetadata(messages: readonly any[], { pin, usage, receipt }: 
   });
 }
 
-/** Items of OpenAI's Responses API may have no role. Gemini's user may have none either. */
+/**
+ * Whether the model wrote a message. A message without a role is judged by its `type`: items of OpenAI's Responses API
+ * may have only a type, and Gemini's user messages may have neither a role nor a type.
+ */
 export function isFromModel(message: object): boolean {
   const { role, type } = Object(message);
   return role

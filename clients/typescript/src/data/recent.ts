@@ -1,24 +1,32 @@
-// What a client remembers of the conversations that it has served, so that their next turn costs only what is new.
-// Nothing here is trusted: the server checks each use, by a version or by digests of the content.
+// Caches the state of recently used conversations, so that their next turn transfers only new data. A stale entry is
+// harmless, because the server validates each use by a version or by digests of the content.
 
 const CONVERSATIONS_MAX = 1_000;
 const CHARACTERS_MAX = 32 << 20;
 const IDLE_MAX_MS = 600_000;
 
-/** An application gets only copies of these values. */
+/** The cached state of one conversation. The application receives only copies, so it cannot modify the cache. */
 export interface Memory {
-  /** How the last reply left the conversation, if the next user message can simply follow it. */
+  /**
+   * The conversation's state after the last reply. Set only if the next user message can be appended without a read.
+   */
   end?: { version: number; replyId: string; settings: string; page?: string };
-  /** Whether that was outdated at the last turn, as behind a balancer. It probably is at the next one too. */
+  /**
+   * Whether another writer had made `end` outdated by the last turn, as happens behind a load balancer. If so, `end`
+   * will probably be outdated at the next turn too.
+   */
   wasOvertaken?: boolean;
-  /** The messages of the last window, and the token that names them to the server. */
+  /** The messages of the last window, and the `delta` token that tells the server which messages are cached. */
   window?: { delta: string; messages: { message: object; characters: number }[] };
-  /** The stored call behind each of that window's results that a tool converts, or "" if there is none. */
+  /**
+   * The arguments of `toModelOutput`, as JSON, for each tool result in the last window whose tool has that function.
+   * The value is "" if the log contains no matching call.
+   */
   calls?: Map<string, string>;
 }
 
 export class Recent {
-  /** The least recently changed first. */
+  /** The cache entries by conversation ID, ordered from the least to the most recently changed. */
   private readonly entries = new Map<string, { memory: Memory; characters: number; changedAt: number }>();
   private characters = 0;
 

@@ -1,4 +1,4 @@
-// One way to read and close the streams of all SDKs.
+// Provides one interface for reading and closing an SDK's stream, whether a `ReadableStream` or an async iterable.
 
 export type Stream<T> = AsyncIterable<T> | ReadableStream<T>;
 
@@ -19,7 +19,8 @@ export function readerOf<T>(stream: Stream<T>): Reader<T> {
     throw new TypeError("a reply needs a stream: call the model with `stream: true`");
   const iterator = stream[Symbol.asyncIterator]();
   const close = () => {
-    // A generator's `return` waits for the next chunk. The streams of OpenAI and Anthropic can be aborted sooner.
+    // Abort the stream's controller, which the SDKs of OpenAI and Anthropic expose. A generator's `return` alone would
+    // take effect only after the next chunk.
     (stream as { controller?: AbortController }).controller?.abort?.();
     Promise.resolve(iterator.return?.()).catch(() => {});
   };

@@ -2,7 +2,10 @@
 
 import { hasResult } from "./metadata.js";
 
-/** By zone, in lower case, since a formatter is slow to create. There are about 600 zones. */
+/**
+ * Caches a date formatter for each lower-case time zone name, because formatters are slow to create. The cache needs no
+ * limit, since there are only about 600 zones.
+ */
 const formatters = new Map<string, Intl.DateTimeFormat>();
 
 /** Throws a `TypeError` if a zone is given and the runtime does not know it. */

@@ -1,6 +1,6 @@
-// Lets a caller leave a call that waits out an outage.
+// Lets a caller stop waiting for a call, such as one that keeps retrying during an outage.
 
-/** Rejects with the signal's reason as soon as that is aborted. The work itself must notice the signal. */
+/** Waits for `work`, but rejects with the signal's reason as soon as the signal is aborted. Does not cancel `work`. */
 export function unlessAborted<T>(work: Promise<T>, signal?: AbortSignal | null): Promise<T> {
   if (!signal) return work;
   return new Promise((resolve, reject) => {

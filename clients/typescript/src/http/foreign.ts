@@ -1,10 +1,14 @@
-// Tells the responses of Fastpaca from those of gateways and proxies, and says where a request really went.
+// Distinguishes Fastpaca's responses from the responses of gateways and proxies. Also builds error messages that name
+// the redirect or proxy that a request went through.
 
-/** The response to a write has one of these numbers, unless `isConfirmed` says otherwise. */
+/**
+ * The numeric fields that identify Fastpaca's response to a write. The response must contain one of these fields,
+ * except on the routes that `isConfirmed` lists.
+ */
 const CONFIRMATIONS = ["version", "next", "erasure"];
 const REDIRECTS_MAX = 20;
 
-/** Browsers have no environment. */
+/** Returns an environment variable, or `undefined` if it is unset or empty. Also safe to call in a browser. */
 export function variable(name: string): string | undefined {
   return (globalThis as { process?: { env?: Record<string, string> } }).process?.env?.[name] || undefined;
 }
@@ -18,12 +22,16 @@ export function isConfirmed(method: string, path: string, status: number, body: 
   return CONFIRMATIONS.some((name) => typeof Object(body)[name] === "number");
 }
 
-/** Like `fetch`, but returns a redirect that would turn a write into a `GET`. */
+/**
+ * Calls `fetch`, and follows only the redirects that preserve the HTTP method. A redirect that would turn a write into
+ * a `GET` is returned as the response.
+ */
 export async function fetchWithMethod(url: string, init: RequestInit, left = REDIRECTS_MAX): Promise<Response> {
   const { method = "GET" } = init;
   if (method === "GET") return fetch(url, init);
   const response = await fetch(url, { ...init, redirect: "manual" });
-  // A browser hides the status and the target, so only `isConfirmed` protects it.
+  // In a browser, resend the request and let `fetch` follow the redirect, because browsers hide a redirect's status and
+  // target. Only `isConfirmed` can then detect that the write became a `GET`.
   if (response.type === "opaqueredirect") return fetch(url, init);
   const location = response.headers.get("location");
   const keepsMethod = [307, 308, ...(method === "POST" ? [] : [301, 302])].includes(response.status);
@@ -44,7 +52,10 @@ export function describeForeign(url: string, response: Response, text: string): 
   return `${withoutPassword(response.url || url).split("?")[0]} ${what}${proxyAdvice(url)}`;
 }
 
-/** The end of an error message: empty, unless `fetch` takes a proxy for this URL from the environment. */
+/**
+ * Returns a hint to append to an error message if environment variables make `fetch` use a proxy for this URL.
+ * Otherwise returns an empty string.
+ */
 export function proxyAdvice(url: string): string {
   const either = (name: string) => variable(name) ?? variable(name.toUpperCase());
   const isEnabled =
@@ -70,7 +81,10 @@ export function withoutPassword(url: string): string {
   return url.replace(/(^|\/\/)[^/]*@/, "$1");
 }
 
-/** The `authorization` header for the user and password in a URL. `fetch` rejects such a URL, and quotes it. */
+/**
+ * Builds an `authorization` header from the user name and password in a URL. They cannot stay in the URL, because
+ * `fetch` would reject the URL and quote the password in its error.
+ */
 export function basicAuthorization(url: string): string | undefined {
   if (withoutPassword(url) === url) return undefined;
   const { username, password } = new URL(url);

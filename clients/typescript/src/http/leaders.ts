@@ -1,10 +1,13 @@
-// Learns from responses which of the given URLs serves a conversation without forwarding.
+// Learns from response headers which node leads each conversation, so that requests go directly to that node.
 
 const CONVERSATIONS_MAX = 10_000;
-/** A node that has failed gets no requests for the conversations that it leads for this long. */
+/** How long `choose` skips a node after a failure, even for the conversations that the node leads. */
 const AVOID_MS = 60_000;
 
-/** Nodes are indexes of URLs. Responses name them by opaque labels, so none can name an address. */
+/**
+ * Maps conversations to their leader nodes. A node is an index into the client's list of URLs. Responses identify nodes
+ * only by opaque labels, so a response cannot direct the client to an address outside that list.
+ */
 export class Leaders {
   private readonly leaderOf = new Map<string, string>();
   private readonly nodes: { label?: string; avoidUntil: number }[];
@@ -13,7 +16,10 @@ export class Leaders {
     this.nodes = Array.from({ length: count }, () => ({ avoidUntil: 0 }));
   }
 
-  /** The leader. If no node is known to be, one that has not responded yet. */
+  /**
+   * Returns the node that leads a conversation. If no node has the leader's label yet, returns a node whose label is
+   * still unknown, since that node may be the leader. Returns `undefined` if there is no candidate.
+   */
   choose(conversation: string): number | undefined {
     const leader = this.leaderOf.get(conversation);
     if (leader === undefined) return undefined;
@@ -25,7 +31,8 @@ export class Leaders {
   learn(node: number, conversation: string, headers: Headers): void {
     const label = headers.get("fastpaca-node") ?? this.nodes[node].label;
     if (label) this.nodes[node].label = label;
-    // A proxy may remove the header. Such a node must not be tried first for every conversation.
+    // Avoid a node that sends no label, as when a proxy removes the header. Otherwise `choose` would keep trying this
+    // node as a possible leader of every conversation.
     else this.avoid(node);
     const leader = headers.get("fastpaca-leader");
     if (!leader) return;

@@ -2,7 +2,10 @@
 
 const LINK = /^\/v1\/conversations\/[^/]+\/events\/(\d+)\/files\/[0-9a-f]{32}(\?|$)/;
 
-/** The fields in which the server replaces a link by its file, and whatever it would take for a link there. */
+/**
+ * `FILE_FIELD` matches the fields in which the server replaces a link with the linked file when it stores a message.
+ * `RETURNED` matches any string that the server would treat as such a link, and captures the conversation's ID.
+ */
 const FILE_FIELD = /url$|^(data|bytes|file_data|image|base64|result)$/;
 const RETURNED = /^[^?]*\/v1\/conversations\/([^/?]*)\/events\/[^/?]*\/files\/[^/?]*(\?|$)/;
 
@@ -30,7 +33,7 @@ export function hasSignedLinks(events: object[]): boolean {
  * format stores links in different fields.
  */
 export function withUrls<Event>(event: Event, url: string): Event {
-  // A message may quote a link, but only to an earlier event.
+  // Match only links to this event's own files. A link that a message merely quotes points to an earlier event.
   const isLink = (text: string) => Number(LINK.exec(text)?.[1]) === Object(event).seq;
   return JSON.parse(JSON.stringify(event), (_, value) =>
     typeof value === "string" && isLink(value) ? url + value : value,

@@ -1,5 +1,5 @@
-// The option `owned_by`: metadata that a new conversation gets, and that an existing one must have. With it, every
-// request passes through `Owner`, so no method or adapter can skip the check.
+// Implements the option `owned_by`: metadata that is set on a new conversation, and required of an existing one. With
+// this option, every request passes through `Owner`, so no method or adapter can skip the check.
 
 import { Id, isMissing } from "../data/ids.js";
 import { encode, isEqual } from "../data/json.js";
@@ -26,13 +26,16 @@ export interface OwnerOptions {
 
 /** @internal Checks the owner of one conversation before its first request. */
 export class Owner<Client extends { http: Http }> {
-  /** The given client, but with the check. */
+  /** A proxy of the given client, which checks the owner before it sends a request. */
   readonly client: Client;
   private readonly http: Http;
   private readonly path: string;
   private isChecked = false;
 
-  /** `undefined` without the option. An option that is present but `undefined` is an error. */
+  /**
+   * Creates an `Owner` from `owned_by` and `others`, or returns `undefined` if neither option is present. Throws if an
+   * option is present with the value `undefined`.
+   */
   static of<Client extends { http: Http }>(client: Client, id: Id, options: OwnerOptions): Owner<Client> | undefined {
     if (!("owned_by" in options || "others" in options)) return undefined;
     const owner = "owned_by" in options ? metadataOf("owned_by", options.owned_by) : {};
@@ -59,12 +62,15 @@ export class Owner<Client extends { http: Http }> {
     this.client = replacing(client, { http: replacing(this.http, { json, open }) });
   }
 
-  /** The settings of a new conversation. */
+  /** Adds the owner's metadata to the settings for a new conversation. */
   addTo(settings: Settings): Settings {
     return { ...settings, metadata: { ...settings.metadata, ...this.metadata } };
   }
 
-  /** Throws `not_owner`. A missing conversation is created with the settings `create`, or throws `not_found`. */
+  /**
+   * Throws `not_owner` unless the conversation has the owner's metadata. If the conversation does not exist, creates it
+   * with the settings in `create`, or throws `not_found` if `create` is omitted.
+   */
   async check(create?: Settings): Promise<void> {
     if (this.isChecked) return;
     const conversation = await this.http
@@ -80,10 +86,14 @@ export class Owner<Client extends { http: Http }> {
     this.isChecked = true;
   }
 
-  /** Creates it empty, as another user may be first. A `PUT` would also bring back one that was just erased. */
+  /**
+   * Creates the conversation by syncing an empty list, and then checks its owner. No message is sent yet, because
+   * another user may create the conversation first. A `PUT` is avoided, because it would recreate a conversation that
+   * was just erased.
+   */
   private async create(settings: Settings): Promise<void> {
     const body = { format: "openai-chat", messages: [], create: this.addTo(settings) };
-    // The empty list is outdated if another writer has stored a message since the check.
+    // Ignore `moved_on`, which means that another writer has stored a message since the check.
     const synced = await this.http
       .json<{ created?: true }>("POST", `${this.path}/sync`, body)
       .catch((error) => (isRefused(error, "moved_on") ? undefined : Promise.reject(error)));
@@ -95,7 +105,7 @@ export class Owner<Client extends { http: Http }> {
     const [method, url, body] = request;
     const isOwn = url.split("?")[0] === this.path;
     if (isOwn && method === "GET" && !this.isChecked) {
-      // This is the request that the check would send.
+      // Verify the owner from this request's response, because `check` would only send the same `GET`.
       const conversation = await this.http.json<T & Conversation>(...request);
       this.verify(conversation);
       return conversation;
@@ -104,11 +114,12 @@ export class Owner<Client extends { http: Http }> {
       await this.check(Object(body).create);
     } catch (error) {
       if (!(isRefused(error, "not_found") && isOwn && method === "PUT")) throw error;
-      // The PUT of a fork creates the conversation, and must fail if another user is first.
+      // Let a `PUT`, as for a fork, create the missing conversation. `if-none-match` makes the request fail if another
+      // user creates the conversation first.
       return this.http.json(method, url, body, { headers: { "if-none-match": "*" } });
     }
     const response = await this.http.json<T>(...request);
-    // Somebody else may use the ID next.
+    // Check the owner again after a `DELETE`, because another user may reuse an erased conversation's ID.
     if (isOwn && method === "DELETE") this.isChecked = false;
     return response;
   }
@@ -119,13 +130,16 @@ export function owned<Client extends { http: Http }>(client: Client, id: Id, opt
   return Owner.of(client, id, options)?.client ?? client;
 }
 
-/** The other options. */
+/** Returns the options without `owned_by`, `others` and `others_except`. */
 export function withoutOwner<Options extends OwnerOptions>(options: Options): Omit<Options, keyof OwnerOptions> {
   const { owned_by, others, others_except, ...rest } = options;
   return rest;
 }
 
-/** The values of `others` or `others_except`. A query cannot have an object. */
+/**
+ * Validates and returns the metadata in `others` or `others_except`. Rejects nested objects, because the values are
+ * sent as query parameters.
+ */
 export function scopeOf(option: string, given: unknown): Metadata {
   const scope = metadataOf(option, given);
   if (
@@ -138,7 +152,7 @@ export function scopeOf(option: string, given: unknown): Metadata {
 }
 
 function metadataOf(option: string, given: unknown): Metadata {
-  // An empty value would match the conversations of everybody who lacks one.
+  // Reject empty values, such as an undefined user ID. All users with an empty value would count as the same owner.
   if (typeof given !== "object" || Array.isArray(given) || isEmpty(given))
     throw new TypeError(`\`${option}\` needs metadata without missing or empty values, such as { user: "42" }`);
   return JSON.parse(encode(given));

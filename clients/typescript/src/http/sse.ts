@@ -4,7 +4,10 @@ import { Http, path, Refused } from "./transport.js";
 
 /** The server pings every 30 s, so a connection that is silent for longer is dead. */
 const SILENCE_MAX_MS = 75_000;
-/** With several nodes, a stream asks for pings this often, if it can. After a longer silence, it probes its node. */
+/**
+ * How often a stream asks the server for pings, if the client has several nodes and the route supports the option.
+ * After `PROBE_AFTER_MS` of silence, the client checks whether the node still responds.
+ */
 export const PING_SECONDS = 5;
 const PROBE_AFTER_MS = 6_000;
 const PROBE_MAX_MS = 4_000;
@@ -14,7 +17,7 @@ interface ServerSentEvent {
   data?: string;
 }
 
-/** The complete events of one connection, or "over" if the server says that there will be no more. */
+/** Opens one connection, and yields its complete events. Yields "over" if the server has nothing to stream (204). */
 export async function* serverSentEvents(
   http: Http,
   conversation: string,
@@ -45,7 +48,7 @@ export async function* serverSentEvents(
     for (;;) {
       const { done, value } = await unlessSilent(reader.read());
       if (done) return;
-      // Only the new text is searched, since one line can have megabytes.
+      // Search only the new text for line breaks, because the unfinished line in `pending` can be megabytes long.
       const lines = value.split("\n");
       lines[0] = pending + lines[0];
       pending = lines.pop() ?? "";
@@ -63,7 +66,10 @@ export async function* serverSentEvents(
   }
 }
 
-/** Tells an idle conversation from a node that hangs or has lost its cluster. */
+/**
+ * Whether a node hangs or is cut off from its cluster, as tested by reading the conversation from the node. A silent
+ * stream alone proves nothing, because the conversation may be idle.
+ */
 function isLost(http: Http, node: number, conversation: string): Promise<boolean> {
   const read = http
     .open(path(conversation), { signal: AbortSignal.timeout(PROBE_MAX_MS) }, node)

@@ -1,4 +1,5 @@
-// Requests with credentials, timeouts, retries and failover. Every request of this package is safe to send twice.
+// Sends HTTP requests, with credentials, timeouts, retries and failover. Every request of this package is safe to send
+// twice.
 
 import { conversationId, Id } from "../data/ids.js";
 import { encode, parsed } from "../data/json.js";
@@ -12,19 +13,22 @@ import {
 } from "./foreign.js";
 import { Leaders } from "./leaders.js";
 
-/** A round is one attempt at each node. */
+/** How many times a request is tried at each node by default. One attempt at every node is called a round. */
 const ROUNDS_MAX = 6;
 export const RESPONSE_MAX_MS = 35_000;
 /** How long the first attempts wait if there is another node to try. */
 const FAILOVER_MS = 10_000;
-/** A large body gets more time. */
+/** The upload speed that timeouts assume. A request gets one extra millisecond for this many characters of body. */
 const CHARACTERS_PER_MS = 1_000;
-/** The longest pause of a request with a deadline, which must not sleep through a server's return. */
+/**
+ * The longest pause between the attempts of a request with a deadline. The pause is short, so that the request reaches
+ * a recovered server before the deadline.
+ */
 const URGENT_PAUSE_MAX_MS = 1_000;
-/** Parameters that this package sends automatically. An older server ignores them. */
+/** The parameters that this package adds automatically. No warning is logged if an older server ignores them. */
 const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history", "wait"];
 
-/** Replaces the default number of attempts. */
+/** Limits a request's retries by time, instead of by the default number of attempts. */
 export interface RetryBudget {
   /** How long to keep trying. */
   totalMs: number;
@@ -32,7 +36,10 @@ export interface RetryBudget {
   attemptMs?: number;
 }
 
-/** For what must not be lost, such as the result of a tool that has run. A reply waits as long by default. */
+/**
+ * The retry budget for data that must not be lost in an outage, such as the result of a tool that has run. A reply's
+ * writer retries for the same time by default.
+ */
 export const OUTLASTS_OUTAGE: RetryBudget = { totalMs: 60_000 };
 
 /** A key, a token, or a function that fetches a new token whenever the last one has expired. */
@@ -69,7 +76,10 @@ export function isRefused(error: unknown, ...codes: string[]): error is Refused 
 }
 
 export class Http {
-  /** The index of the URL in use, unless another one leads the conversation. It changes only when that node fails. */
+  /**
+   * The index of the URL that receives requests when a conversation's leader is unknown. The index changes only when
+   * that node fails.
+   */
   node = 0;
   /**
    * The ID of the cluster's history, from the last response. A restore changes the ID, because versions and seqs are
@@ -78,7 +88,10 @@ export class Http {
   history: string | undefined;
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
-  /** By conversation: how many probes of `complete` have got no response, since its last success. */
+  /**
+   * Counts, for each conversation, the calls of `complete` that may have sent a probe and received no model response. A
+   * successful call resets the count. See `FAILED_PROBES_MAX`.
+   */
   readonly failedProbes = new Map<string, number>();
   private readonly leaders: Leaders;
   readonly urls: string[];
@@ -108,7 +121,10 @@ export class Http {
     return this.publicUrl ?? this.urls[this.node];
   }
 
-  /** The parsed response, or `undefined` for a 204. A string as `body` is JSON already. */
+  /**
+   * Sends a request with retries, and returns the parsed response, or `undefined` for a 204. If `body` is a string, it
+   * must already be JSON.
+   */
   async json<T>(
     method: string,
     path: string,
@@ -144,16 +160,17 @@ export class Http {
 
   /** Whether another attempt may succeed after this error. */
   mayRetry(error: unknown): boolean {
-    // Another node may not be behind the gateway that has responded.
+    // With several nodes, also retry after a response that is not Fastpaca's. The response may come from a gateway that
+    // the other nodes are not behind.
     return !isFinal(error) || (this.canFailOver && isRefused(error, "invalid_response"));
   }
 
-  /** Leaves a node that has failed, and returns how long to pause before the next attempt. */
+  /** Switches from a failed node to the next node, and returns the milliseconds to pause before the next attempt. */
   failOver(node: number, failures: number, error?: unknown): number {
-    // Another node would not lift a rate limit.
+    // After a rate limit, stay on this node and wait, because switching nodes would not lift the limit.
     if (error instanceof Refused && error.status === 429) return backoff(failures, error);
     this.leaders.avoid(node);
-    // Requests that fail together move on by only one node.
+    // Advance only if the failed node is still the current one, so that concurrent failures do not skip other nodes.
     if (node === this.node) this.node = (node + 1) % this.urls.length;
     return failures % this.urls.length === 0 ? backoff(failures / this.urls.length, error) : 0;
   }
@@ -178,7 +195,7 @@ export class Http {
 
     const rejection = await readRejection(url, response);
     if (response.status !== 401 || !mayRenew || typeof this.credential !== "function") throw rejection;
-    // Requests that fail together share one new token.
+    // Discard the token only if no other request has renewed it, so that concurrent requests share one new token.
     if (this.token === token) this.forgetToken();
     return this.open(path, init, node, false);
   }
@@ -215,7 +232,7 @@ export class Http {
 /** Parses a successful response. Throws `invalid_response` if it is not from Fastpaca. */
 export async function confirmed(method: string, url: string, path: string, response: Response): Promise<any> {
   const text = await response.text();
-  // JSON that ends early comes from a lost connection, so that error is retried.
+  // Let `JSON.parse` throw for truncated JSON. Truncation indicates a lost connection, and callers retry this error.
   const body = /^\s*\{/.test(text) ? JSON.parse(text) : undefined;
   if (isConfirmed(method, path, response.status, body)) return body;
   throw new Refused(response.status, "invalid_response", describeForeign(url + path, response, text));
@@ -234,7 +251,10 @@ export function isFinal(error: unknown): boolean {
   return error instanceof Refused && !error.mayPass;
 }
 
-/** Doubles up to 5 s, with jitter so that clients do not all retry at the same time. */
+/**
+ * Returns the pause before a retry. The pause doubles with each attempt up to 5 s, with jitter so that clients do not
+ * all retry at once. A longer `Retry-After` takes precedence.
+ */
 function backoff(attempt: number, error?: unknown): number {
   const ms = Math.min(5_000, 100 * 2 ** attempt) * (0.5 + Math.random() / 2);
   return Math.max(ms, error instanceof Refused ? error.retryAfterMs : 0);
@@ -257,7 +277,10 @@ export function path(conversation: Id, rest = "", query: object = {}): string {
   return `/v1/conversations/${segment(conversationId(conversation))}${rest}${queryString(query)}`;
 }
 
-/** The server reads digits in a path as a seq, so such an ID goes into the query. */
+/**
+ * Returns the path of an event, given its seq or its message ID. A numeric message ID is sent as a query parameter,
+ * because the server reads a number in the path as a seq.
+ */
 export function eventPath(conversation: Id, event: number | string, rest = "", query: object = {}): string {
   return typeof event === "string" && /^([+-]?\d+|by-id)$/.test(event)
     ? path(conversation, `/events/by-id${rest}`, { ...query, id: event })
@@ -265,7 +288,7 @@ export function eventPath(conversation: Id, event: number | string, rest = "", q
 }
 
 export function segment(id: string): string {
-  // `fetch` would resolve these, and send the request to another route.
+  // Reject IDs that have a special meaning in a path, because the request would reach a different route.
   if (["", ".", ".."].includes(id)) throw new Refused(400, "invalid_id", `"${id}" cannot be an ID`);
   return encodeURIComponent(id);
 }

@@ -18,12 +18,15 @@ export function normalised(format: Format, instructions?: Instructions): string 
   return isPlain ? blocks.flatMap((block) => block.text || block.content || []).join("\n\n") || undefined : blocks;
 }
 
-/** Whether the instructions are never joined with the summaries. Reasoning is bound to that too, so receipts must cover it. */
+/**
+ * Whether the instructions stay in their own blocks, instead of being joined with the summaries into one string. A
+ * model's signed reasoning is valid only for the same layout, so callers include this flag in `preamble_id`.
+ */
 export function staysApart(instructions?: string | object[], cache_ttl?: string): boolean {
   return typeof instructions === "object" || cache_ttl !== undefined;
 }
 
-/** The window's request with the instructions, and with the cache breakpoint that the server has planned for them. */
+/** Adds the instructions to the window's request, with the cache breakpoint that the server has planned for them. */
 export function withInstructions(
   format: Format,
   window: NextRequest,
@@ -31,7 +34,8 @@ export function withInstructions(
   isAuto = false,
 ): any {
   const { request } = window;
-  // Under `auto`, the prefix must keep its shape, whether or not a breakpoint is left for the instructions.
+  // Under the policy `auto`, keep the instructions in a separate block even if they get no cache breakpoint. The prompt
+  // cache and signed reasoning both require the start of the request to keep the same layout.
   const isApart = isAuto && (format === "anthropic" || window.binds_reasoning);
   const own = marked(format, instructions, window.instructions_breakpoint);
   const before = (system?: Instructions) => {
@@ -80,7 +84,7 @@ function joinedWithLast(own: Instructions, system: Instructions = []): Instructi
     : [...blocks, Object.assign({}, ...joined, { content })];
 }
 
-/** The application's own breakpoints take precedence. */
+/** Adds a cache breakpoint at the end of the instructions, unless the application has already set one in them. */
 export function marked<Given extends Instructions>(
   format: Format,
   instructions: Given,
@@ -109,7 +113,10 @@ export function isInstruction(message: unknown): boolean {
   return ["system", "developer"].includes(Object(message).role);
 }
 
-/** Flattens texts, blocks and system messages. The blocks of the AI SDK are system messages with a text. */
+/**
+ * Converts strings, blocks and system messages to a flat list of the format's blocks. For the AI SDK, each block is a
+ * system message with string content.
+ */
 function blocksOf(format: Format, given: any): any[] {
   if (Array.isArray(given)) return given.flatMap((each) => blocksOf(format, each));
   if (format === "ai-sdk") {
@@ -123,6 +130,6 @@ function blocksOf(format: Format, given: any): any[] {
     return given ? [{ ...(format !== "bedrock" && format !== "gemini" && { type: "text" }), text: given }] : [];
   if (!given.role) return [given];
   const blocks = blocksOf(format, given.content ?? given.parts ?? []);
-  // Gateways also take a breakpoint on the message.
+  // Move a message's cache breakpoint to its last block. Some gateways accept a breakpoint on the message itself.
   return given.cache_control ? marked(format, blocks, { cache_control: given.cache_control }) : blocks;
 }

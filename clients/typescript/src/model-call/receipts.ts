@@ -4,10 +4,13 @@
 import type { RetryQuery } from "./recovery.js";
 import type { GivenRequest } from "./tool-runs.js";
 
-/** In place of a receipt: the reply's request is not one that the server made. */
+/** The value that is stored instead of a receipt if the model's request was not the one that the server built. */
 export const CHANGED = "changed";
 
-/** Says that the model got something other than the window. The end of the receipt makes a fallback last. */
+/**
+ * Marks a receipt to record that the model received something other than the window. Keeps the suffix from `~` on,
+ * which the server needs to apply the same fallback steps in later turns.
+ */
 export function changed(receipt = ""): string {
   return receipt.replace(/^[^~]*/, CHANGED);
 }
@@ -17,9 +20,9 @@ export class Receipts {
   newest?: string;
   /** The query parameters that requests add while a reply's model call can be retried. */
   retry?: RetryQuery;
-  /** The last request, if it was read with that query. */
+  /** The last request, if it was read with the parameters in `retry`. Only such a request can be retried. */
   repeatable?: { query: RetryQuery; given: GivenRequest; probe?: boolean };
-  /** The requests since the last write, and how many of them still lack their reply. */
+  /** The receipt for the most recent requests, and how many of these requests still await their reply. */
   private waiting = { receipt: CHANGED, count: 0 };
   private hasWritten = false;
 
@@ -43,7 +46,7 @@ export class Receipts {
     this.retry = undefined;
   }
 
-  /** The receipt for a reply that has begun. */
+  /** Returns the receipt for a reply that has begun, and counts one waiting request as replied to. */
   take(): string | undefined {
     this.moveOn();
     if (this.waiting.count === 0) return undefined;
@@ -51,7 +54,10 @@ export class Receipts {
     return this.waiting.receipt;
   }
 
-  /** Gives the receipt to a write that has a reply. If the write fails, its retry gets the receipt again. */
+  /**
+   * Runs the write `send`, and passes it the waiting receipt if the write contains a model's reply. If the write fails,
+   * the receipt stays available for a retry.
+   */
   async write<T>(hasReply: boolean, send: (receipt?: string) => Promise<T>): Promise<T> {
     this.moveOn();
     const { waiting } = this;

@@ -1,4 +1,8 @@
 // Retries a model call that the provider has rejected. The server reads the error, and chooses the next request.
+//
+// An *overflow* is a rejection of a request that is too long. A *fallback step* simplifies a conversation's requests
+// after any other rejection. A *probe* is a request without the active fallback steps, which tests whether they are
+// still needed.
 
 import type { Reader } from "../data/streams.js";
 import { Http, isRefused, path, Refused } from "../http/transport.js";
@@ -7,24 +11,29 @@ import { labelOf } from "../recall/quotes.js";
 import type { Room } from "../types.js";
 import type { GivenRequest } from "./tool-runs.js";
 
-/** No plainer request helps against any other status. */
+/** The HTTP statuses of the provider errors that a shorter or simpler request may fix. */
 const STATUSES = [400, 403, 404, 413, 422, 429, 500];
-/** In the errors of SDKs and of `fetch` for a request without any response. */
+/** Matches the errors that SDKs and `fetch` throw if the connection fails before any response. */
 const UNCONNECTED = /APIConnection|fetch failed|ECONNRESET|EPIPE/;
 /**
- * A lifted limit is not announced, and release 0.6.0 knows no announcement. Such a request stays due if it is aborted,
- * or fails with an error that is not retried. Once may be a user's stop.
+ * After this many probes without a model response, `complete` stops allowing probes for a conversation. The server
+ * keeps offering an unannounced probe that was aborted, or that failed with an error that is not retried. A probe is
+ * unannounced if it only lifts a size limit, or if the server is release 0.6.0. One failure is tolerated, because the
+ * user may simply have stopped the call.
  */
 export const FAILED_PROBES_MAX = 2;
-/** An error may quote the whole request. Its code often follows that. */
+/**
+ * How many characters from the start and the end of a long error are reported. The end matters, because an error may
+ * quote the whole request before its error code.
+ */
 const HEAD_CHARACTERS = 2_500;
 const TAIL_CHARACTERS = 500;
 const WARNING_CHARACTERS_MAX = 500;
 /** Chunks that a provider may send before it has checked the request. */
 const PREAMBLE = /^(response\.(created|queued|in_progress)|start|start-step|stream-start|response-metadata|raw|ping)$/;
-/** A provider's response in an error's text: its body, its status, or its count of tokens. */
+/** Matches signs that an error message quotes a provider's response: a JSON body, an HTTP status or a token count. */
 const QUOTE = /\{|\b4(00|13|22)\b|\d.*token|token.*\d/i;
-/** The JSON of every model call has one of these fields. */
+/** Recognises the JSON body of a model call, which always contains one of these fields. */
 const MODEL_CALL = /"(messages|input|inputs|contents|prompt|role)"/;
 
 /** The conversation of a model call, and what the application has stated about that call. */
@@ -33,7 +42,7 @@ export interface Caller {
   id: string;
   others: Others;
   room(): Pick<Room, "context_tokens" | "output_tokens">;
-  /** With `false`, only an overflow is retried. */
+  /** If `false`, a rejected request is retried only if it was too long. */
   fallback?: boolean;
 }
 
@@ -67,21 +76,27 @@ export interface RetryQuery {
   probe_in_turn?: boolean;
 }
 
-/** The attempts of one model call. The server ends them, so a caller needs no limit of its own. */
+/** Tracks the attempts of one model call. The server decides when to stop retrying, so callers need no retry limit. */
 export class Recovery {
   /** The error to throw when the retries end: the first rejection, unless a retry has failed in another way. */
   error: unknown;
   /** The parameters that the next read of the window adds. */
   query: RetryQuery;
-  /** Whether the last rejection was that of a probe. The next request then has the steps that were in force. */
+  /** Whether the last rejected request was a probe. If so, the next request uses the active fallback steps again. */
   wasProbe = false;
   /** The overflow that the server recorded for the last reported error. */
   overflow?: Overflow;
   /** Whether the last error is a rejection that a plainer request may cure. */
   mayFallBack = false;
-  /** Whether a smaller request may cure it. A gateway may respond to one that is far too large with any error. */
+  /**
+   * Whether a smaller request may fix the last error. This includes errors that do not mention size, because a gateway
+   * may reject an oversized request with any error.
+   */
   mayBeTooLarge = false;
-  /** Whether the application's function is running. An error in the stream that it has returned is the provider's. */
+  /**
+   * Whether the application's callback is running, so that an error may come from the application's own code. Once the
+   * callback has returned a stream, errors are attributed to the provider.
+   */
   isInFunction = false;
   private firstRejection: unknown;
   private hasRetried = false;
@@ -94,7 +109,10 @@ export class Recovery {
     this.query = firstQuery(caller);
   }
 
-  /** Reports that the newest request has failed, or that reading one with `query` has. Never rejects. */
+  /**
+   * Reports an error to the server, and returns whether to call the model again. The error may come from the model
+   * call, or from reading its request with `query`. Never rejects.
+   */
   async shouldRetry(error: unknown, given?: GivenRequest): Promise<boolean> {
     if (this.hasRetried && isRefused(error, "no_fallback")) return false;
     this.error = error;
@@ -123,7 +141,7 @@ export class Recovery {
   async succeeded(): Promise<void> {
     if (!this.hasRetried) return;
     this.hasRetried = false;
-    // The model's response must not be lost over this report.
+    // Ignore a failure of this report, so that the application still receives the model's response.
     const advice = await this.report({ succeeded: true }).catch(() => undefined);
     this.overflow = advice?.overflow;
     const message = advice?.message ?? "Another request succeeded.";
@@ -140,13 +158,17 @@ export class Recovery {
       return advice;
     } catch (rejection) {
       if (!(rejection instanceof Refused && rejection.status === 404)) throw rejection;
-      // Release 0.3.0 lacks the route, but records an overflow. Its retry needs no token.
+      // Use `/overflow` for release 0.3.0, which has no `/recovery` route. Allow one retry after an overflow. The empty
+      // string means that the retry needs no `retry` parameter.
       const overflow = await reportOverflow(this.caller, await this.newest(), error);
       return { retry: overflow && !this.hasRetried ? "" : null, overflow };
     }
   }
 
-  /** The server retries a probe after an outage too. */
+  /**
+   * Describes a connection failure or an error status for the server, but only if the request may have been a probe.
+   * The server advises a retry for a probe even after such an error.
+   */
   private async describeOutage(error: any): Promise<ReturnType<typeof describe>> {
     if (!error || error instanceof Refused) return undefined;
     const status = statusOf(error);
@@ -164,8 +186,9 @@ export class Recovery {
 }
 
 /**
- * Tells the server if the window that was read with this `query` is a probe, since the call may never return. Resolves
- * to the query for another window if that has happened before. Never rejects.
+ * Tells the server that a probe is about to be sent, because the model call may never return to report its outcome.
+ * Does nothing if the window is not a probe. If an earlier probe never returned, resolves to the query for a window to
+ * send instead. Never rejects.
  */
 export async function announceProbe(
   { http, id }: Pick<Caller, "http" | "id">,
@@ -186,7 +209,10 @@ export function firstQuery({ fallback }: Pick<Caller, "fallback">): RetryQuery {
   return fallback === false ? {} : { probe: true, probe_in_turn: true };
 }
 
-/** Resolves to the server's record, if it has made one. Without an `error`, it takes the caller's word. Never rejects. */
+/**
+ * Reports that a request was too long, and resolves to the overflow that the server has recorded, if any. If `error` is
+ * omitted, the server records the overflow without checking a provider's message. Never rejects.
+ */
 export async function reportOverflow(caller: Caller, attempt: Attempt, error?: unknown): Promise<Overflow | undefined> {
   const described: Partial<ReturnType<typeof describe>> = error === undefined ? {} : describe(error);
   if (attempt.receipt === undefined || described === undefined) return undefined;
@@ -202,7 +228,10 @@ export async function reportOverflow(caller: Caller, attempt: Attempt, error?: u
   return overflow;
 }
 
-/** Overflows recur while the application states other limits than the provider's error has. */
+/**
+ * Warns if the provider's error shows that `context_tokens` is too high, or `output_tokens` too low. Overflows will
+ * recur until the application corrects the option.
+ */
 function warnOfLimits({ http, room }: Caller, overflow?: Overflow): void {
   const { context_tokens = Infinity, output_tokens = 0 } = overflow ?? {};
   if (context_tokens < (room().context_tokens ?? 0)) {
@@ -213,17 +242,20 @@ function warnOfLimits({ http, room }: Caller, overflow?: Overflow): void {
   }
 }
 
-/** The fields of a report. `undefined` for what is no rejection, such as a timeout. */
+/**
+ * Extracts an error's status and text, to report them to the server. Returns `undefined` if the error cannot be a
+ * provider's rejection, as for a timeout.
+ */
 export function describe(error: any): { status?: number; error: string } | undefined {
   if (!error || error instanceof Refused) return undefined;
   const status = statusOf(error);
-  // An error within a stream has no status.
+  // If there is no HTTP status, as for an error inside a stream, judge the error by its name.
   const mayBeRejection = status
     ? STATUSES.includes(status)
     : !/Abort|Timeout|Connection|TypeError/.test(`${error.name} ${error.constructor?.name}`);
   if (!mayBeRejection) return undefined;
   const text = textOf(error);
-  // The server recognises a refusal by these.
+  // Append the error's code and type, because the server uses them to recognise a content filter's refusal.
   const { code, type } = error;
   const codes = error instanceof Error && (code ?? type) ? `\n${JSON.stringify({ error: { code, type } })}` : "";
   return {
@@ -238,8 +270,9 @@ function statusOf(error: any): number | undefined {
 }
 
 /**
- * Whether the error has a provider's status or body, or is a chunk of its stream. Any other may be the function's own.
- * So is a web framework's, which has the status of the application's response.
+ * Whether an error looks like a provider's: it has an HTTP status or a response body, or is a chunk of a stream. Other
+ * errors may come from the application's own code. A web framework's HTTP error is excluded, because its status is
+ * meant for the application's own response.
  */
 function isProviders(error: any): boolean {
   if (!(error instanceof Error)) return true;
@@ -261,7 +294,10 @@ function mayBeFromProvider(error: any): boolean {
   return isSo(error) || isSo(error?.cause) || isUnconnected(error) || QUOTE.test(describe(error)?.error ?? "");
 }
 
-/** Whether an HTTP library's error has a request that neither calls a model nor loads a file of the messages. */
+/**
+ * Whether an HTTP library's error comes from a service other than the model's provider. That is assumed if the failed
+ * request neither looks like a model call, nor loads a URL that the messages contain.
+ */
 function isFromOtherService(error: any, { messages }: GivenRequest): boolean {
   const { method, url, data } = Object(error?.config ?? error?.request);
   if (typeof method !== "string") return false;
@@ -276,7 +312,7 @@ function textOf(error: any): string {
   return [`${name}: ${message}`, responseBody, body && JSON.stringify(body)].filter(Boolean).join("\n");
 }
 
-/** Opens a model's stream, and does so again for as long as it fails before any output and `recovery` says so. */
+/** Opens a model's stream. Whenever the stream fails before its first output, reopens it if `shouldRetry` allows. */
 export async function recovering<T>(
   open: (isRetry: boolean) => Promise<Reader<T>>,
   recovery: Recovery,

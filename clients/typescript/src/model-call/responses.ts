@@ -7,9 +7,9 @@ import type { Format } from "../types.js";
 const LAST_EVENTS = ["response.completed", "response.incomplete"];
 
 interface Read {
-  /** None if the provider has blocked the prompt. */
+  /** The model's messages. The list is empty if the provider has blocked the prompt. */
   messages: object[];
-  /** Absent if the messages have it. */
+  /** The provider's token usage. Absent if the message itself contains the usage, as Anthropic's does. */
   usage?: object;
 }
 
@@ -51,7 +51,10 @@ export async function stored<T>(
   return response;
 }
 
-/** The reader gets the last event only once the response is stored, so no tool runs before its call is in the log. */
+/**
+ * Passes on a stream of OpenAI's Responses API, and stores the response from its last event. The last event is held
+ * back until the response is stored, so that no tool runs before its call is in the log.
+ */
 function storing(
   body: ReadableStream<BufferSource>,
   hasExcerpts: boolean,

@@ -1,4 +1,5 @@
-// Reads that plan for a model's context. What shares it with the messages is too large for a query, so it is posted.
+// Reads a window or a summary plan that is fitted to a model's context. The instructions and tools that share the
+// context with the messages are too large for a query string, so they are sent in a `POST` body.
 
 import { digest } from "../data/json.js";
 import { Http, path } from "../http/transport.js";
@@ -15,10 +16,13 @@ const FIELDS = [
   "tool_choice",
   "output_schema",
 ];
-/** The models that the default estimator counts too low, also in the names that gateways and clouds give them. */
+/**
+ * Matches the names of Claude and Gemini models, even inside a gateway's or a cloud's longer name. The default
+ * estimator counts too few tokens for these models.
+ */
 const FAMILY = /(claude|gemini)-[a-z0-9.-]+/;
 
-/** The fields of the room that have a value, and the other options. */
+/** Splits the options into two objects: the `Room` options that are set, and all options outside `Room`. */
 export function splitRoom<Options extends Room>(options: Options): [Room, Omit<Options, keyof Room>] {
   const entries = Object.entries(options);
   const room = entries.filter(([name, value]) => FIELDS.includes(name) && value !== undefined);
@@ -35,7 +39,8 @@ export function readFor<T>(
   const isPosted = Object.keys(room).some(
     (name) => !["model", "family", "old_reasoning"].includes(name) || query.preamble_id === undefined,
   );
-  // Added only now, since a `preamble_id` of the caller also chooses the method.
+  // Mix `lacks` into `preamble_id` only after choosing between `GET` and `POST`, because only the caller's own
+  // `preamble_id` may affect that choice.
   const preamble_id = lacks === undefined ? query.preamble_id : digest([query.preamble_id, lacks]);
   const url = path(id, route, { ...(isPosted ? query : options), preamble_id });
   return isPosted ? http.json("POST", url, room) : http.json("GET", url);

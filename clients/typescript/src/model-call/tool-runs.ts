@@ -1,4 +1,5 @@
-// Notices that a function runs tools besides calling the model. Calling it again would run them again.
+// Detects whether the application's callback runs tools in addition to calling the model. Such a callback must not be
+// retried, because its tools would run twice.
 
 import { messagesIn } from "../data/messages.js";
 
@@ -12,10 +13,10 @@ export function areRunnable(tools: unknown): boolean {
   return Array.isArray(tools) && tools.some(isRunnable);
 }
 
-/** A request as the function got it. */
+/** A model request that was passed to the application's callback. */
 export interface GivenRequest {
   messages: unknown[];
-  /** Whether the function may have run a tool since. */
+  /** Whether the callback may have run a tool since it received the request. */
   hasRunTools(): boolean;
 }
 

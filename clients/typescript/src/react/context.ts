@@ -63,7 +63,8 @@ export class Context<Message extends UIMessage> {
   /** The newest request to `turn`, if it failed and its message is still the page's last, so that it can be retried. */
   get failedPost(): Post | undefined {
     const { post } = this;
-    // A rejected request for the queue's reply is not a failure: usually another tab requested that reply first.
+    // Do not count a rejected request for the reply to queued messages as a failure. Usually another tab has requested
+    // that reply first.
     const hasFailed = post?.outcome === "lost" || (post?.outcome === "rejected" && post.trigger !== FOR_QUEUE);
     const last = this.unstoredMessage ?? lastOf(this.tab.chat.messages);
     return hasFailed && isSame(post.message, last) ? post : undefined;

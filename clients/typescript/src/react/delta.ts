@@ -21,8 +21,8 @@ const HEAD_LENGTH = 3;
 const cache = new WeakMap<object, string>();
 
 /**
- * Encodes the page's load as a list of block digests. Blocks are short where changes are likely, and double in length
- * from there: at the end, and at the start of a load with a `limit`.
+ * Encodes the page's loaded messages as a list of block digests. Blocks are shortest where changes are likely: at the
+ * end of the list, and also at its start if older messages exist. From there, each block doubles in length.
  *
  * @param shown How many loaded messages the page still shows. An edit or a regenerate has removed the rest.
  */

@@ -52,7 +52,8 @@ export interface PendingWork {
   /** The random tokens that identify the tab's recent requests to `turn`. See `ownership.ts`. */
   tokens: string[];
   /**
-   * One ID for each request in the tab's unfinished turn: first the posted message's, and the reply's once it is known.
+   * One message ID for each request in the tab's unfinished turn. Each entry starts as the posted message's ID, and is
+   * replaced by the reply's ID once the reply begins.
    */
   turn: string[];
   /** The ID of the reply that the last edit or regenerate should replace. That reply remains if the request is lost. */

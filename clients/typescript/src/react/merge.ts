@@ -36,7 +36,7 @@ export function merge<Message extends UIMessage>(page: Message[], change: Change
   const hasNew = [...now].some(([key, message]) => !isKnown(message, key));
   const expected = [...before.keys()].slice(startIn(messagesOf(previous), change));
   const hasLost = [...expected, ...gone].some((key) => !now.has(key));
-  // Two streams at once can leave messages out of order, or repeat one.
+  // Check the order of the page's messages, because two concurrent streams can reorder or duplicate messages.
   const inPageOrder = page.slice(older.length).flatMap(({ id }) => (now.has(id) ? id : []));
   const isDisordered = inPageOrder.join() !== [...now.keys()].filter((key) => shown.get(key)?.id).join();
 

@@ -54,7 +54,9 @@ export class Requests<Message extends UIMessage> {
     await (mustWait ? enqueue(this.context, message) : tab.chat.sendMessage(message as never, ledger.options));
   }
 
-  /** Posts the page's list as it is. Without a `messageId`, the SDK may continue a message of an earlier turn. */
+  /**
+   * Posts the page's messages without adding one. Pass `messageId`, or the SDK may continue an earlier turn's message.
+   */
   private postList(messageId: string | undefined): Promise<void> {
     const { tab, ledger } = this.context;
     return tab.chat.sendMessage(undefined, { ...ledger.options, messageId } as never);

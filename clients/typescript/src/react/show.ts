@@ -54,13 +54,16 @@ export function showPendingWork<Message extends UIMessage>({
   const { chat } = tab;
   outbox.settle(chat.messages, log.allMessages);
   if (toolResponses.all.length > 0) chat.messages = toolResponses.shownIn(chat.messages);
-  // Force a load if the tab needs what the route sends only with one: who requested the last reply, or whether an
-  // unsent message is stored outside the loaded range.
+  // Make the next poll load the chat if the tab must learn who requested the last reply, or whether an unsent message
+  // is stored outside the loaded range. The route reports these facts only together with a load.
   const mayOwnCalls = ledger.pending.tokens.length > 0 && callsOf(lastOf(log.transcript)).length > 0;
   log.needsLoad = mayOwnCalls || outbox.unsent.length > 0;
 }
 
-/** Returns the page's unstored messages that a stored reply follows. `turn` would never store those. */
+/**
+ * Returns the page's unstored messages that precede a stored reply. `turn` would never store these messages, because it
+ * stores only the messages after the last reply.
+ */
 function skippedMessages<Message extends UIMessage>({ log, outbox, tab }: Context<Message>): Message[] {
   const storedReplies = new Set(log.allMessages.filter(({ role }) => role === "assistant").map(({ id }) => id));
   const ids = tab.chat.messages.map(({ id }) => id);

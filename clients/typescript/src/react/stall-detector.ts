@@ -49,13 +49,15 @@ export class StallDetector<Message extends UIMessage> {
   private endIfDead(request: StreamRequest, result: PollResult<Message> | Failure): void {
     const isOverdue = this.polledAt >= deadlineOf(request);
     if (!("update" in result)) {
-      // A failed poll proves nothing. But some routes reject all polls until a chat's first message has arrived.
+      // Keep the request open after a failed poll, unless the poll was rejected and the upload is overdue. Some routes
+      // reject all polls until a chat's first message has arrived, so a lost first message would otherwise hang.
       if (isOverdue && result.rejection && !request.hasArrived) request.lose();
       return;
     }
     request.hasArrived ||= this.hasStored(request, transcriptOf(result.stored));
     if (result.update.replying) this.replaceIfBehind(request, result.update.progress);
-    // A resumed stream carries only the reply, whereas the response of `turn` may continue after it.
+    // No reply is open, so close a resumed stream, which carries only the reply. Give the response of `turn` more time,
+    // because the route may send more data after the reply.
     else if (!request.posted) request.close();
     else if (request.hasArrived && (isOverdue || this.hasMissed(request, endOf(result.stored)))) request.close();
     else if (isOverdue) request.lose();
@@ -63,7 +65,8 @@ export class StallDetector<Message extends UIMessage> {
 
   /** Closes a stream that stayed silent while its reply grew. The loop then resumes the reply on a new connection. */
   private replaceIfBehind(request: StreamRequest, progress?: string): void {
-    // A proxy may hold back the whole response of `turn`. It would hold back a resumed stream too.
+    // Keep a request to `turn` that has received no bytes yet. A proxy may be buffering the whole response, and would
+    // buffer a resumed stream too.
     if (request.posted && !request.hasBytes) return;
     request.progress ??= progress;
     if (request.progress === progress) return;

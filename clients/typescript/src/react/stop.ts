@@ -38,7 +38,8 @@ export class Stop<Message extends UIMessage> {
   }
 
   /**
-   * Whether the unconfirmed stop is meant for the reply that follows this transcript. It must never end a later turn.
+   * Whether the unconfirmed stop is meant for the reply to this transcript's last user message. The check prevents a
+   * repeated stop from ending a later turn.
    */
   isFor(transcript: UIMessage[]): boolean {
     return this.context.ledger.pending.stop === (lastUserMessage(transcript)?.id ?? "");

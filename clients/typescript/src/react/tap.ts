@@ -33,7 +33,9 @@ export class ResponseTap {
     return { ok, status, headers, body } as Response;
   }
 
-  /** Stops keeping the connection open beyond its `StreamRequest`. A dead connection would otherwise never close. */
+  /**
+   * Lets the connection close together with its `StreamRequest`. A dead connection would otherwise stay open forever.
+   */
   dismiss(): void {
     this.isDismissed = true;
     if (this.requestSignal?.aborted) this.connection.abort();

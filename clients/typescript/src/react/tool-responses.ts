@@ -20,8 +20,8 @@ export class ToolResponses {
   addResult(page: UIMessage[], { toolCallId, ...given }: { toolCallId: string } & Partial<Call>): void {
     const { state = "output-available", output, errorText } = given;
     const shown = findCall(page, (call) => call.toolCallId === toolCallId && lacks(call, state));
-    // The call may be off the page for a moment, while its message is replayed. Then look among the calls that have
-    // run.
+    // If the page does not show the call, look among the calls that this tab has run. A call disappears from the page
+    // for a moment while a resumed stream replays its message.
     const name =
       shown?.name ??
       this.ledger()

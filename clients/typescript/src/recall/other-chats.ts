@@ -1,5 +1,6 @@
-// Recall across a user's chats. The tool's result has only a reference, which is expanded in a copy of each request. So
-// the excerpts are stored nowhere, and end with their source.
+// Lets the model search a user's other chats. The tool's stored result contains only a reference, which is replaced
+// with the excerpts in a copy of each model request. The excerpts are never stored, so erasing their source chat leaves
+// no copy behind.
 
 import { encode, parsed } from "../data/json.js";
 import { messagesIn } from "../data/messages.js";
@@ -9,16 +10,21 @@ import type { NextRequest } from "../types.js";
 import { hasMisnamed, OTHERS_TOOL, referenceOf, scan, withReplaced } from "./references.js";
 import { countOf, ToolDefinition } from "./this-chat.js";
 
-/** A turn goes on without excerpts, so these requests give up early. An attempt outlasts the server's own waits. */
+/**
+ * The retry budgets for searching and for expanding references. Retries end early, because a turn can continue without
+ * excerpts. Each attempt's timeout is longer than the server's own timeouts for the request.
+ */
 const SEARCH: RetryBudget = { totalMs: 1_000, attemptMs: 15_000 };
 const EXPANSION: RetryBudget = { totalMs: 1_000, attemptMs: 5_000 };
 const ARGUMENT_CHARACTERS_MAX = 1_000;
-/** These mean that the application has asked for something wrong. */
+/**
+ * The HTTP statuses that indicate a mistake in the application. `search` throws these errors instead of logging them.
+ */
 const OWN_FAULTS = [400, 401, 403];
 const UNAVAILABLE = "[not available at the moment]";
 const OFF = "Recall of other chats is off for this conversation.";
 const NO_SCOPE = 'recall across chats needs a scope, such as `others: { user: "42" }`, or `null` to turn it off';
-/** A warning, which its remedy follows. */
+/** The first sentence of a warning. Each caller appends a sentence that says how to fix the problem. */
 export const UNEXPANDED = "a model gets a reference in place of the excerpts of other chats.";
 
 export const OTHERS_DEFINITION: ToolDefinition = {
@@ -57,22 +63,27 @@ interface Expansion {
   lacks: string | null;
 }
 
-/** Messages as a model must get them. `lacks` names the hits that are missing, if any are. */
+/** Messages whose references have been replaced with excerpts. `lacks` identifies any unavailable excerpts. */
 interface Expanded<Messages> {
   messages: Messages;
   lacks?: string;
 }
 
-/** The open replies of this process. A reply's request may come from any handle of its conversation. */
+/**
+ * The listeners of this process's open replies, which are notified when a reference is expanded. The set is global,
+ * because a reply's request may be read through any handle of the conversation.
+ */
 const watchers = new Set<{ id: string; notify(): void }>();
 
-/** The other chats in the scope of one conversation. */
+/** Searches the other chats that one conversation may recall, and expands the references to their excerpts. */
 export class Others {
-  /** Whether a request has had excerpts. A provider's error may then quote them. */
+  /** Whether any model request has contained excerpts. If so, a provider's error may quote the excerpts. */
   hasExpanded = false;
-  /** The query's parameters. `undefined` without the option. */
+  /** The query parameters that select the other chats. `undefined` if the option `others` is absent or `null`. */
   private readonly scope?: object;
-  /** What every expansion lacks if `others` is `null`. */
+  /**
+   * Set to "off" if `others` is `null`. Every expansion then reports this value, since all excerpts are unavailable.
+   */
   private readonly lacks?: "off";
 
   constructor(
@@ -94,7 +105,9 @@ export class Others {
     return this.scope !== undefined;
   }
 
-  /** Whether the option was passed, even as `null`. No model then gets a reference. */
+  /**
+   * Whether the option `others` was passed, even as `null`. If so, references are replaced before a model sees them.
+   */
   get isGiven(): boolean {
     return this.isOn || this.lacks !== undefined;
   }
@@ -103,14 +116,14 @@ export class Others {
     if (!this.isGiven) throw new TypeError(NO_SCOPE);
   }
 
-  /** Calls `notify` when any handle expands a reference of this conversation. Returns the function that ends that. */
+  /** Calls `notify` whenever any handle expands a reference of this conversation. Returns a function to unsubscribe. */
   onExpansion(notify: () => void): () => void {
     const watcher = { id: this.id, notify };
     watchers.add(watcher);
     return () => watchers.delete(watcher);
   }
 
-  /** Runs a call. `input` is what the model wrote, as an object or as JSON. */
+  /** Runs a call of `recall_other_chats`. `input` contains the model's arguments, as an object or as JSON. */
   async search(input: unknown, { max_tokens }: RecallOthersOptions): Promise<string> {
     if (!this.isGiven) this.http.warnOnce(NO_SCOPE);
     if (!this.isOn) return OFF;
@@ -126,7 +139,7 @@ export class Others {
     }
   }
 
-  /** The sources of a result that are still available, the best first. */
+  /** Returns the locations of the still available messages that a tool result quotes, with the best match first. */
   async sources(result: string): Promise<ExcerptSource[]> {
     this.checkIsGiven();
     const reference = referenceOf(result);
@@ -134,8 +147,8 @@ export class Others {
   }
 
   /**
-   * Reads a window, and returns it with its messages as a model must get them. If a source is missing, `read` is called
-   * again with that fact, so that the server drops the reasoning that was bound to its excerpt.
+   * Reads a window, and replaces the references in its messages with excerpts. If an excerpt is unavailable, reads the
+   * window again with `lacks`, so that the server drops any signed reasoning that depended on the excerpt.
    */
   async read(
     read: (lacks?: string) => Promise<NextRequest>,
@@ -150,8 +163,9 @@ export class Others {
   }
 
   /**
-   * Never rejects, so that a stored reference cannot fail a turn. `failed` collects the references whose request has
-   * failed, so that an outage costs one wait. A new reference shows that the server responds again.
+   * Replaces the references in the messages with excerpts. Never rejects, so that a stored reference cannot fail a
+   * turn. `failed` collects the references that could not be fetched, so that an outage causes only one timeout. They
+   * are fetched again once a new reference appears, because a new reference shows that the server is back.
    */
   async expand<Messages extends object[]>(
     messages: Messages,

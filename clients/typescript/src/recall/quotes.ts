@@ -1,12 +1,12 @@
-// A provider's error may quote its request. If that had excerpts of other chats, only the error's type and code may be
-// stored, since an erasure of their source would not reach the quote.
+// Removes the message from a provider's error, and keeps only its type and code. The message may quote a request that
+// contains excerpts of other chats. If the quote were stored, erasing those chats would not remove it.
 
 import { parsed } from "../data/json.js";
 
-/** Anything else may be free text. */
+/** Matches an identifier, such as an error's type or code. Other strings are dropped, since they may contain quotes. */
 const NAME = /^[\w.-]{1,64}$/;
 
-/** Says which error it was, without its message. */
+/** Describes an error by its type, code and status, without the error's own message. */
 export function labelOf(error: any): string {
   const { type, code, status, statusCode, name } = { name: error?.name, ...error };
   const names = [type ?? name, code, status ?? statusCode].filter((each) => isName(each) && each !== "error");
@@ -28,13 +28,16 @@ export function withoutQuotes(chunk: any): any {
   return Object.assign(Array.isArray(chunk) ? [...chunk] : { ...chunk }, Object.fromEntries(changes));
 }
 
-/** The same for a failed response of `fetch`, which an application may pass on to a framework with checkpoints. */
+/**
+ * Copies a failed `fetch` response, with its error reduced to the type and code. The application may pass the response
+ * to a framework that stores errors in its checkpoints.
+ */
 export function bareResponse(response: Response, body: string): Response {
   const error = bare(Object(parsed(body)).error ?? {});
   return new Response(JSON.stringify({ error }), response);
 }
 
-/** The same for a line of server-sent events. */
+/** Reduces the error in one line of server-sent events to its type and code. Returns other lines unchanged. */
 export function bareLine(line: string): string {
   const chunk = line.startsWith("data:") && line.includes('"error"') ? parsed(line.slice("data:".length)) : undefined;
   const changed = withoutQuotes(chunk);

@@ -1,15 +1,19 @@
-// Finds the references to other chats in the messages of a request, in any format. Only a result of the tool itself
-// counts, since a fetched page or a user's message may contain a reference too.
+// Finds the references to other chats in the messages of a request, in any format. Only results of the tool
+// `recall_other_chats` count, because a fetched web page or a user's message could contain a reference too.
 
 import { copy } from "../data/json.js";
 
-/** The server knows this name. */
+/** The name of the tool that searches other chats. The server recognises the tool by this name. */
 export const OTHERS_TOOL = "recall_other_chats";
 
 const REFERENCE = String.raw`(\[excerpts of other chats, \d+ tokens: [\w-]+\])`;
-/** Each pattern captures what precedes the reference, and the reference. */
+/**
+ * Matches a reference at the start of a tool result. Each `IN_` pattern captures the prefix, and then the reference.
+ */
 const IN_RESULT = new RegExp(`^()${REFERENCE}`, "g");
-/** A fallback turns Gemini's result into the JSON of its object. */
+/**
+ * Matches the start of a JSON object, such as `{"output": "`. A fallback step turns Gemini's results into such JSON.
+ */
 const OBJECT = String.raw`\{"\w+": ?"`;
 const IN_PLAIN_RESULT = new RegExp(`^(|${OBJECT})${REFERENCE}`, "g");
 /** Matches the label that precedes a tool result after the fallback step `text` has rewritten it as plain text. */
@@ -50,17 +54,17 @@ export function withReplaced<Messages extends readonly object[]>(
   return copied;
 }
 
-/** Whether the result of any tool begins with a reference, as when the tool has got another name. */
+/** Whether any tool's result begins with a reference. Detects a recall tool that was registered under another name. */
 export function hasMisnamed(messages: readonly object[]): boolean {
   return [...placesIn(messages, false, Boolean)].some(([[holder, key]]) => referenceOf(holder[key]));
 }
 
-/** The reference with which a result begins. */
+/** Returns the reference at the start of a tool result, if there is one. */
 export function referenceOf(result: unknown): string | undefined {
   return typeof result === "string" ? result.match(IN_RESULT)?.[0] : undefined;
 }
 
-/** The tokens of a reference's excerpts. */
+/** Returns the token count of a reference's excerpts, which the reference states in its text. */
 export function statedTokens(reference: string): number {
   return Number(reference.match(/\d+/));
 }
@@ -89,7 +93,7 @@ function resultOf(part: any): any {
   return part.functionResponse ?? part.toolResult ?? part;
 }
 
-/** The name of a result's tool. `tools` has the names of the calls so far, by their IDs. */
+/** Returns the name of the tool that produced a result. `tools` maps the IDs of earlier calls to their tools' names. */
 function toolOf(part: any, tools: Map<unknown, string>): string | undefined {
   const result = resultOf(part);
   const id = result.tool_call_id ?? result.tool_use_id ?? result.call_id ?? part.toolResult?.toolUseId;

@@ -1,13 +1,19 @@
-// The tool with which a model reads what has left its window. The application names the conversation; the model cannot.
+// Implements the tool with which a model looks up messages that no longer fit its window. The application chooses the
+// conversation, so the model cannot read any other.
 
 import { copy, parsed } from "../data/json.js";
 import { Http, path } from "../http/transport.js";
 import type { Format } from "../types.js";
 
-/** The server knows this name: placeholders point to the tool, and the tool skips its own results. */
+/**
+ * The name of the recall tool. The server relies on this name: it mentions the name in placeholders for omitted
+ * content, and excludes the tool's own results from recall.
+ */
 export const RECALL_TOOL = "recall_conversation";
 
-/** All arguments are optional. */
+/**
+ * A tool's definition, independent of any provider's format. `properties` lists its arguments, which are all optional.
+ */
 export interface ToolDefinition {
   name: string;
   description: string;
@@ -37,7 +43,10 @@ export interface RecallOptions {
   converted?: readonly string[] | undefined;
 }
 
-/** Runs a call. `input` is what the model wrote, as an object or as JSON. A mistake in it gets a helpful text. */
+/**
+ * Runs a call of `recall_conversation`. `input` contains the model's arguments, as an object or as JSON. If they are
+ * invalid, the result is a hint for the model rather than an error.
+ */
 export async function recall(http: Http, id: string, input: unknown, options: RecallOptions): Promise<string> {
   const { query, seq, offset, before } = Object(typeof input === "string" ? parsed(input) : input);
   const given = {
@@ -68,7 +77,7 @@ export function toolFor(
     case "openai-chat":
       return { type: "function", function: { name, description, parameters: parameters() } };
     case "openai-responses":
-      // A strict schema, the default, has no optional arguments.
+      // Turn off `strict`, which is on by default, because a strict schema cannot have optional arguments.
       return { type: "function", name, description, parameters: parameters(), strict: false };
     case "anthropic":
       return { name, description, input_schema: parameters() };
