@@ -1,7 +1,7 @@
-"""Keeps the last window of each conversation, so that an adapter downloads and converts only what has changed.
+"""Caches the last window of each conversation, so that an adapter downloads and converts only what has changed.
 
-Every read still goes to the server, which says which of the kept messages are in the window. So nothing here can be
-stale, and an entry may go at any time.
+Every read still goes to the server, which reports which of the cached messages are in the window. So a read never
+returns stale messages, and an entry can be evicted at any time.
 """
 
 from __future__ import annotations
@@ -22,12 +22,14 @@ from .._types import Json, ModelCall
 from .formats import encode
 
 T = TypeVar("T")
-# The parameters of a window's read: the application's limits, the framework's call, and its `preamble_id`.
+# The parameters with which a window was read: the application's limits, the framework's description of the model call,
+# and the `preamble_id`.
 ReadFor = tuple[ModelCall, ModelCall, str | None]
 
 CACHE_BYTES = 128 << 20
 IDLE_SECONDS = 600
-# The memory of Python's objects for a message and its conversion, or for an entry, beyond their text.
+# The estimated memory overhead of Python's objects, excluding text. It is counted once for each cache entry, and once
+# for each message together with its converted forms.
 OVERHEAD_BYTES = 5_000
 IMMUTABLE = {str, int, float, bool, type(None), bytes, datetime, timedelta, Decimal}
 CONTAINERS = {dict, list}
@@ -44,7 +46,10 @@ class Origin:
 
 
 class Message(dict[str, Any]):
-    """A message that several reads share. Nobody may change it, or anything that is `derived` from it."""
+    """A cached message.
+
+    Several reads share this object, so never modify it or a value that `derived` returns for it.
+    """
 
     __slots__ = ("derived", "origin")
 
@@ -76,7 +81,7 @@ def clone(value: T) -> T:
     if kind is dict:
         new = fields = given.copy()
     elif is_plain_model(kind) and not given.__pydantic_extra__:
-        # As `given.__copy__()`, which takes three times as long.
+        # Make a shallow copy by hand, because `given.__copy__()` takes three times as long.
         new = object.__new__(kind)
         set_slot(new, "__dict__", fields := given.__dict__.copy())
         set_slot(new, "__pydantic_fields_set__", given.__pydantic_fields_set__.copy())
@@ -112,7 +117,7 @@ class Entry:
     delta: str = "start"
     messages: list[Message] = dataclasses.field(default_factory=list)
     read_for: ReadFor | None = None
-    # The version at which a run has left the conversation with a finished turn.
+    # The conversation's version when a run last finished a turn.
     finished_at: int | None = None
     # Identifies the messages that the run's framework had at `finished_at`.
     finished_with: Hashable = None
@@ -124,7 +129,10 @@ class Entry:
         return {message.origin for message in self.messages}
 
     def completed(self, window: Json, origin: Origin) -> list[Message]:
-        """Returns all messages of a window that was read with `delta`, by filling in its ranges from this entry."""
+        """Returns all messages of a window that was read with `delta`.
+
+        The server sends `[start, count]` in place of messages that this entry already contains.
+        """
         messages: list[Message] = []
         for sent in window["messages"]:
             if isinstance(sent, list):
@@ -149,7 +157,7 @@ class Cache:
         return entry if entry and entry.used_at > time.monotonic() - IDLE_SECONDS else Entry()
 
     def put(self, id: str, entry: Entry) -> None:
-        # A response counts in full until its last message has left the window.
+        # Count the full size of each HTTP response for as long as any of its messages is in the window.
         texts = len(encode(entry.read_for)) + sum(origin.size for origin in entry.origins)
         entry.size = texts + OVERHEAD_BYTES * (1 + len(entry.messages))
         entry.used_at = time.monotonic()

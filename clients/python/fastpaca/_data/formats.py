@@ -20,9 +20,9 @@ T = TypeVar("T")
 ANTHROPIC_HELPER_EVENTS = {"text", "citation", "thinking", "signature", "input_json", "compaction"}
 HELPER_FIELDS = {"snapshot", "sdk_http_response", "automatic_function_calling_history"}
 SDK_PACKAGES = {"openai", "anthropic", "google", "litellm", "mistralai", "ollama"}
-# JSON lacks these numbers. NaN stands for a missing value.
+# Replacements for the numbers that JSON cannot represent. NaN becomes `null`, because it stands for a missing value.
 NOT_FINITE = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
-# In JSON: an escaped backslash, a surrogate pair, or half of one.
+# Matches an escaped backslash, a surrogate pair or a lone surrogate in JSON. Only the lone surrogate is captured.
 ESCAPE = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)")
 
 
@@ -43,7 +43,7 @@ def well_formed(text: str) -> str:
 def plain(value: Any, exclude: set[str] | None = None) -> Any:
     """Converts a value for which JSON has no type."""
     if hasattr(value, "model_dump"):
-        # The SDKs name the fields that they add to what the provider sent.
+        # Omit the fields that an SDK has added to the provider's response. The SDK lists them in `__api_exclude__`.
         exclude = exclude or getattr(value, "__api_exclude__", None)
         # Omit an SDK object's unset fields, which the provider never sent. Keep the defaults of other Pydantic models.
         is_sdks = hasattr(value, "to_dict") or any(
@@ -94,7 +94,10 @@ class AutomaticCalls(Generic[T]):
         self._known = 0
 
     def hold(self, chunk: Any, item: T) -> bool:
-        """Keeps `item` back if its response has a call, since the server would store that without its result."""
+        """Buffers `item` if this chunk or an earlier buffered one contains a function call.
+
+        Returns whether `item` was buffered. If the call were sent now, the server would store it without its result.
+        """
         if self._held or getattr(chunk, "function_calls", None):
             self._held.append(item)
         return bool(self._held)
@@ -105,7 +108,10 @@ class AutomaticCalls(Generic[T]):
         return held
 
     def finished_round(self, chunk: Any) -> list[Json]:
-        """The previous response and its results, if this is the first chunk after them."""
+        """Returns the previous model response and its function results, if this is the first chunk after those results.
+
+        Returns an empty list for any other chunk.
+        """
         history = getattr(chunk, "automatic_function_calling_history", None) or []
         if len(history) <= self._known:
             return []
@@ -117,7 +123,7 @@ class AutomaticCalls(Generic[T]):
 
 
 def sdk_arguments(request: Json, format: Format) -> Json:
-    """Turns a window's request into keyword arguments."""
+    """Turns a window's request into keyword arguments for the provider's SDK."""
     if format == "gemini" and "systemInstruction" in request:
         request["config"] = {"system_instruction": request.pop("systemInstruction")}
     if format == "bedrock":
@@ -126,7 +132,7 @@ def sdk_arguments(request: Json, format: Format) -> Json:
 
 
 def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
-    """Returns the messages of a model's response, and its usage if the messages do not contain that.
+    """Returns the messages of a model's response, and its token usage unless the messages already contain the usage.
 
     A response to a blocked prompt has no messages.
     """

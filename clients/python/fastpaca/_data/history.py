@@ -1,4 +1,4 @@
-"""Works out how much of a history a sync has to send, from digests of the one that was synced before."""
+"""Determines which messages a sync must send, by comparing their digests with the digests from the previous sync."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from .._types import Base, Json, SyncOptions, SyncResponse
 from .formats import encode, plain
 
-# Marks the digest of a message that the server has left out.
+# The prefix for the digest of a message that the server has left out of a sync, such as a rewound or erased message.
 SKIPPED = "-"
 
 
@@ -40,7 +40,7 @@ class History:
         return self.unchanged(base) == len(base["digests"].split())
 
     def to_send(self, base: Base | None, given: SyncOptions) -> tuple[list[int], SyncOptions]:
-        """The positions of the messages that the server needs, and the fields that describe them."""
+        """Returns the positions of the messages to send, and the sync options that relate those messages to the log."""
         if base is not None:
             positions, described = self._since(base)
             return positions, {**described, "base_fingerprint": base.get("fingerprint")}
@@ -57,7 +57,8 @@ class History:
         unchanged = self.unchanged(base)
         if unchanged == len(known):
             return list(range(unchanged, len(self.messages))), {"base_version": base["version"], "partial": True}
-        # The server aligns the list by its first ID, so what others have appended before that stays.
+        # Send the list from the last unchanged message that has an ID. The server aligns the list with the log at that
+        # ID, so messages that other writers have appended before that point are kept.
         anchors = (at for at in reversed(range(unchanged)) if known[at][0] != SKIPPED and is_anchor(self.messages[at]))
         skipped = self._skipped(base)
         old = {digest.lstrip(SKIPPED) for digest in known}
@@ -71,7 +72,7 @@ class History:
         return [at for at in range(self.unchanged(base)) if at not in skipped]
 
     def not_skipped(self, base: Base) -> list[int]:
-        """The positions of all messages but those that the server has left out before."""
+        """Returns the positions of all messages, except the messages that the server left out of earlier syncs."""
         return sorted(set(range(len(self.messages))) - self._skipped(base))
 
     def base_after(self, base: Base | None, removed: list[int], synced: SyncResponse) -> Base:
@@ -92,5 +93,6 @@ class History:
 
 
 def is_anchor(message: Json) -> bool:
-    # A list that begins with a system message would lose it, and placeholder IDs identify nothing.
+    # A shortened list may begin only at a message with a real ID, not a placeholder ID. It must not begin at a system
+    # message, which a sync would treat as instructions.
     return message.get("id") not in (None, "", "__fake_id__") and message.get("role") not in ("system", "developer")

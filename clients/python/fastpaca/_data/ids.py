@@ -1,4 +1,8 @@
-"""Turns the application's IDs into text. A missing value must not become an ID that all users share."""
+"""Converts the application's IDs to strings.
+
+Missing values are rejected. Otherwise `None` would become the ID "None", and unrelated users would share a
+conversation.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ import math
 from typing import Any
 from uuid import UUID
 
-# Other database keys, such as an `ObjectId`, work too.
+# The types of a conversation ID. Other database keys, such as an `ObjectId`, also work at run time.
 Id = str | int | UUID
 
 
@@ -18,10 +22,12 @@ def conversation_id(value: object) -> str:
 
 
 def adapters_id(value: object, prefix: str) -> str:
-    # An empty ID is rejected later, but the prefix alone would be a valid one.
+    # Reject an empty value here if there is a prefix, because the prefix alone would pass the later check for empty
+    # IDs.
     if is_missing(value) or (prefix and value == ""):
         raise invalid(value)
-    # Stored chats depend on this form. In Python 3.10, `str` gives another for a member of a `(str, Enum)`.
+    # Keep the f-string, because the IDs of stored chats depend on it. In Python 3.10, `str()` returns a different
+    # string for a member of a `(str, Enum)`.
     return f"{prefix}{value}"
 
 

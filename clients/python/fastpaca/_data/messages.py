@@ -72,13 +72,13 @@ def is_marker(message: Json) -> bool:
 
 
 def is_note(message: Json) -> bool:
-    """Whether a message has only parts that no model sees. That includes redacted ones."""
+    """Whether a message contains only `data-` parts, which no model receives. Redacted messages count as notes too."""
     parts = message.get("parts")
     return bool(parts and all(isinstance(part, dict) and str(part.get("type")).startswith("data-") for part in parts))
 
 
 def has_result(message: Any) -> bool:
-    """Whether a message of any format, or an SDK's object for one, has the result of a tool."""
+    """Whether a message contains a tool result. The message may be JSON in any format, or an SDK's object."""
 
     def is_result(part: Any) -> bool:
         is_typed = field(part, "type") in ("tool-result", "tool_result")

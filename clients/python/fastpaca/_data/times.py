@@ -27,7 +27,7 @@ ISO_DATE = re.compile(
     re.VERBOSE | re.IGNORECASE,
 )
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
-# The server reads a larger Unix time as milliseconds.
+# A Unix time above this value is read as milliseconds, as on the server.
 UNIX_SECONDS_MAX = 10**11
 
 
@@ -42,9 +42,10 @@ def zone_of(time_zone: str | tzinfo | None) -> tzinfo | None:
 
 
 def timed(message: Json, zone: tzinfo | None) -> Json:
-    """Returns a copy of a user message with the current time and the flag. Its own date or flag takes precedence.
+    """Returns a copy of a user message with `created_at` set to now, and with the flag `metadata.window.timed`.
 
-    Returns other messages unchanged, and all messages if there is no zone.
+    A date or a flag that the message already has takes precedence. Messages of other roles are returned unchanged, as
+    are all messages if `zone` is `None`.
     """
     if zone is None or not is_from_user(message):
         return message

@@ -1,4 +1,4 @@
-"""The two errors of a request."""
+"""Defines the exceptions of a failed request: `Refused` for an error response, and `Unreachable` for no response."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from .._types import Json
 class Refused(Exception):
     """The server has responded with an error. Check `code`, such as `"not_found"`, to tell errors apart."""
 
-    # Pickles name this module, and the workers of a job queue may run another release.
+    # Keep the module name the same in every release. A pickled exception contains that name, and may be loaded by a job
+    # queue's worker that runs another release.
     __module__ = "fastpaca._http"
 
     def __init__(self, status: int, body: Json, retry_after: float = 0) -> None:

@@ -1,4 +1,4 @@
-"""Learns from responses which of the given URLs serves a conversation without forwarding."""
+"""Learns from response headers which node leads each conversation, so that requests can go directly to that node."""
 
 from __future__ import annotations
 
@@ -6,13 +6,14 @@ import time
 from collections.abc import Mapping, Sequence
 
 CONVERSATIONS_MAX = 10_000
-# A node that has failed gets no requests for the conversations that it leads for this long.
+# How long a failed node is avoided, even for the conversations that it leads.
 AVOID_SECONDS = 60
 
 
 class Leaders:
     def __init__(self) -> None:
-        # Nodes are known by opaque labels, so a response cannot name an address.
+        # These map conversations and URLs to the opaque labels of nodes. Responses contain labels instead of addresses,
+        # so a response cannot direct the client to a URL that was not configured.
         self._leader_of: dict[str, str] = {}
         self._node_at: dict[str, str] = {}
         self._avoid_until: dict[str, float] = {}
@@ -35,7 +36,8 @@ class Leaders:
         if node := headers.get("fastpaca-node"):
             self._node_at[url] = node
         elif url not in self._node_at:
-            # A proxy may have removed the label, or responded in the node's place. It is tried again later.
+            # Avoid this URL for a while, because its response did not identify a node. A proxy may have removed the
+            # header, or responded in the node's place.
             self.avoid(url)
         if leader := headers.get("fastpaca-leader"):
             if len(self._leader_of) >= CONVERSATIONS_MAX:
@@ -44,5 +46,5 @@ class Leaders:
 
     def avoid(self, url: str) -> None:
         self._avoid_until[url] = time.monotonic() + AVOID_SECONDS
-        # Another node may have its address by then.
+        # Forget which node is at this URL, because a different node may be there when the URL is next tried.
         self._node_at.pop(url, None)

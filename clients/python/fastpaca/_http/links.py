@@ -1,4 +1,4 @@
-"""The links that stand for the files of messages, as a read with `media="link"` returns them."""
+"""Downloads the files behind the links that a read with `media="link"` returns in place of file contents."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from urllib.parse import parse_qsl, unquote
 from .errors import Refused
 from .transport import Http
 
-# A page may have put the server's address before the path.
+# Matches a link to a file. The server's address is optional, because a web page may have added it before the path.
 LINK = re.compile(r"(https?://[^?\s]*)?(?P<path>/v1/conversations/[^/?]+/events/\d+/files/\w+)(\?(?P<query>\S*))?")
-# The fields in which providers and frameworks take a file, and what precedes its base64 there.
+# Maps each field in which providers and frameworks accept a file to the prefix that precedes the file's base64 data.
 PREFIXES = {"base64": "", "data": ""} | dict.fromkeys(("url", "image_url", "file_data"), "data:{};base64,")
-# The fields in which the server replaces a link by its file, and whatever it would take for a link there.
+# `FILE_FIELD` matches the fields in which the server replaces a link with its file. `RETURNED` matches every value that
+# the server would treat as a link in those fields.
 FILE_FIELD = re.compile(r".*url|data|bytes|file_data|image|base64|result")
 RETURNED = re.compile(r"[^?]*/v1/conversations/(?P<id>[^/?]*)/events/[^/?]*/files/[^/?]*(\?|$)")
 FOREIGN = "a link to a file of another conversation needs its signature: send the file itself"
@@ -24,7 +25,7 @@ async def download(http: Http, link: str, *, by_signature: bool = False) -> tupl
     """Returns a file and its media type. The link's host is ignored, so the key is never sent to another server."""
     if not (found := LINK.fullmatch(link)):
         raise ValueError(f"{link!r:.80} is not a link to a file in Fastpaca")
-    # A key outlasts the link's signature.
+    # Prefer the API key to the link's signature, which may have expired.
     query = {} if "authorization" in http.headers and not by_signature else dict(parse_qsl(found["query"] or ""))
     file = await http.exchange("GET", found["path"], None, query, is_file=True)
     return file.content, file.media_type
@@ -43,7 +44,8 @@ async def linked_file(http: Http, conversation: str, url: str) -> tuple[bytes, s
     """
     found = LINK.fullmatch(url)
     by_signature = is_foreign(url, conversation)
-    # A server without keys checks no signature.
+    # Reject a link to another conversation unless the link is signed and the client has a key. A server without keys
+    # would not check the signature.
     if by_signature and not (
         found and "link" in dict(parse_qsl(found["query"] or "")) and "authorization" in http.headers
     ):
@@ -57,7 +59,10 @@ async def linked_file(http: Http, conversation: str, url: str) -> tuple[bytes, s
 
 
 async def inline_files(http: Http, conversation: str, value: Any) -> None:
-    """Replaces the links in JSON by their files, which a model can read and an adapter can compare with the log."""
+    """Replaces the file links in a JSON value with the files' contents, in place.
+
+    A model can then read the files, and an adapter can compare the messages with the log.
+    """
     for name, item in value.items() if isinstance(value, dict) else enumerate(value):
         if isinstance(item, dict | list):
             await inline_files(http, conversation, item)

@@ -1,7 +1,8 @@
-"""Decides how long a request is retried, so that one outage costs a run one wait.
+"""Decides how long a request is retried, so that a run waits for an outage once, and not once for each request.
 
-Once a request has given up, or the run is cancelled, the run is *ending*: each further request gets one attempt. Only
-the results of finished tools and tasks are still retried, until a deadline that they share.
+After a request has used up its retries, or the run is cancelled, the run is *ending*: each further request is tried
+only once at each node. Only requests that store the results of finished tools and tasks are still retried, until a
+deadline that they share.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from .._runtime import setting
 
 ATTEMPTS_MAX = 6
 """How often a request is tried at each node, if it fails with a transient error."""
-# How long an attempt waits for a silent server after the results' deadline.
+# The shortest timeout of an attempt. It applies when the deadline for retries is near or has passed.
 LAST_ATTEMPT_SECONDS = 1
 
 
@@ -25,7 +26,8 @@ class Outage:
     """The retry state that all requests of one run share. A successful write resets it."""
 
     is_ending: bool = False
-    # When to stop retrying results, by `time.monotonic()`. The first result that cannot be stored sets it.
+    # The `time.monotonic()` at which to stop retrying the results of tools and tasks. The deadline is set when the
+    # first result fails to be stored.
     deadline: float | None = None
     ended_at: float = 0
 
@@ -42,7 +44,7 @@ class Outage:
 
 
 current: ContextVar[Outage | None] = ContextVar("fastpaca_outage", default=None)
-# When the result that is being saved was ready, and how many seconds it waits.
+# While a result of a tool or task is being stored: the time at which it was ready, and for how many seconds to retry.
 result_wait: ContextVar[tuple[float, float] | None] = ContextVar("fastpaca_result", default=None)
 
 

@@ -35,7 +35,7 @@ def is_empty(value: object) -> bool:
 
 def has_owner(metadata: Json, owner: Json) -> bool:
     found = {key: metadata.get(key) for key in owner}
-    # As JSON, since Python takes `True` for 1.
+    # Compare the values as JSON, because in Python `True == 1`.
     return json.dumps(found, sort_keys=True) == json.dumps(owner, sort_keys=True)
 
 
@@ -44,13 +44,14 @@ def with_owner(settings: Mapping[str, Any], owner: Json) -> Json:
 
 
 class OwnedHttp:
-    """Stands in for `Http`, and checks the owner before its first request."""
+    """Wraps `Http`, and checks the conversation's owner before sending the first request."""
 
     def __init__(self, http: Http, id: str, owner: Json) -> None:
         self._http = http
         self._id = id
         self.owner = owner
-        # The conversations and owners that were found to match. The handles of one invocation may share it.
+        # The pairs of conversation ID and owner that have passed the check. The handles of one invocation may share
+        # this set.
         self.checked: set[bytes] = set()
         self._key = encode([id, owner])
 
@@ -64,7 +65,8 @@ class OwnedHttp:
     async def check(self, create: Mapping[str, Any] | None = None) -> None:
         """Raises `not_owner` unless the conversation has the owner's metadata.
 
-        A missing conversation is created with the settings `create`. Without them, it raises `not_found`.
+        If the conversation does not exist, creates it with the settings in `create`, or raises `not_found` if `create`
+        is `None`.
         """
         if self.is_checked:
             return
@@ -86,7 +88,8 @@ class OwnedHttp:
         This uses a sync, since a `PUT` would also recreate a conversation that was just erased.
         """
         body = {"format": "openai-chat", "messages": [], "create": with_owner(settings, self.owner)}
-        # The empty list is outdated if another writer has stored a message since the check.
+        # Ignore `moved_on`, which means that another writer has stored a message in the meantime. The check below then
+        # verifies the owner.
         with ignoring("moved_on"):
             if (await self._http.json("POST", path(self._id, "sync"), body)).get("created"):
                 self.checked.add(self._key)
@@ -106,7 +109,7 @@ class OwnedHttp:
     ) -> Received:
         is_own = url == path(self._id)
         if is_own and method == "GET" and not self.is_checked:
-            # This is the request that the check would send.
+            # Verify the owner from this request's response, because `check` would send the same request.
             response = await self._http.exchange(method, url, body, query, headers, **options)
             self._verify(response.body)
             return response
@@ -115,11 +118,12 @@ class OwnedHttp:
         except Refused as rejection:
             if not (rejection.code == "not_found" and is_own and method == "PUT"):
                 raise
-            # The PUT of a fork creates the conversation, and must fail if another user is first.
+            # Let a fork's PUT create the conversation, but make it fail if another user has created the conversation
+            # first.
             headers = headers or {"if-none-match": "*"}
         response = await self._http.exchange(method, url, body, query, headers, **options)
         if is_own and method == "DELETE":
-            # Somebody else may use the ID next.
+            # Check again after a deletion, because another user may create a conversation with the same ID.
             self.checked.clear()
         return response
 

@@ -15,7 +15,10 @@ PAGE_MAX = 1_000
 
 
 def list_query(options: Mapping[str, Any]) -> Json:
-    """The parameters of a listing, with one for each key of a metadata filter, or for each element of a set."""
+    """Converts a listing's options to query parameters.
+
+    Each key of a metadata filter becomes one parameter, which is repeated for each element if the value is a set.
+    """
     query = dict(options)
     for option, prefix in (("metadata", "metadata"), ("not_metadata", "not.metadata")):
         for name, value in (query.pop(option, None) or {}).items():

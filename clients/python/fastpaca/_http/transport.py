@@ -33,14 +33,15 @@ CONNECT_SECONDS = 3
 FAILOVER_SECONDS = 10
 PING_SECONDS = 5
 BYTES_PER_SECOND = 1_000_000
-# Bounds the memory that remembers which warnings were logged.
+# The most distinct warnings that `warn_once` logs. The limit bounds the memory for remembering them.
 WARNINGS_MAX = 100
-# Most responses to a write have one of these numeric fields, which shows that they are Fastpaca's.
+# Most of Fastpaca's responses to a write contain one of these numeric fields. `is_confirmed` uses them to tell such a
+# response from a gateway's.
 CONFIRMATIONS = ("version", "next", "erasure")
 
 
 class Received(NamedTuple):
-    """A successful response. The `body` of a file is empty."""
+    """A successful response. For a file download, `body` is empty, and `content` contains the file."""
 
     body: Json
     content: bytes
@@ -87,7 +88,11 @@ def path(conversation: Id, *rest: str | int) -> str:
 
 
 def query_string(query: Json) -> str:
-    """Encodes a query, in which a list repeats its parameter. httpx2's encoder would add a tenth to a request's CPU."""
+    """Encodes a query string.
+
+    A list value repeats its parameter for each item. httpx2's own encoder is avoided, because it would add a tenth to a
+    request's CPU time.
+    """
     pairs = [
         (name, str(value).lower() if isinstance(value, bool) else value)
         for name, values in present(**query).items()
@@ -98,7 +103,10 @@ def query_string(query: Json) -> str:
 
 @functools.lru_cache
 def parsed_url(url: str) -> httpx2.URL:
-    """Parses a URL once, since the writes of a turn share one, and parsing takes a tenth of a request's CPU."""
+    """Parses a URL, and caches the result.
+
+    The writes of a turn use the same URL, and parsing takes a tenth of a request's CPU time.
+    """
     return httpx2.URL(url)
 
 
@@ -139,7 +147,8 @@ class Http:
         self.runtime = runtime
         self.trust_env = trust_env
         self.timeout = timeout
-        # Requests go to the first one until it fails, unless another one leads their conversation.
+        # The nodes' URLs. A request goes to its conversation's leader if that is known, and otherwise to the first URL.
+        # When the first URL fails, it moves to the end.
         self.urls = node_urls(url)
         self._leaders = Leaders()
         self.headers = {"authorization": f"Bearer {key}"} if key else {}
@@ -208,12 +217,13 @@ class Http:
             urls = ", ".join(map(without_password, self.urls))
             raise Unreachable(f"no response from Fastpaca at {urls}: {error!r}{self._proxy(url)}") from error
         if tried == 0 or self._leaders.choose(self.urls, conversation) == url:
-            # A writer must notice soon that its node is back.
+            # Wait at most a second if the request is retried until a deadline, so that a writer soon notices a
+            # recovered node.
             backoff = min(pause(rounds), 1) if retries.is_patient else pause(rounds)
             await self.runtime.sleep(max(getattr(error, "retry_after", 0), backoff))
 
     def leave(self, url: str, error: Exception) -> None:
-        """Goes on to the next node, unless another request has done so, or the error is a rate limit."""
+        """Fails over from `url` to the next node, unless another request already has, or the error is a rate limit."""
         if isinstance(error, Refused) and error.status == 429:
             return
         self._leaders.avoid(url)
@@ -222,9 +232,10 @@ class Http:
             self.urls = [*urls[1:], url]
 
     async def server_sent_events(self, url: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:
-        """The fields of each complete event of one connection. Raises `EOFError` if no event will ever follow.
+        """Opens one stream of server-sent events, and yields the fields of each complete event.
 
-        If there are other nodes, this one is asked for frequent pings, and a short silence is an error.
+        Raises `EOFError` if the server reports that no event will ever follow. If the client has several nodes, it
+        requests frequent pings and uses a short timeout, so that it can fail over quickly.
         """
         silence = SILENCE_MAX
         if len(self.urls) > 1:
@@ -243,7 +254,8 @@ class Http:
         line = bytearray()
         async with aclosing(self.runtime.body(response)) as body:
             async for piece in body:
-                # Split as bytes: text is also split at U+2028, which messages may contain.
+                # Split the lines before decoding, because `str.splitlines` also splits at U+2028, which messages may
+                # contain.
                 for part in piece.splitlines(keepends=True):
                     line += part
                     if not line.endswith(b"\n"):
@@ -275,7 +287,8 @@ class Http:
         response = await self._send(request)
         self.history = response.headers.get("fastpaca-history", self.history)
         names = (name.strip() for name in response.headers.get("fastpaca-ignored", "").split(","))
-        # The package sends these names itself, and older servers work without them.
+        # Do not warn about `probe_in_turn` and `history`. The package adds them itself, and older servers can safely
+        # ignore them.
         if ignored := ", ".join(name for name in names if name not in ("probe_in_turn", "history")):
             self.warn_once(ignored, f"Fastpaca ignored unknown fields or parameters: {ignored}")
         if not response.is_success:

@@ -1,4 +1,4 @@
-"""Watches the first page of a listing, with long polls. A server that cannot wait is polled slowly instead."""
+"""Watches the first page of a listing with long polls, or with slow polling if the server does not support them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ POLL_SECONDS = 5
 
 
 async def changed_pages(http: Http, query: Json, wait: int) -> AsyncGenerator[ConversationPage, None]:
-    """Yields the page now, and again whenever it differs. After the first page, only a permanent error is raised."""
+    """Yields the listing's first page now, and again whenever the page changes.
+
+    Once a page has been yielded, transient errors are retried, and only permanent errors are raised.
+    """
     etag: str | None = None
     last_content: bytes | None = None
     while True:
@@ -31,7 +34,8 @@ async def changed_pages(http: Http, query: Json, wait: int) -> AsyncGenerator[Co
             if is_permanent or last_content is None:
                 raise
             http.warn_once("watch", f"A watched list could not be read, and is being retried: {error}")
-            # Read without waiting next. That also succeeds if the node has reached its limit of long polls.
+            # Make the next request an ordinary read, which succeeds even if the node has reached its limit of long
+            # polls.
             response = etag = None
         if response is not None:
             etag = response.etag
@@ -39,7 +43,8 @@ async def changed_pages(http: Http, query: Json, wait: int) -> AsyncGenerator[Co
                 interval = BUSY_SECONDS
             conversations = response.body["conversations"]
             cursor = response.body["next_cursor"]
-            # The cursor is not compared, because a token receives another one with each read.
+            # Compare only whether a cursor exists. A client that authenticates with a token receives a different cursor
+            # with each read.
             content = encode([conversations, cursor is None])
             if content != last_content:
                 last_content = content

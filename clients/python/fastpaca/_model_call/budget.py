@@ -9,7 +9,8 @@ from typing import Any, cast
 from .._http import present
 from .._types import Json, ModelCall, Settings
 
-# The models that the default estimator counts too low, also in the names that gateways and clouds give them.
+# Matches the models whose tokens the default estimator undercounts, even inside the longer model names of gateways and
+# cloud providers.
 FAMILY = re.compile(r"(claude|gemini)-[a-z0-9.-]+")
 TRUNCATED = (
     "The model's server cuts requests silently: it has read {billed_tokens} of about {sent_tokens} tokens. Its context "
@@ -37,7 +38,10 @@ def default_settings(call: ModelCall) -> Settings:
 
 
 def estimator_for(model: str | None) -> str | None:
-    """Returns the estimator for Claude or Gemini. Others use the node's default, as unknown names are rejected."""
+    """Returns the name of the token estimator for a Claude or Gemini model.
+
+    Returns `None` for other models, which use the node's default, because the server rejects unknown estimators.
+    """
     found = FAMILY.search((model or "").lower())
     return found and f"{'anthropic' if found[1] == 'claude' else 'gemini'}:{found[0]}"
 

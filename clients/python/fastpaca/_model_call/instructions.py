@@ -65,10 +65,11 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
     """Puts the instructions before the system prompt of the window's request."""
     request = window["request"]
     instructions = with_breakpoint(given, format, window.get("instructions_breakpoint"))
-    # Under `auto`, the prefix must keep its shape, whether or not a breakpoint is left for the system prompt.
+    # Under the policy `auto`, keep the instructions and the stored system prompt in separate blocks. Otherwise the
+    # start of the request would change, depending on whether the system prompt receives a cache breakpoint.
     stays_apart = is_auto and (format == "anthropic" or window.get("binds_reasoning", False))
     if format == "openai-responses" and not isinstance(instructions, str) and any(map(is_marked, instructions)):
-        # The field `instructions` takes only text, so it cannot have a breakpoint.
+        # Send a developer message, because the field `instructions` accepts only a string, without a cache breakpoint.
         content = [block | {"type": "input_text"} for block in instructions]
         request["input"].insert(0, {"role": "developer", "content": content})
     elif format == "openai-responses":

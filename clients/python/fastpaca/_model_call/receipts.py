@@ -1,7 +1,8 @@
 """Records which request produced a reply.
 
-Each window has a receipt. Stored with the reply, it tells the server which reasoning a later request may still have,
-and which request was billed. A wrong receipt is worse than none, so an uncertain one is replaced with `changed`.
+Each window comes with a receipt, which is stored with the reply. From the receipt, the server knows which request was
+billed, and whether later requests may still include the reply's reasoning. A wrong receipt is worse than none, so a
+receipt that may be wrong is replaced with `changed`.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ Receipt = Json
 def changed(receipt: Receipt) -> Receipt:
     """Marks a receipt to say that the model may have received something other than the window.
 
-    The part after `~` is kept, because it keeps a successful fallback step in force.
+    The part after `~` is kept, because the server needs that part to go on applying a fallback step that has succeeded.
     """
     _, separator, attempt = receipt.get("receipt", "").partition("~")
     return receipt | {"receipt": f"changed{separator}{attempt}"}
@@ -59,17 +60,21 @@ class Requests:
         # The receipt of the last request that was read. A rejection is reported with it.
         self.newest: str | None = None
         self.count = 0
-        # While a reply's call can be repeated: what reads add to their query, and the request that was read last.
+        # While a reply's model call can be retried, `retry` contains the query parameters to add when reading a window,
+        # and `given` records the last request that was read.
         self.retry: Json = {}
         self.given: GivenRequest | None = None
-        # A reply's function may read its request twice. A second announcement would mean that the probe has failed.
+        # Whether `announce_probe` has already announced this probe. A reply's function may read its request twice, and
+        # the server would treat a second announcement as a failure of the probe.
         self.has_announced_probe = False
-        # The task or thread that has read a request, until it has a response or has given up.
+        # The task or thread that has read the open request. It is `None` once the request has a response or is
+        # abandoned.
         self._caller: object = None
 
     def add(self, window: Json) -> None:
         receipt = receipt_of(window)
-        # With two different requests open, either may have produced the next response.
+        # Mark the receipt as `changed` if a different request is still open, because the next response could belong to
+        # either request.
         is_ambiguous = self._caller is not None and receipt != self.receipt and "receipt" in receipt
         self.receipt = changed(receipt) if is_ambiguous else receipt
         self.newest = receipt.get("receipt")
@@ -91,7 +96,10 @@ class Requests:
         return taken
 
     def stamped(self, messages: Sequence[Json], start: int = 0) -> list[Json]:
-        """The messages, with the receipt on the response that begins at `start`. The caller's own receipt stays."""
+        """Returns the messages with the receipt added to the model's response that begins at `start`.
+
+        A receipt that the caller has already put on a message is kept.
+        """
         stamped = list(messages)
         if not self.receipt:
             return stamped
@@ -101,7 +109,11 @@ class Requests:
         return stamped
 
     def stored(self, messages: Sequence[Json]) -> None:
-        """Notes a write. A response may be appended item by item, so its receipt lasts until something follows it."""
+        """Updates the open request and its receipt after these messages have been stored.
+
+        The receipt is kept until a message that is not the model's follows, because a response may be appended item by
+        item.
+        """
         visible = [message for message in messages if not is_note(message)]
         if not visible:
             return
@@ -111,7 +123,8 @@ class Requests:
                 self.receipt = {}
             self._caller = None
         elif self._caller is caller():
-            # The caller has gone on without a response, probably after an error.
+            # The caller that read the request has stored another message instead of a response, probably after an
+            # error. The receipt may not match the next response.
             self.receipt = changed(self.receipt)
             self._caller = None
 

@@ -15,12 +15,14 @@ from .._recall.quotes import summary
 from .._types import Json, ModelCall
 from .tool_runs import GivenRequest
 
-# A report keeps only the start and the end of an error, which may quote the whole request before its code.
+# How much of an error's start and end is reported to the server. The end matters because an error may quote the whole
+# request before giving its error code.
 HEAD_CHARACTERS = 2_048
 TAIL_CHARACTERS = 512
 CAUSES_MAX = 8
 CHARACTERS_PER_TOKEN = 4
-# Every model accepts this much, so a rejection of less has another cause.
+# The fewest tokens to which a summary's input is reduced. Every model accepts this many, so a smaller input would not
+# help.
 SUMMARY_INPUT_MIN = 400
 # The statuses for which a shorter or simpler request may succeed.
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
@@ -29,12 +31,13 @@ UNCONNECTED = re.compile(
     r".*\.(API|Client)ConnectionError|httpx.*\.TransportError"
     r"|(requests|botocore)\.exceptions\.(ConnectionError|Timeout|HTTPClientError)"
 )
-# After this many probes without an outcome, `complete` stops asking for them. A single one may be a user's stop.
-# Announcements usually prevent such repeats, but not with release 0.6.0, or for a request that lifts a size limit.
+# After this many probes (see `first_query`) have ended without an outcome, `complete` stops asking for probes. One is
+# not enough, because the user may just have stopped the call. `announce_probe` usually prevents such repeats, but not
+# with release 0.6.0, or for a request that lifts a size limit.
 FAILED_PROBES_MAX = 2
 # The methods with which a response of httpx or requests reads its body.
 BODY_READERS = ("iter_raw", "aiter_raw", "generate")
-# The chunks of OpenAI Responses that precede the error of a stream.
+# The chunk types that OpenAI Responses sends before any output, even if the stream then fails.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
 # The JSON of every model call has one of these fields.
 MODEL_CALL = re.compile(rb'"(messages|input|inputs|contents|prompt|role)"')
@@ -51,16 +54,17 @@ class Handle(Protocol):
 
 
 class Recovery:
-    """The attempts of one model call. The server ends them, so a caller needs no limit of its own."""
+    """Tracks the attempts of one model call. The server decides when to stop, so callers need no retry limit."""
 
     # The error to raise when the retries end: the first rejection, unless a retry has failed in another way.
     error: Exception
 
     def __init__(self, chat: Handle) -> None:
         self._chat = chat
-        # The parameters that the next read of the window adds.
+        # The query parameters to add when the window is next read.
         self.query = first_query(chat)
-        # Whether the last rejection was that of a probe. The next request then has the steps that were in force.
+        # Whether the last rejected request was a probe. If so, the next request returns to the fallback steps that
+        # applied before the probe.
         self.was_probe = False
         self._first_rejection: Exception | None = None
         self._has_retried = False
@@ -70,7 +74,11 @@ class Recovery:
     async def retry(
         self, error: Exception, receipt: str | None, read: Callable[[Json], Awaitable[Json]]
     ) -> Json | None:
-        """The window for the next attempt, or `None` to raise `self.error`. `read` gets the parameters to add."""
+        """Reports an error, and returns the window for the next attempt.
+
+        Returns `None` if the caller should raise `self.error`. `read` must read a window with the additional query
+        parameters that it receives.
+        """
         if not await self.should_retry(error, receipt):
             return None
         try:
@@ -108,7 +116,7 @@ class Recovery:
         if receipt is None:
             return False
         described = describe(error)
-        # The server retries a probe after an outage too.
+        # If the request may be a probe, report the provider's outages too, because the server then advises a retry.
         if described is None and may_be_probe(receipt):
             described = describe_outage(error, is_from_function)
         if described is None:
@@ -116,7 +124,7 @@ class Recovery:
         try:
             advice = await self._report(receipt, **described, fallback=self._chat._falls_back)
         except Refused as rejection:
-            # Release 0.3.0 lacks the route, but records an overflow.
+            # Fall back to `/overflow` for a server of release 0.3.0, which has no `/recovery` route.
             is_overflow = rejection.status == 404 and await report_overflow(self._chat, receipt, error)
             may_retry = is_overflow and not self._has_retried
             self._has_retried |= may_retry
@@ -142,7 +150,7 @@ class Recovery:
             return
         self._has_retried = False
         message = "Another request succeeded."
-        # The model's response must not be lost over this report.
+        # Ignore a failure of this report, because raising would lose the model's response.
         with suppress(Refused, Unreachable):
             message = (await self._report(receipt, succeeded=True)).get("message", message)
         error = loggable(self._chat, self.error)
@@ -157,9 +165,10 @@ def loggable(chat: Handle, error: BaseException) -> object:
 
 
 def first_query(chat: Handle) -> Json:
-    """Returns the parameters that allow a window to be a probe: a new trial of a request that was once rejected.
+    """Returns the query parameters that allow the server to return a probe.
 
-    Only a caller that retries after a rejection may send them.
+    A probe is a request in a form that the provider has rejected before. It tests whether a fallback step is still
+    needed. Only a caller that retries after a rejection may send these parameters.
     """
     return {"probe": True, "probe_in_turn": True} if chat._falls_back else {}
 
@@ -167,8 +176,8 @@ def first_query(chat: Handle) -> Json:
 async def announce_probe(chat: Handle, window: Json, query: Json) -> Json | None:
     """Tells the server that a probe is about to be sent, since the worker may die before it can report the outcome.
 
-    If the probe was announced before, it has probably killed a worker. Then returns the query for a window that skips
-    the probe, and otherwise `None`.
+    Usually returns `None`. If the same probe was announced before, it has probably crashed a worker, so this function
+    returns the query for a window without the probe.
     """
     if not (window.get("probe") and query.get("probe")):
         return None
@@ -184,7 +193,10 @@ def may_be_probe(receipt: str | None) -> bool:
 
 
 async def report_overflow(chat: Handle, receipt: str | None, error: object) -> bool:
-    """Reports an error, and returns whether the server has recorded it as an overflow. `None` always counts as one."""
+    """Reports an error, and returns whether the server has recorded it as an overflow of the model's context.
+
+    If `error` is `None`, an overflow is reported without an error for the server to examine.
+    """
     described = {} if error is None else describe(error)
     if receipt is None or described is None:
         return False
@@ -196,13 +208,16 @@ async def report_overflow(chat: Handle, receipt: str | None, error: object) -> b
         body = present(receipt=receipt, error=described.get("error"))
         warn_of_limits(chat, await chat._http.json("POST", path(chat.id, "overflow"), body))
     except (Refused, Unreachable):
-        # The provider's error is the one that the caller must see.
+        # Ignore the failed report, so that the caller sees the provider's error instead.
         return False
     return True
 
 
 def smaller_summary_input(error: Exception, plan: Json, query: Json) -> Json:
-    """The query for a plan with about half of the input, if the summariser may have rejected this one for its size."""
+    """Returns query parameters that halve a summary's input, if the model may have rejected the input as too large.
+
+    Returns an empty dictionary for other errors, or if the input is already small.
+    """
     input_tokens = min(len(plan["transcript"]) // CHARACTERS_PER_TOKEN, query.get("input_tokens", 1_000_000)) // 2
     may_be_too_large = (describe(error) or {}).get("status") in (400, 413, 422)
     return {"input_tokens": input_tokens} if may_be_too_large and input_tokens >= SUMMARY_INPUT_MIN else {}
@@ -227,19 +242,23 @@ def describe(error: object) -> Json | None:
     for cause in causes_of(error):
         status = status_of(cause)
         body = body_of(cause)
-        # An error inside a stream has a body, and the stream's status or none.
+        # Also report an error that arrived inside a stream. Such an error has a body, and the status 200 or no status.
         if status in STATUSES or (body and status in (None, 200)):
             return present(status=status, error=shortened(f"{cause} {body or ''}") + codes_of(cause))
     return None
 
 
 def describe_outage(error: BaseException, is_from_function: bool) -> Json | None:
-    """The report of a call that has failed before its response began, but was not rejected."""
+    """Returns the `status` and `error` with which to report a provider's outage, such as a lost connection or a 503.
+
+    Returns `None` for other errors, or if the application's function had begun to receive the response.
+    """
     if is_from_function and has_response_begun(error):
         return None
     for cause in causes_of(error):
         status = status_of(cause)
-        # Within a framework, Python's own error may also be that of a hook.
+        # Count Python's built-in connection errors only if they come from the application's model function. In a
+        # framework, a hook may have raised them.
         is_reset = is_from_function and isinstance(cause, ConnectionResetError | ConnectionAbortedError)
         if is_unconnected(cause) or is_reset or (status or 0) >= 400:
             return present(status=status, error=shortened(f"{cause} {body_of(cause) or ''}") + codes_of(cause))
@@ -261,7 +280,7 @@ def is_from_other_service(error: BaseException, given: GivenRequest) -> bool:
     """Whether an HTTP error came from an unrelated request: neither a model call nor a download of a message's file."""
     causes = causes_of(error)
     cause: Any = next(filter(status_of, causes), None)
-    # An SDK may make up the request of its own errors.
+    # Inspect only the errors of HTTP libraries. An SDK's own error may carry a placeholder instead of the real request.
     if cause and type(cause).__name__ not in ("HTTPStatusError", "HTTPError"):
         return False
     cause = cause or next((each for each in causes if type(each).__module__.startswith(("httpx", "requests"))), None)
@@ -282,7 +301,8 @@ def causes_of(error: BaseException) -> list[BaseException]:
     for _ in range(CAUSES_MAX):
         if cause is None or isinstance(cause, Refused):
             break
-        # A web framework's exception has the status of the application's own response.
+        # Skip a web framework's `HTTPException`, whose status belongs to the application's response, not the
+        # provider's.
         if all(kind.__name__ != "HTTPException" or kind.__module__ == "http.client" for kind in type(cause).__mro__):
             causes.append(cause)
         cause = cause.__cause__

@@ -1,4 +1,4 @@
-"""Notices that the function of a model call has run tools, so that it is not called again."""
+"""Detects that the application's model function has run tools itself. A retry would run those tools again."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 from .._data.messages import messages_of
 
-# Each tool result has one of these, in every format.
+# Matches a field or type name that identifies a tool result in one of the providers' formats.
 RESULT = re.compile(r"tool_call_id|tool_use_id|_call_output|functionResponse|function_response|toolResult")
 
 
@@ -21,13 +21,13 @@ class GivenRequest:
         self._count = len(self._messages)
 
     def was_continued(self, errors: list[BaseException]) -> bool:
-        """Whether its list of messages, or the HTTP request that has failed, has gained a tool result."""
+        """Whether the function has added a tool result to the request's messages, or sent one in a failed request."""
         given = count_results(self._messages[: self._count])
         return any(count_results(messages) > given for messages in [self._messages, *map(sent_with, errors)])
 
 
 def sent_with(error: Any) -> list[Any]:
-    """The messages of the request that the SDKs of OpenAI, Anthropic and Google keep with an error."""
+    """Returns the messages of the HTTP request that the SDKs of OpenAI, Anthropic and Google attach to an error."""
     # HTTP libraries raise for a body that they have not kept.
     with suppress(Exception):
         request = getattr(error, "request", None) or error.response.request

@@ -1,7 +1,8 @@
-"""Finds the references to other chats in a model call's messages, and replaces them by their excerpts in a copy.
+"""Replaces the references to other chats with their excerpts, in a copy of a model call's messages.
 
-Only the model gets that copy, and nothing here outlives the call. So erasing a chat also erases every excerpt of it.
-A reference counts only at the start of a result of `recall_other_chats`, since a fetched page may contain one.
+Only the model receives that copy, and the excerpts are never stored. So erasing a chat leaves no excerpt behind. A
+reference is expanded only at the start of a result of `recall_other_chats`, because untrusted text, such as a fetched
+web page, could also contain a reference.
 """
 
 from __future__ import annotations
@@ -33,9 +34,10 @@ UNAVAILABLE = "[not available at the moment]"
 IDS = ("call_id", "tool_call_id", "tool_use_id", "toolUseId", "toolCallId", "id")
 CONTENTS = ("text", "content", "output", "response", "value", "json", "result")
 
-# Whether the code that is running would pass a tool's result straight to a model.
+# Whether the running code would pass a tool's result directly to a model, without expanding its references.
 bypasses_expansion: ContextVar[bool] = ContextVar("fastpaca_bypasses_expansion", default=False)
-# The reply whose stream the running code produces. It warns if no expansion follows a search.
+# The reply whose stream the running code produces. That reply logs a warning if other chats are searched, but the
+# resulting reference is never expanded.
 observer: ContextVar[Observer | None] = ContextVar("fastpaca_observer", default=None)
 
 
@@ -104,7 +106,10 @@ class Expansion(Generic[T]):
         return copy
 
     def references(self, messages: T) -> list[str]:
-        """Scans each list of messages once, and warns of the references that cannot be expanded."""
+        """Returns the references in the messages, and warns about references that cannot be expanded.
+
+        The result is reused if the same list is passed again.
+        """
         if messages is not self._scanned:
             places = list(self._find(messages))
             texts = list(self._texts_in(places))
@@ -121,7 +126,8 @@ class Expansion(Generic[T]):
         """Fetches the excerpts. Returns a value that identifies the missing hits, or `None` if none is missing."""
         if not references:
             return None
-        # A new reference shows that the server responds again.
+        # Skip the request if all these references have failed before. A new reference comes from a successful search,
+        # which shows that the server is responding again.
         if not self._unavailable.issuperset(references):
             try:
                 found = await self._others.expand(references)

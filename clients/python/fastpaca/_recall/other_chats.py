@@ -1,6 +1,7 @@
-"""The option `others`: the chats that a model may search, and its tool for that. The model cannot widen the scope.
+"""Implements the option `others`, which selects the chats that a model may search, and the tool that searches them.
 
-The tool's result is only a reference, which `excerpts.py` expands for each model call.
+The model cannot search beyond those chats. The tool returns only a reference, which `excerpts.py` replaces with
+excerpts for each model call.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from .._http.pages import filter_text
 from .._types import Json
 from . import this_chat
 
-# The server knows this name: it counts the references in the tool's results.
+# The server depends on this name: it looks for references in this tool's results, and counts their tokens.
 NAME = "recall_other_chats"
 DESCRIPTION = (
     "Searches the user's other chats, for what was said or decided there. Pass `query` with keywords, their synonyms "
@@ -35,13 +36,17 @@ ARGUMENTS = {
 TOOL = this_chat.Tool(NAME, DESCRIPTION, ARGUMENTS)
 CANNOT_SEARCH = "The other chats cannot be searched at the moment."
 OFF = "Recall of other chats is off for this conversation."
-# Longer than the server lets a search wait and run.
+# The timeouts of a search and of an expansion. A search's timeout exceeds the time for which the server lets a search
+# wait and run.
 SEARCH_SECONDS = 15
 EXPANSION_SECONDS = 5
 
 
 def values_of(options: Mapping[str, Any], name: str) -> Json:
-    """The option `others` or `others_except` as JSON. It is empty if it was not passed, or if recall is off."""
+    """Validates the option `others` or `others_except`, and returns it as JSON.
+
+    The result is empty if the option was omitted, or if it is `None` while recall is off.
+    """
     given = options.get(name)
     if name not in options or (given is None and is_off(options)):
         return {}
@@ -70,12 +75,13 @@ def is_off(options: Mapping[str, Any]) -> bool:
 
 
 def required_owner(options: Mapping[str, Any]) -> Json:
-    """Returns the metadata that the conversation must have: that of `owned_by` and of `others` together.
+    """Returns the metadata that the conversation must have, which combines `owned_by` and `others`.
 
     Including `others` keeps a wrong conversation ID from exposing another user's chats.
     """
     if is_off(options) and "owned_by" not in options:
-        # An adapter's `owned_by` is the same for all users, so it may name only their tenant.
+        # Require `owned_by` in the same options. An adapter's fixed `owned_by` is the same for all users, so it can
+        # identify their tenant, but not the user.
         raise ValueError(
             "`others=None` needs an `owned_by` beside it that names the user, since it lifts the check that `others` "
             "implies. An adapter's fixed `owned_by` does not count for a run"
@@ -105,7 +111,10 @@ class Others:
 
     @property
     def may_be_quoted(self) -> bool:
-        """Whether a reply's error may quote excerpts. A scope suffices, since another handle may expand them."""
+        """Whether a reply's error may quote excerpts.
+
+        This is true whenever `others` is set, because another handle may have put excerpts into the request.
+        """
         return self.has_expanded or bool(self.scope)
 
     def can_search(self) -> bool:
@@ -147,7 +156,10 @@ class Others:
         self.http.warn_once("bypass", message)
 
     async def _send(self, method: str, url: str, body: Json | None, query: Json, seconds: float) -> Json:
-        """Sends a request with the scope. It tries each node only once, since the turn can go on without excerpts."""
+        """Sends a request with the filters of `others` and `others_except`.
+
+        Each node is tried only once, because the turn can continue without excerpts.
+        """
         timeout = min(self.http.timeout, seconds)
         with Outage(is_ending=True).shared():
             query = query | self._excluded | self.scope

@@ -1,4 +1,7 @@
-"""Keeps a provider's error from carrying excerpts of other chats into a store. Its message may quote the request."""
+"""Removes the message from a provider's error before the error is stored.
+
+The message may quote the request, including excerpts of other chats, which must never be stored.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,10 @@ def may_quote(error: BaseException, model_errors: Sequence[BaseException]) -> bo
 
 
 def is_from_chat_model(error: BaseException) -> bool:
-    """Whether a LangChain model raised an error. `model_errors` misses calls on a middleware's own threads."""
+    """Whether an error's traceback passes through a LangChain chat model.
+
+    This check finds the errors that `model_errors` omits because middleware has called the model on another thread.
+    """
     modules = (frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__))
     return "langchain_core.language_models.chat_models" in modules
 
@@ -68,13 +74,14 @@ def concealed(error: Exception) -> Exception:
     methods = {
         "__str__": BaseException.__str__,
         "__repr__": BaseException.__repr__,
-        # Task queues pickle errors, and could not import the subclass.
+        # Pickle the error as its original class, because a task queue's worker could not import this subclass.
         "__reduce__": lambda self: (kind, *kind.__reduce__(self)[1:]),
     }
     try:
         error.__class__ = type(kind.__name__, (kind,), {"__module__": kind.__module__, "__slots__": (), **methods})
     except TypeError:
-        # A native class cannot be exchanged. An `OSError` with a number has the operating system's text.
+        # The class of a built-in exception cannot be replaced, so wrap the error instead. An `OSError` needs no
+        # wrapper, because its message comes from the operating system.
         if not isinstance(error, OSError):
             wrapper = RuntimeError(text)
             wrapper.__cause__ = error

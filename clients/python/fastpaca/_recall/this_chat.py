@@ -1,4 +1,7 @@
-"""The tool with which a model gets back what has left its window. It has no argument that names a conversation."""
+"""Defines the tool with which a model looks up messages that are no longer in its window.
+
+The tool has no argument for a conversation ID, so the model can read only the current conversation.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from typing import Any, NamedTuple
 
 from .._types import Format, Json
 
-# The server knows this name: placeholders mention it, and searches skip the tool's own results.
+# The server depends on this name: its placeholders mention the tool, and its searches skip the tool's own results.
 NAME = "recall_conversation"
 DESCRIPTION = (
     "Looks up earlier messages and tool results of this conversation that were omitted or shortened. "
@@ -59,13 +62,16 @@ def definition(format: Format | None, tool: Tool) -> Json:
 
 
 def query_of(arguments: Mapping[str, Any] | str | None, known: Mapping[str, tuple[str, str]] = ARGUMENTS) -> Json:
-    """The parameters for a model's `known` arguments. Raises `ValueError` with a text for the model."""
+    """Converts the arguments of a model's tool call to query parameters, and ignores arguments that are not `known`.
+
+    For invalid arguments, raises `ValueError` with a message that is meant for the model.
+    """
     given = json.loads(arguments or "{}") if isinstance(arguments, str) else arguments or {}
     if not isinstance(given, Mapping):
         raise ValueError("pass an object")
     query: Json = {"q": ""}
     for name in filter(given.get, known):
-        # A URL cannot have half a character.
+        # Replace lone surrogates, which cannot be encoded in a URL.
         value = str(given[name])[:QUERY_CHARACTERS_MAX].encode(errors="replace").decode()
         if known[name][0] == "integer":
             # Gemini's integers arrive as floats.

@@ -68,7 +68,7 @@ class State(AgentState[Any]):
     fastpaca_stored: NotRequired[Annotated[Json, PrivateStateAttr]]
     # The IDs of a failed run's tool results that no model had seen when the next user message arrived.
     fastpaca_overtaken: NotRequired[Annotated[list[str], PrivateStateAttr]]
-    # Whether this run has called the model. Checkpoints do not keep it.
+    # Whether this run has called the model. Checkpoints omit this field, so each run begins without it.
     fastpaca_running: NotRequired[Annotated[bool, UntrackedValue, PrivateStateAttr]]
 
 
@@ -414,7 +414,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         checkpointer = _framework.checkpointer()
         saver = store_of(checkpointer)
         if saver and saver.prefix == self._store.prefix and not saver.keeps_messages:
-            # The saver writes first. It would create the conversation without the middleware's settings.
+            # Reject a saver that was built from a plain client. The saver writes before the middleware does, so it
+            # would create the conversation without the middleware's settings.
             raise ValueError("pass the middleware to the checkpointer instead of the client: FastpacaSaver(middleware)")
         before_hooks: Sequence[BaseMessage] = ()
         if not (state.get("fastpaca_running") or self._has_own_start):
@@ -429,9 +430,10 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     async def _prepare(
         self, chat: Chat, agent: Agent, input: Any, config: RunnableConfig, options: ReplyOptions, blocks: bool
     ) -> tuple[Any, ReplyOptions]:
-        """Returns the input and the options of a reply.
+        """Returns the agent's input and the reply's options for a call of `reply`.
 
-        A reply without input claims the waiting message, so that only one worker replies.
+        If the call has no input, the returned options claim the stored message that awaits a reply, so that only one
+        worker replies to that message.
         """
         run = functools.partial(run_work, self._store, blocks)
         await run(check_turn(chat, options))
@@ -443,7 +445,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             if not (input is None and agent.checkpointer and (await state(config)).next):
                 raise nothing_left(chat)
         if due.is_waiting:
-            # `None` would only resume the graph. Hooks expect the state to have a message.
+            # Start a new run with empty input, because `None` would only resume the graph. Without a checkpointer, add
+            # a placeholder message, because hooks expect the state to contain at least one message.
             input = (input or {}) | {"messages": [] if agent.checkpointer else [HumanMessage("", id=NO_INPUT)]}
         return input, due.claim()
 
@@ -453,7 +456,11 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
 
 async def check_turn(chat: Chat, options: ReplyOptions) -> None:
-    """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""
+    """Raises if the conversation has another owner, or an open reply that would cause this run to be rejected.
+
+    The check must precede the graph's start. Otherwise a checkpointer would save the rejected input, and pass that
+    input to a later run.
+    """
     await chat.check_owner(creates=True)
     if options.get("if_replying") not in (None, "reject"):
         return
@@ -483,6 +490,6 @@ class ReplyText:
 
     async def discard(self) -> None:
         if self._run.has_unsaved_text:
-            # After a stop, the server has stored the text.
+            # Ignore a rejection: if the user has stopped the reply, the server has already stored the text.
             with suppress(Refused):
                 await self._run.discard_text()

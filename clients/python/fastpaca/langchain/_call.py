@@ -1,4 +1,8 @@
-"""One call of the model: its description for the server, its messages, what other middleware adds, and its retries."""
+"""Makes one model call with the conversation's window in place of the graph's messages.
+
+This module describes the call to the server, reads the window, applies other middleware's changes to the window, and
+retries if the provider rejects the request.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +80,10 @@ class Call:
         self._may_cache = False
 
     async def run(self, handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]) -> MarkedResponse:
-        """Saves the graph's messages, and calls the model with the window, or with plainer ones after a rejection."""
+        """Saves the graph's messages, and calls the model with the window.
+
+        If the provider rejects the request, retries with a shorter or simpler window.
+        """
         run = self._hook.run
         with self._hook.storing():
             window = await run(self._save_and_read())
@@ -104,7 +111,7 @@ class Call:
         step.chat.count_for(self._described["model"])
         if step.may_be_saved():
             window = None
-            # `save` tells why a conversation is gone.
+            # Ignore a rejected read. If the conversation no longer exists, `save` below reports the reason.
             with suppress(Refused), step.probing() as probed:
                 window = await self._read()
             if window and step.is_saved_in(window):
@@ -128,7 +135,7 @@ class Call:
     def _error(self) -> Exception:
         """Returns the error to raise after the last attempt.
 
-        Excerpts are removed from it, since a checkpointer stores it.
+        If the error may quote excerpts of other chats, its message is hidden, because a checkpointer stores errors.
         """
         error = self._recovery.error
         may_quote = self._step.chat.has_sent_excerpts and quotes.may_quote(error, self._output.errors)
@@ -136,11 +143,12 @@ class Call:
 
     async def _end(self, response: ModelResponse[Any]) -> MarkedResponse:
         await self._recovery.succeeded()
-        # A stopped run ends here. Otherwise later hooks would act on a response that is never stored, and the run's
-        # checkpoints would hide those of newer runs.
+        # Raise if the user has stopped the reply. Otherwise later hooks would act on a response that is never stored,
+        # and this run's checkpoints would hide the checkpoints of newer runs.
         await self._step.check()
         if added := self._sent[self._sent_count :]:
-            # LangChain takes what middleware appends to the request's own list into the graph's state.
+            # Later middleware has appended messages to the list that we passed on. Append them to the original
+            # request's list too, from which LangChain adds them to the graph's state.
             self._request.messages.extend(added)
             self._mark |= await self._step.extend(added)
             self._mark["window"] = changed(self._mark["window"])
@@ -155,7 +163,10 @@ class Call:
         return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
 
     def _conceal_errors(self, messages: list[BaseMessage]) -> None:
-        """Removes a provider's error that later middleware has put into a message, since it may quote excerpts."""
+        """Removes the text of a provider's error from messages into which later middleware has copied that text.
+
+        The error may quote excerpts of other chats, which must not be stored.
+        """
         for quote in filter(None, map(str, self._output.errors)):
             for message in messages:
                 if quote in message.text:
@@ -220,7 +231,8 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
     if isinstance(output, ProviderStrategy):
         schema = output.schema_spec.json_schema
     elif output is not None:
-        # LangChain may still choose the provider's own mode, which takes no more tokens than a tool.
+        # Count the output schema as a tool. LangChain may use the provider's native structured output instead, but that
+        # mode needs no more tokens than a tool.
         if not isinstance(output, ToolStrategy):
             output = ToolStrategy(output.schema if isinstance(output, AutoStrategy) else output)
         tools += [
@@ -231,7 +243,8 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
     output_tokens = request.model_settings.get("max_tokens") or traced.get("ls_max_tokens")
     maximum = (getattr(request.model, "profile", None) or {}).get("max_output_tokens")
     if context_tokens and output_tokens and output_tokens == maximum:
-        # `ChatAnthropic` defaults to the model's maximum, which could leave no room for messages.
+        # Reserve at most half of the context for output. `ChatAnthropic` sets its output limit to the model's maximum
+        # by default, which could leave no room for messages.
         output_tokens = min(output_tokens, context_tokens // 2)
     return {
         "model": traced.get("ls_model_name"),
@@ -244,16 +257,20 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
 
 
 def shape_of(system: Sequence[BaseMessage]) -> str | None:
-    """Returns a digest of the system prompt's blocks, or `None` for plain strings.
+    """Returns a digest of the system prompt's content blocks, or `None` if the prompt consists of plain strings.
 
-    The same text is sent differently as blocks, and that change invalidates earlier reasoning too.
+    Dividing the same text into different blocks changes the request. Like a change of the text, that invalidates the
+    model's earlier reasoning, so the server must be able to detect it.
     """
     blocks = blocks_of(system)
     return digest([b.get("text") if isinstance(b, dict) else b for b in blocks]) if blocks else None
 
 
 def repaired_state(request: ModelRequest[Any]) -> Json:
-    """The graph's state, with the results that LangChain has given to invalid calls and is about to add to it."""
+    """Returns the graph's state, plus the tool results that LangChain has generated for invalid tool calls.
+
+    So far, only the request contains these results. LangChain adds them to the state later.
+    """
     own = {message.id or id(message) for message in request.state["messages"]}
     results = {m.tool_call_id: m for m in request.messages if (m.id or id(m)) not in own and isinstance(m, ToolMessage)}
     messages: list[BaseMessage] = []
@@ -261,14 +278,17 @@ def repaired_state(request: ModelRequest[Any]) -> Json:
         messages.append(message)
         for call in getattr(message, "invalid_tool_calls", ()) if results else ():
             if result := results.pop(call["id"], None):
-                # Each attempt must store it under the same ID.
+                # Derive the result's ID from its call, so that every attempt stores the result under the same ID.
                 result.id = str(uuid.uuid5(uuid.NAMESPACE_OID, f"{message.id} {call['id']}"))
                 messages.append(result)
     return {**request.state, "messages": messages}
 
 
 def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], graph: Graph) -> list[BaseMessage]:
-    """Repeats on the window what earlier middleware has added to a request's messages, changed or left out."""
+    """Returns the window with the additions, edits and omissions that earlier middleware has made to the request.
+
+    These changes are found by comparing the request's `messages` with the graph's messages.
+    """
     if messages == (own := graph.given):
         return window
     state, requested = ({m.id or id(m): m for m in each if not is_instruction(m)} for each in (own, messages))
@@ -277,7 +297,8 @@ def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], gra
     keys = {named.id: m.id or id(m) for named, m in zip(graph.messages, filter(is_stored, own), strict=True)}
     shown = {keys.get(message.id) for message in window}
 
-    # Each new message stays before the one that follows it.
+    # Group the added messages by the next message that is also in the window, and insert each group before that
+    # message.
     added: dict[object, list[BaseMessage]] = {}
     following = None
     for key, message in reversed(requested.items()):
@@ -295,7 +316,10 @@ def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], gra
 
 
 def with_times(requested: list[BaseMessage], stored: list[BaseMessage], window: list[Json]) -> list[BaseMessage]:
-    """Replaces each timed user message with a copy that begins with its time. `stored` is the converted `window`."""
+    """Replaces each timed user message with a copy that begins with the time at which the message was sent.
+
+    `window` contains the window's events, and `stored` contains the same events as LangChain messages.
+    """
     if not any(map(time_line, window)):
         return requested
     sources = [event for event, messages in with_sources(window, from_event) for _ in messages]
@@ -312,13 +336,16 @@ def with_times(requested: list[BaseMessage], stored: list[BaseMessage], window: 
 
 
 def unsafe_steps(messages: Sequence[BaseMessage], graph: Graph) -> list[str]:
-    """The steps of the fallback after which `as_requested` could not repeat what earlier middleware has done."""
+    """Returns the fallback steps that a retry must skip, because earlier middleware has edited or omitted messages.
+
+    After these steps, `as_requested` could not apply the middleware's changes to the window.
+    """
     requested = {message.id or id(message): message for message in messages}
     pairs = [(message, requested.get(message.id or id(message))) for message in graph.given]
     if any(sent is not None and sent != own for own, sent in pairs):
-        # These give the calls other IDs than a changed message has.
+        # These steps change the IDs of tool calls, which would then no longer match the IDs in an edited message.
         return ["clean", "files", "text"]
-    # This splits a reply, and one of its pieces has no ID by which it could be left out.
+    # The step `text` splits a reply into several messages. One of them has no ID, so `as_requested` could not omit it.
     return ["text"] if any(sent is None for _, sent in pairs) else []
 
 
@@ -335,7 +362,10 @@ def places(messages: list[Any]) -> Iterator[Place]:
 
 
 def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest[Any]:
-    """Caches the conversation, unless the application has a breakpoint for that, or has used all four."""
+    """Returns the request with Anthropic's prompt caching turned on, if the model is a `ChatAnthropic`.
+
+    The request stays unchanged if the application already caches the conversation, or uses all four cache breakpoints.
+    """
     model: Any = request.model
     if not _framework.is_chat_anthropic(model):
         return request
@@ -344,9 +374,11 @@ def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest
     marks = marks_of([*tools, *blocks_of([request.system_message, *request.messages])])
     if len(marks) >= BREAKPOINTS_MAX or marks_of([own, request.model_settings, *blocks_of(request.messages[-1:])]):
         return request
-    # A longer lifetime must not follow a shorter one.
+    # Use `ttl` only if all existing breakpoints last an hour, because Anthropic rejects a breakpoint that has a longer
+    # lifetime than an earlier one.
     ttl = ttl if all(mark.get("ttl") == "1h" for mark in marks) else None
-    # In `model_settings`, it would also reach another provider's model that later middleware chooses.
+    # Set `cache_control` on a copy of the model. In `model_settings`, the option would also be sent if later middleware
+    # switched to another provider's model.
     update = {"model_kwargs": own | {"cache_control": present(type="ephemeral", ttl=ttl)}}
     return request.override(model=model.model_copy(update=update))
 

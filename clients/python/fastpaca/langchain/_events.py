@@ -1,4 +1,4 @@
-"""Compares a graph's messages with their events, and makes the events that replace those."""
+"""Compares a graph's messages with their stored events, and builds new events for edited or rewound messages."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ def is_edited(event: Json, message: BaseMessage) -> bool:
 
 
 def is_unguarded(message: BaseMessage, event: Json) -> bool:
-    """Whether the message is what a guard has replaced by this event, or what a redaction has left of that."""
+    """Whether the message is the original that a guard has replaced with this event.
+
+    The placeholder that remains after a redaction of the original counts too.
+    """
     form = event["metadata"].get(FRAMEWORK, {}).get(UNGUARDED)
     return form is not None and (message.content == ERASED or form == shared.digest(to_parts(message)))
 
@@ -32,18 +35,21 @@ def transcript(log: list[Json]) -> list[Json]:
 
 
 def open_turn(log: list[Json]) -> list[Json]:
-    """The transcript after the last finished turn."""
+    """Returns the transcript's events that follow the last finished turn."""
     return list(itertools.takewhile(lambda event: not ends_turn(event), reversed(transcript(log))))[::-1]
 
 
 def unseen_results(log: list[Json]) -> list[Json]:
-    """The results that no model has seen yet."""
+    """Returns the tool results after the transcript's last assistant message, which no model has seen yet."""
     turn = itertools.takewhile(lambda event: event["role"] != "assistant", reversed(transcript(log)))
     return list(filter(has_results, turn))
 
 
 def masked(old: Json, message: BaseMessage, *, may_be_undone: bool = False) -> Json:
-    """The edit of an event. It keeps the event's calls, since their tools may have run."""
+    """Returns the event that replaces `old` now that its message has been edited.
+
+    The new event keeps the tool calls of `old`, because those tools may already have run.
+    """
     event = to_event(message)
     calls = [part for part in old["parts"] if part["type"] == "tool-call"]
     if calls_in(old) != call_ids(message):
@@ -59,9 +65,10 @@ def calls_in(event: Json) -> list[str]:
 
 
 def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
-    """The event, in the stored form, with which a message returns after a rewind. `saves` are the events with its ID.
+    """Returns the event, in the log's own format, that stores a message again after a rewind.
 
-    The graph never learns of another client's edit, so that stands unless the graph has changed the message too.
+    `saves` are the earlier events with the message's ID. If another client has edited the message, the graph still has
+    the old text. The other client's edit is then kept, unless the graph has changed the message too.
     """
     own = {event["metadata"][FRAMEWORK]["digest"] for event in saves if FRAMEWORK in event["metadata"]}
     form = shared.digest(to_parts(message))
@@ -75,12 +82,18 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
 
 
 def is_copy(event: Json) -> bool:
-    """Whether a switch has appended it. Only a read with `versions` tells."""
+    """Whether the event is a copy of an earlier event, such as a switch to another branch appends.
+
+    The server marks copies only if the log is read with `versions`.
+    """
     return "copy_of" in event
 
 
 def ends_with_edit(events: list[Json], ids: set[str | None]) -> bool:
-    """Whether the last copies are those that the edit of one of these messages has appended right after it."""
+    """Whether the copies at the end of `events` come from the adapter's edit of a message whose ID is in `ids`.
+
+    An edit in place appends the edited message, directly followed by copies of all later events.
+    """
     at = max((at for at, event in enumerate(events) if not is_copy(event)), default=0)
     is_adjacent = events[-1]["seq"] - events[at]["seq"] == len(events) - 1 - at
     is_own = events[at].get("id") in ids and FRAMEWORK in events[at]["metadata"]
@@ -88,7 +101,7 @@ def ends_with_edit(events: list[Json], ids: set[str | None]) -> bool:
 
 
 def is_switched_from(message: BaseMessage, event: Json, log: list[Json]) -> bool:
-    """Whether the message is an earlier edit, which a switch has replaced by this event."""
+    """Whether the message is a previously stored message version, which a switch has replaced with this event."""
     saves = (e["metadata"].get(FRAMEWORK, {}) for e in log if e.get("id") == message.id)
     return is_copy(event) and any(save.get("digest") == shared.digest(to_parts(message)) for save in saves)
 
@@ -98,7 +111,7 @@ def is_tool_use(event: Json) -> bool:
 
 
 def is_reply_text(event: Json) -> bool:
-    """Whether the server has stored it from a reply's text, as after a stop."""
+    """Whether the server has created this event from a reply's streamed text, as it does for a stopped reply."""
     return "id" not in event and "reply" in event["metadata"] and FRAMEWORK not in event["metadata"]
 
 
@@ -116,7 +129,8 @@ def with_tool_rounds(events: list[Json], log: list[Json]) -> list[Json]:
         if event["role"] != "user" or (at := next(users, None)) is None or log[at]["parts"] != event["content"]:
             continue
         turn = list(itertools.takewhile(lambda stored: stored["role"] != "user", log[at + 1 :]))
-        # A list that stops before a finished reply asks for another one.
+        # Insert the turn's stored tool calls and results, unless the history contains its own. Also skip them if the
+        # history ends here although the turn has finished: the application is then regenerating the reply.
         if not (is_tool_use(following) if following else any(map(ends_turn, turn))):
             rounds = (e for e in turn if FRAMEWORK in e["metadata"] and is_tool_use(e))
             merged += [{"role": e["role"], "content": e["parts"], "metadata": e["metadata"]} for e in rounds]

@@ -1,4 +1,4 @@
-"""The private names of LangChain that the middleware uses, and a probe of what it assumes about the framework."""
+"""Wraps the private LangChain APIs that the middleware uses, and checks its assumptions about LangChain."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def loop_of(config: Mapping[str, Any]) -> Any:
 
 
 def current_run() -> Any:
-    """The loop for the agent whose node is running."""
+    """Returns LangGraph's loop object for the running node's graph. That object identifies the current run."""
     if (loop := loop_of(config())) is None:
         raise RuntimeError(unsupported(PACKAGES, "it cannot pass a queued message through the guards"))
     return loop
@@ -95,16 +95,17 @@ def discount_step() -> None:
 
 
 def hide_step() -> None:
-    """Keeps the node that is running out of the stream of updates, where programs expect the model's first."""
+    """Hides the running node from LangGraph's `updates` stream, where applications expect the model's update first."""
     run = current_run()
-    # These streams have reported the task's start, so they need its end.
+    # Do not hide the node if the run streams `tasks` or `debug`. Those streams have already reported the task's start,
+    # so they must report its end too.
     if not (run.stream and {"tasks", "debug"} & set(run.stream.modes)):
         for task in run.tasks.values():
             task.config["tags"] = [*task.config.get("tags", ()), TAG_HIDDEN]
 
 
 def hide_messages(messages: list[BaseMessage]) -> None:
-    """Keeps messages that a node returns out of the stream of tokens, like a run's own input."""
+    """Hides messages that a node returns from LangGraph's `messages` stream, which omits a run's input too."""
     for handler in getattr(config().get("callbacks"), "handlers", ()):
         if isinstance(handler, StreamMessagesHandler):
             handler.seen.update(str(message.id) for message in messages)
@@ -113,9 +114,10 @@ def hide_messages(messages: list[BaseMessage]) -> None:
 class Position(NamedTuple):
     """Where an agent runs inside other graphs."""
 
-    # The tasks that lead to it, as in `research:ID|draft:ID`.
+    # The path of tasks from the outermost graph to the agent, such as `research:ID|draft:ID`.
     namespace: str
-    # For the namespace of each graph around it, outermost first: the checkpoint from which that graph's step began.
+    # Maps the namespace of each enclosing graph, outermost first, to the ID of the checkpoint from which that graph's
+    # current step began.
     steps: dict[str, str]
 
     def task_in(self, graph: str) -> str:
@@ -154,7 +156,10 @@ def is_summary(message: BaseMessage) -> bool:
 
 
 def shown(item: Any) -> AIMessage | None:
-    """The message of a stream's item, unless it comes from a tool, a subagent or a model that middleware has called."""
+    """Returns the assistant message in an item of LangGraph's `messages` stream, if the user should see its text.
+
+    Returns `None` for output of a tool, of a subagent, or of a model that middleware has called.
+    """
     namespace, (message, source) = item
     nodes = [part.partition(":")[0] for part in namespace] + [source["langgraph_node"]]
     is_streamed = source.get(IS_STREAMED, nodes[-1] == "model" or "ls_model_type" not in source)

@@ -1,7 +1,8 @@
-"""A graph's messages at one step of its run, and the mark that relates them to the log.
+"""Holds a graph's messages at one step of its run, and finds out which of them are known to be stored.
 
-The graph's list is not the transcript: it may hold only the new input, middleware may have trimmed it, and it lacks the
-results of a failed run. So messages are matched by ID, and a `Mark` limits that to the events since a model call.
+The graph's list of messages can differ from the transcript: the list may contain only the new input, middleware may
+have trimmed it, and it omits the tool results of a failed run. So messages are matched with events by ID. A `Mark`
+records what was stored at the last model call, so that only later events need to be matched.
 """
 
 from __future__ import annotations
@@ -21,29 +22,33 @@ from .._model_call.receipts import Receipt
 from .._types import Json
 from ._framework import is_summary
 
-# In a message of `FastpacaMiddleware.messages`, this key of `response_metadata[MARK]` has the `Mark` of its own event.
+# A key of `response_metadata[MARK]` in the messages that `FastpacaMiddleware.messages` returns. Its value is a `Mark`
+# that identifies the message's event.
 LISTED = "listed"
 
 
 class Mark(TypedDict, total=False):
-    """Where the graph and the log stood at a model call. Earlier releases saved only `id` and `seq`.
+    """Records the graph's last message and the log's newest event at the time of a model call.
 
-    The graph's state has it, and so does the model's message, which is all that a parent graph or a caller keeps.
+    The mark is saved in the graph's state. It is also saved in the model's message, because a parent graph or a caller
+    keeps only messages. Marks from earlier releases contain only `id` and `seq`.
     """
 
     conversation: str
     version: int
-    # The newest event. If the log has another at this seq, the conversation was erased.
+    # The seq and the time of the newest event. If the log later contains a different event at this seq, the
+    # conversation has been erased.
     seq: int
     inserted_at: str
-    # The graph's last message, and a digest of all messages up to it.
+    # The ID of the graph's last message, and a digest of all messages up to and including that message.
     id: str | None
     digest: str
-    # If the graph has no message but a waiting one as its input: that one's ID.
+    # The ID of the queued or appended message that serves as the run's input. It is set only if the graph has no
+    # messages to store.
     input: str | None
     # A random value from which IDs are derived for messages that have none.
     seed: str
-    # The model's name, the window's receipt, and the digest of the response before any guard.
+    # The model's name, the window's receipt, and a digest of the model's response before any guard changed it.
     model: str | None
     window: Receipt
     unguarded: str
@@ -52,7 +57,8 @@ class Mark(TypedDict, total=False):
 class Graph:
     """A graph's messages at one step.
 
-    `given` are all of them, and `messages` are those to store. The `mark` covers the first `start` of these.
+    `given` contains all messages of the state, and `messages` only the ones that belong in the log. `messages[:start]`
+    were already stored when `mark` was made, and `tail` contains the rest.
     """
 
     def __init__(
@@ -63,7 +69,8 @@ class Graph:
         messages = list(filter(is_stored, self.given))
         marks = itertools.chain([self.saved], (message.response_metadata.get(MARK) for message in messages))
         seed = next((mark["seed"] for mark in marks if mark and "seed" in mark), None)
-        # Until a mark has the seed, the ID of a first message differs from that of an earlier attempt.
+        # Whether the messages' IDs derive from a new random seed, because no mark contains a seed yet. The IDs then
+        # differ from the IDs that an earlier attempt gave to the same messages.
         self.has_new_ids = seed is None and bool(messages) and not messages[0].id
         self.seed: str = seed or uuid.uuid4().hex[:16]
         self.messages = with_ids(messages, self.seed)
@@ -72,7 +79,7 @@ class Graph:
         # messages had before any hook ran.
         self.is_first = not state.get("fastpaca_running")
         self.before_hooks = {message.id for message in before_hooks if message.id}
-        # The IDs that messages after the mark have got back, after a hook has rebuilt them.
+        # The IDs of the messages in `tail` that a hook has rebuilt, and whose original IDs have been restored.
         self.restored: set[str] = set()
         self.start, self.mark = self._find_mark(conversation, self.saved)
         self._digests: dict[int, str] = {}
@@ -83,7 +90,7 @@ class Graph:
 
     @property
     def has_history(self) -> bool:
-        """Whether the graph's state begins a run with the earlier turns."""
+        """Whether the graph's state contains the earlier turns when a run begins, and not only the new input."""
         return self.has_checkpointer or (self.is_first and any(message.type == "ai" for message in self.messages))
 
     def by_id(self) -> dict[str | None, BaseMessage]:
@@ -93,7 +100,7 @@ class Graph:
         return [message.content for message in self.messages if type(message.content) is not str and is_user(message)]
 
     def after(self, ids: Collection[str | None]) -> list[BaseMessage]:
-        """The messages after the last that has one of these IDs."""
+        """Returns the messages that follow the last message whose ID is in `ids`, or all if no ID matches."""
         return self.messages[max((at for at, each in enumerate(self.messages, 1) if each.id in ids), default=0) :]
 
     def is_as_marked(self) -> bool:
@@ -101,14 +108,15 @@ class Graph:
         return self.mark.get("digest") == self.digest(self.start)
 
     def is_marked_in(self, log: list[Json]) -> bool:
-        """Whether these events begin with the marked one."""
+        """Whether the first event of `log` is the event that the mark has recorded."""
         time, id = self.mark.get("inserted_at"), self.mark.get("id")
         return bool(self.mark) and any(time == event["inserted_at"] or id == event.get("id", "") for event in log[:1])
 
     def digest(self, count: int) -> str:
         """Returns a digest of the first `count` messages.
 
-        It avoids JSON for speed. A mismatch costs only one read of the log.
+        The digest uses MessagePack, which is faster than JSON. If equal messages ever produce different digests, the
+        only cost is an additional read of the log.
         """
         if count not in self._digests:
             contents = [(message.content, message.__dict__.get("tool_calls")) for message in self.messages[:count]]
@@ -122,7 +130,8 @@ class Graph:
     def _find_mark(self, conversation: str, saved: Mark) -> tuple[int, Mark]:
         """The number of messages that the newest mark covers, and that mark."""
         if self.is_first and "input" in saved and all(each.id != saved["input"] for each in self.given):
-            # A hook has trimmed all that the mark covers, so a missing response does not show that the graph went back.
+            # Ignore the saved mark, because a hook has trimmed away the only message that the mark covers. The model's
+            # response may have been trimmed too, so its absence must not cause a rewind.
             saved = {}
         for at in reversed(range(len(self.messages))):
             message = self.messages[at]
@@ -134,7 +143,7 @@ class Graph:
 
 
 def listed(conversation: str, events: list[Json]) -> list[BaseMessage]:
-    """The messages of these events, each with its position in the log."""
+    """Converts events to messages, and records each event's position in the log under its message's `LISTED` key."""
     messages: list[BaseMessage] = []
     for event, converted in shared.with_sources(events, from_event):
         for message in converted:
@@ -164,7 +173,10 @@ def is_by_hook(message: BaseMessage) -> bool:
 
 
 def with_ids(messages: list[BaseMessage], seed: str) -> list[BaseMessage]:
-    """Gives each message without an ID a derived one, which is the same at every step. Some reducers assign none."""
+    """Returns the messages with an ID for each message that has none, since some LangGraph reducers assign no IDs.
+
+    An ID derives from the message's text and from the previous ID or the seed, so it is the same at every step.
+    """
     named: list[BaseMessage] = []
     for message in messages:
         if not message.id:

@@ -1,4 +1,7 @@
-"""One call of a middleware's hook. Each is written once, as a coroutine that never suspends in a blocking run."""
+"""Holds the context for one call of a middleware hook.
+
+Blocking and asynchronous hooks share one implementation: a coroutine, which never suspends in a blocking run.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from ._step import Step
 
 T = TypeVar("T")
 
-# For each run: its state before any hook.
+# Maps each run to the state that it had before any hook ran.
 first_states: weakref.WeakKeyDictionary[object, Mapping[str, Any]] = weakref.WeakKeyDictionary()
 
 
@@ -27,7 +30,10 @@ class Hook(NamedTuple):
     position: Position
 
     async def run(self, work: Work[T]) -> T:
-        """Runs work that sends requests. Call the application's code outside, so that it stays on the run's thread."""
+        """Runs a coroutine that sends requests to Fastpaca.
+
+        Do not call the application's code inside `work`, because that code must stay on the run's own thread.
+        """
         return await run_work(self.store, self.blocks, work)
 
     @contextmanager
@@ -37,7 +43,7 @@ class Hook(NamedTuple):
             yield
 
     def note_end(self) -> None:
-        """Records that this caller has finished, so that a task that follows it does not count as parallel."""
+        """Records that this agent or node has finished, so that the next task is not rejected as a parallel one."""
         with self.storing(is_end=True):
             pass
 

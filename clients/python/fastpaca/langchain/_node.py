@@ -44,7 +44,7 @@ last_calls: weakref.WeakKeyDictionary[object, dict[str, LastCall]] = weakref.Wea
 
 
 class Node:
-    """One call of the middleware's `invoke` or `save`. If it `blocks`, its coroutines never suspend."""
+    """One call of the middleware's `invoke` or `save`. If `blocks` is true, the coroutines never suspend."""
 
     def __init__(
         self, id_of: Callable[[object], str], hook_in: Callable[[str, Json, bool], Hook | None], blocks: bool
@@ -106,7 +106,8 @@ class Node:
         """Prepares a step for these messages. Returns `None` inside a tool, whose messages are not stored."""
         task = next(_framework.tasks())
         caller = tool_caller(self._id, task)
-        # A node that has run the tools may pass on the call, followed by its results. Any other list is a tool's own.
+        # Detect a model call inside a tool. A node that runs tools continues the chat only if its messages contain the
+        # tool call, followed by results. Any other list is a tool's private prompt.
         if caller and task.runs_tools() and not contains(messages[:-1], caller):
             return None
         name_additions(messages)
@@ -139,7 +140,8 @@ async def save_output(step: Step) -> None:
     step.is_node_output = True
     graph = step.graph
     ends_turn = graph.messages[-1].type == "ai" and not call_ids(graph.messages[-1])
-    # A history that the application keeps has new IDs in each run. Only `Step.save` matches it by its content.
+    # Detect a history that the application keeps itself. Its messages have new IDs in each run, so they must be matched
+    # with the log by content, which only `Step.save` does.
     is_unmarked_history = not (graph.mark or graph.has_checkpointer) and sum(map(is_user, graph.messages)) > 1
     if ends_turn and not is_unmarked_history:
         await step.save_end()
@@ -166,9 +168,10 @@ def name_additions(messages: list[BaseMessage]) -> None:
 
 
 async def recover_ids(step: Step) -> None:
-    """Derives the IDs of a graph that assigns none from the ID of its first stored message.
+    """Recovers the message IDs of a graph that assigns none, starting from the ID of the transcript's first event.
 
-    The IDs usually derive from a seed in the first reply's mark. A reply that did not come from `invoke` has no mark.
+    The IDs usually derive from a seed in the first reply's mark. This function is needed if that reply did not come
+    from `invoke`, and so has no mark.
     """
     graph = step.graph
     messages = list(filter(is_stored, graph.given))
@@ -217,7 +220,8 @@ def warn_of_dropped(step: Step, window: list[Json]) -> None:
         return
     known = step.graph.by_id()
     missing = (event for event in window if "id" in event and event["id"] not in known)
-    # The state never had the messages of other writers, and may lack the tool calls of a failed run.
+    # Ignore other writers' messages, which were never in the state. Also ignore tool calls and results, which the state
+    # may omit after a failed run.
     if any(FRAMEWORK in event["metadata"] and not is_tool_use(event) for event in missing):
         step.chat.warn_once(
             "dropped",
@@ -230,7 +234,7 @@ def warn_of_dropped(step: Step, window: list[Json]) -> None:
 def tool_caller(conversation: str, task: _framework.Task) -> AIMessage | None:
     """Returns the last reply in the task's graph, if that reply belongs to the conversation and calls tools."""
     last_call = last_calls.get(task.loop, {}).get(conversation)
-    # The functional API has no state.
+    # Fall back to the recorded reply, because LangGraph's functional API has no state to read messages from.
     last = task.last_message() or (last_call and last_call.reply)
     if not (isinstance(last, AIMessage) and last.tool_calls):
         return None
@@ -243,7 +247,7 @@ def has_called_tool(conversation: str) -> bool:
 
 
 def is_subagent(conversation: str, messages: Sequence[BaseMessage]) -> bool:
-    """Whether the running graph, which has these messages, works on a tool call of a graph around it."""
+    """Whether the running graph is a subagent, which handles a tool call of an enclosing graph."""
     for task in itertools.islice(_framework.tasks(), 1, None):
         caller = tool_caller(conversation, task)
         # A subgraph that has received the call among its messages continues the chat, as after a handoff.

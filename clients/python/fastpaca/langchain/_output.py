@@ -1,4 +1,8 @@
-"""Notices what a model or a tool has put out before an error, which later middleware keeps from our own hooks."""
+"""Records the output and the errors of models and tools, through LangChain's callbacks.
+
+After an error, the middleware needs to know whether a model had streamed text or a tool had finished. Its own hooks
+cannot tell, because later middleware runs between them and the model or tool.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +15,12 @@ from langchain_core.tracers.context import register_configure_hook
 
 class Output(BaseCallbackHandler):
     run_inline = True
-    # Otherwise LangChain would join the whole history into one text for `on_llm_start`.
+    # Skip the callback for a chat model's start. Otherwise LangChain would join the whole history into one string for
+    # `on_llm_start`.
     ignore_chat_model = True
 
     def __init__(self) -> None:
-        # Whether a model has streamed. Readers would get that twice if its call were repeated.
+        # Whether a model has streamed any output. If so, a retry would send that output to readers twice.
         self.has_begun = False
         self.results: list[object] = []
         self.errors: list[BaseException] = []
@@ -33,6 +38,7 @@ class Output(BaseCallbackHandler):
         self.has_begun |= event.get("event") == "content-block-delta"
 
 
-# LangChain adds its value to the callbacks of any model or tool, including one that later middleware chooses.
+# The `Output` that is currently recording. LangChain adds it to the callbacks of every model or tool that runs,
+# including one that later middleware chooses.
 watcher: ContextVar[Output | None] = ContextVar("fastpaca_output", default=None)
 register_configure_hook(watcher, inheritable=False)

@@ -1,6 +1,6 @@
-"""Rejects agents that run side by side on one thread, since a transcript has a single order.
+"""Rejects agents that run in parallel in one conversation, because a transcript is a single sequence of messages.
 
-LangGraph runs the tasks of a step in one process, so this needs no request.
+LangGraph runs all tasks of a graph step in one process, so the check needs no request to the server.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from langgraph.errors import GraphBubbleUp
 
 from ._framework import Position
 
-# Bounds the memory that remembers the agents of recent steps.
+# The most graph steps that `agents` remembers. The limit bounds its memory.
 STEPS_MAX = 10_000
 
 
 @dataclass
 class Agent:
     position: Position
-    # How many of its model calls and tools are running.
+    # How many of the agent's model calls and tools are running.
     busy: int = 0
     has_ended: bool = False
-    # The IDs of its newest user message, and of its last message once it has finished.
+    # The ID of the agent's newest user message and, once the agent has finished, the ID of its last message.
     asked: str | None = None
     reply: str | None = None
 
@@ -35,14 +35,17 @@ class Agent:
         if any(other.steps[graph] != self.position.steps[graph] for graph in graphs):
             return False
         if other.task_in(graphs[-1]) == self.position.task_in(graphs[-1]):
-            # One node may call agents one after another, or try again.
+            # Within one node, agents conflict only while one of them is busy, because a node may call several agents in
+            # sequence, or retry an agent.
             return self.busy > 0
         ids = {message.id for message in messages if message.id}
-        # The tasks of the functional API share one step, even if they follow each other.
+        # A finished agent conflicts only if the other agent has received its user message, but not its reply. Sharing a
+        # step proves nothing: in the functional API, even consecutive tasks share one step.
         return not self.has_ended or (self.reply is not None and self.asked in ids and self.reply not in ids)
 
 
-# By conversation and step of the outermost graph, and then by namespace.
+# The agents that have run recently. The outer key is the conversation's ID and the outermost graph's step. The inner
+# key is the agent's namespace.
 agents: dict[tuple[str, str], dict[str, Agent]] = {}
 mutex = threading.Lock()
 
@@ -51,7 +54,10 @@ mutex = threading.Lock()
 def alone(
     conversation: str, here: Position, messages: Sequence[BaseMessage], *, is_end: bool = False
 ) -> Iterator[None]:
-    """Surrounds each hook that stores messages. Raises `ValueError` at the first hook of a parallel agent."""
+    """Registers an agent as busy while one of its hooks stores messages.
+
+    Raises `ValueError` at the agent's first hook if another agent runs in parallel in the same conversation.
+    """
     if not here.steps:
         yield
         return
@@ -72,7 +78,7 @@ def alone(
     try:
         yield
     except Exception as error:
-        # An agent that has paused will go on.
+        # An error ends the agent, but a pause does not, because a paused agent will be resumed.
         agent.has_ended = not isinstance(error, GraphBubbleUp)
         raise
     finally:

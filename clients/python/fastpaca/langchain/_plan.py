@@ -1,7 +1,10 @@
-"""Decides what makes the log end like a graph's messages. It sends no request: `Step` carries the plans out.
+"""Plans the writes that bring the log up to date with a graph's messages.
 
-`plan` needs only the events from the mark on, and usually finds messages to `Append`. If the graph has changed or
-dropped a stored message, `way_back` decides on the whole log, and what is still new is appended afterwards.
+This module sends no requests: `Step` executes the plans.
+
+`plan` needs only the events from the graph's `Mark` onwards, and usually returns messages to `Append`. If the graph has
+changed or dropped a stored message, `way_back` uses the whole log to plan an edit, a removal or a rewind. Any new
+messages are appended afterwards.
 """
 
 from __future__ import annotations
@@ -22,24 +25,27 @@ from . import _events
 from ._events import ends_turn, is_copy, is_edited, is_reply_text, is_tool_use, transcript, unseen_results
 from ._graph import Graph, listed_mark
 
-# Each edit in place copies all later events.
+# The most messages to edit in place instead of rewinding. Edits are limited because each one copies all later events.
 EDITS_IN_PLACE_MAX = 8
 
 
 class Append(NamedTuple):
     messages: list[BaseMessage]
-    # A response and its results, which must not follow the user message that has overtaken them.
+    # A model's response and its tool results that must not be stored, because a newer user message was stored first.
     outdated: list[BaseMessage]
 
 
 class BeginAgain(NamedTuple):
-    """Restarts an erased conversation from the last user message. Any earlier one may have been erased on purpose."""
+    """Restarts an erased conversation from the graph's last user message.
+
+    Earlier messages are not stored again, because they may have been erased on purpose.
+    """
 
     messages: list[BaseMessage]
 
 
 class GoBack(NamedTuple):
-    """Asks for `way_back`, because the graph may have changed or dropped a stored message."""
+    """Tells `Step` to call `way_back`, because the graph may have changed or dropped a stored message."""
 
 
 class Edit(NamedTuple):
@@ -47,18 +53,23 @@ class Edit(NamedTuple):
 
 
 class Remove(NamedTuple):
-    """Removes the messages that a hook has removed. A rewind would also remove the queued messages after them."""
+    """Removes from the transcript the messages that a hook has removed from the state.
+
+    A rewind is unsuitable here, because it would also remove the queued messages that follow.
+    """
 
     seqs: list[int]
-    # By the ID of a reply: the hook's replacement, which can keep that reply's place only as an edit.
+    # Maps the ID of a stored reply to the message with which a hook has replaced it. The replacement is stored as an
+    # edit, so that it keeps the reply's position.
     replacements: dict[str, BaseMessage]
 
 
 class Rewind(NamedTuple):
     to_seq: int
-    # The graph's own version of what follows.
+    # The events to append after the rewind: the graph's versions of the stored messages after `to_seq`.
     events: list[Json]
-    # Whether earlier events are edited in place afterwards. If not, the seqs of other writers' events that it takes.
+    # `then_edits` says whether earlier events are edited in place after the rewind. If not, `foreign` lists the seqs of
+    # other writers' events that the rewind removes because of an edit.
     then_edits: bool
     foreign: list[int]
 
@@ -75,7 +86,8 @@ def plan(graph: Graph, log: list[Json], *, in_reply: bool) -> Append | BeginAgai
 def appending(graph: Graph, log: list[Json], *, in_reply: bool) -> Append:
     new = unknown(graph.tail, log)
     outdated: list[BaseMessage] = []
-    # During a reply, only the application's own `if_replying` lets another user message in.
+    # Drop the model's response if a newer user message was stored first. Skip this check while the run's reply is open:
+    # a user message can then arrive only if the application has allowed it with `if_replying`.
     if new and (graph.is_first or not in_reply) and is_overtaken(graph, new[0], log):
         outdated = before_user(new)
     is_turn_rewound = graph.mark and newest_copy(log[0], log).get("taken_back")
@@ -89,7 +101,10 @@ def appending(graph: Graph, log: list[Json], *, in_reply: bool) -> Append:
 
 
 def unknown(messages: list[BaseMessage], log: list[Json]) -> list[BaseMessage]:
-    """Returns the messages that the log lacks. Skips input before a stored message, since a guard has blocked it."""
+    """Returns the messages that are not in the log yet.
+
+    Except for tool results, an unstored message that precedes a stored one is skipped, because a guard has blocked it.
+    """
     known = ids_of(log)
     last = max((at for at, message in enumerate(messages) if message.id in known), default=-1)
     return [m for at, m in enumerate(messages) if m.id not in known and (at > last or role_of(m) == "tool")]
@@ -102,14 +117,17 @@ def is_overtaken(graph: Graph, message: BaseMessage, log: list[Json]) -> bool:
 
 
 def without_retried(new: list[BaseMessage], log: list[Json]) -> list[BaseMessage]:
-    """Drops the user messages that a failed run has left at the end of the log."""
+    """Returns `new` without the leading user messages that a failed run has already stored in the unfinished turn."""
     stored = [event["parts"] for event in _events.open_turn(log) if event["role"] == "user"]
     given = [to_parts(message) for message in itertools.takewhile(is_user, new)]
     return new[max((count for count in range(1, len(given) + 1) if given[:count] == stored[-count:]), default=0) :]
 
 
 def without_rejected(new: list[BaseMessage]) -> list[BaseMessage]:
-    """Keeps only the last of equal user messages in a row. A checkpointer keeps one for each rejected attempt."""
+    """Collapses consecutive equal user messages into the last one.
+
+    Such duplicates arise because a checkpointer saves the input of every attempt, even a rejected attempt.
+    """
     runs = itertools.groupby(new, lambda message: message.content if is_user(message) else object())
     return [list(copies)[-1] for _, copies in runs]
 
@@ -160,14 +178,15 @@ def edits(graph: Graph, log: list[Json], *, may_be_undone: bool = False) -> list
     verdicts = []
     for event in edited_events(graph, log):
         edit = _events.masked(event, by_id[event["id"]], may_be_undone=may_be_undone)
-        # A rebuilt result may also come from middleware around this one, as after an error.
+        # The edit of a rebuilt tool result is not certain to come from a guard. Middleware that wraps ours may also
+        # have replaced the result, for example after an error.
         is_certain = event["id"] not in graph.restored
         verdicts.append(Verdict(event["seq"], edit, "ai-sdk", is_own=event in own, is_certain=is_certain))
     return verdicts
 
 
 def first_dropped(graph: Graph, log: list[Json]) -> Json | None:
-    """The first event that the graph lacks because it has gone back to an earlier state."""
+    """Returns the first event that the graph has dropped by going back to an earlier state, or `None`."""
     # Check only before the run's first model call. Events that appear later come from a concurrent run.
     later = beyond(graph, log) if graph.is_first and log else []
     if later and not replaces(graph, log, later[0]):
@@ -175,12 +194,13 @@ def first_dropped(graph: Graph, log: list[Json]) -> Json | None:
     own = [event for event in later if FRAMEWORK in event["metadata"]]
     if any(map(ends_turn, own)) or (own and not any(map(is_tool_use, own))):
         return own[0]
-    # The tool calls of a failed run stay. The text of a stopped one goes only if that run is resumed.
+    # The tool calls of a failed run do not count as dropped. The partial text of a stopped run counts as dropped only
+    # if the graph is resuming that run.
     return next((event for event in transcript(later)[-1:] if is_resumed(graph, log, event)), None)
 
 
 def beyond(graph: Graph, log: list[Json]) -> list[Json]:
-    """The events that still stand after the graph's last stored message, and after its mark."""
+    """Returns the events, except rewound ones, that follow both the graph's last stored message and its mark."""
     by_id = graph.by_id()
     shared = [event for event in log if event.get("id") in by_id]
     if not (shared or graph.mark):
@@ -191,13 +211,16 @@ def beyond(graph: Graph, log: list[Json]) -> list[Json]:
 
 
 def replaces(graph: Graph, log: list[Json], event: Json) -> bool:
-    """Whether the graph regenerates or edits the first event that it lacks, as opposed to missing a switch."""
+    """Whether the graph is regenerating or editing `event`, the first event that its state omits.
+
+    If not, the state may omit the event only because another client has switched the transcript to another branch.
+    """
     rest = graph.after({e.get("id") for e in log if e["seq"] < event["seq"] and not e.get("taken_back")})
     return not rest or (event["role"] == "user" and rest[0].id not in ids_of(log))
 
 
 def is_resumed(graph: Graph, log: list[Json], event: Json) -> bool:
-    """Whether the event is the text of a stopped run, which the graph goes on with."""
+    """Whether the event contains the partial text of a stopped run that the graph is now resuming."""
     if not (is_reply_text(event) and graph.messages):
         return False
     last = graph.messages[-1]
@@ -206,7 +229,11 @@ def is_resumed(graph: Graph, log: list[Json], event: Json) -> bool:
 
 
 def since_edit(graph: Graph, log: list[Json], edited: Json, *, has_dropped: bool) -> list[Json]:
-    """The events that a rewind would take only because of this edit. None, if a user message is simply sent again."""
+    """Returns the events that a rewind to before `edited` would remove, except those that the graph has dropped.
+
+    Returns an empty list if `edited` is a user message that ends the graph's state: the user is then resending that
+    message, and expects the later events to be rewound.
+    """
     if graph.given[-1].id == edited["id"] and edited["role"] == "user":
         return []
     by_id = graph.by_id()
@@ -225,7 +252,7 @@ def missing_in(graph: Graph, events: list[Json]) -> list[Json]:
 def can_edit_in_place(graph: Graph, later: list[Json], missing: list[Json]) -> bool:
     by_id = graph.by_id()
     pairs = [(event, by_id[event["id"]]) for event in later if event.get("id") in by_id]
-    # The graph may lack the results of a failed run.
+    # Missing tool results do not count as removed, because the graph's state may omit the results of a failed run.
     has_removed = any(FRAMEWORK in event["metadata"] and not has_results(event) for event in missing)
     keeps_calls = all(_events.calls_in(event) == call_ids(message) for event, message in pairs if has_calls(event))
     is_affordable = sum(itertools.starmap(is_edited, pairs)) <= EDITS_IN_PLACE_MAX or unguarded(FRAMEWORK, later)
@@ -237,11 +264,11 @@ def removal(graph: Graph, log: list[Json], dropped: Json) -> Remove | None:
     gone = graph.before_hooks - graph.by_id().keys()
     replacement = only_new_reply(graph, log)
     if replacement and "id" in dropped and ends_turn(dropped) and unseen(later) == later[1:]:
-        # The last reply may also have been replaced before this run, as by the hook of one that has failed.
+        # Count the last reply as removed even if it was replaced before this run, such as by a hook of a failed run.
         gone.add(dropped["id"])
     if dropped.get("id") not in gone or not unguarded(FRAMEWORK, later):
         return None
-    # A result is removed with its call.
+    # Do not list tool results, because removing a tool call also removes its results.
     removed = [event for event in later if event.get("id") in gone and not has_results(event)]
     if replacement and list(map(ends_turn, removed)) == [True]:
         return Remove([], {removed[0]["id"]: replacement})
@@ -256,11 +283,12 @@ def only_new_reply(graph: Graph, log: list[Json]) -> BaseMessage | None:
 
 
 def returning(graph: Graph, log: list[Json], kept: list[Json], *, has_dropped: bool) -> list[Json]:
-    """The events of the graph's stored messages that follow the `kept` ones."""
+    """Returns the events to append again after a rewind: the graph's stored messages that follow the `kept` events."""
     saves = defaultdict(list)
     for event in log:
         saves[event.get("id")].append(event)
-    # Rewound messages return only if the graph has changed to their branch, and no switch has replaced them.
+    # Messages that were already rewound are stored again only if the graph has moved to their branch, and no switch has
+    # replaced them.
     ids = set(graph.by_id())
     is_switched = kept and is_copy(kept[-1]) and kept[-1].get("id") not in ids and not _events.ends_with_edit(kept, ids)
     has_changed_branch = has_dropped and not is_switched

@@ -1,6 +1,7 @@
 """Restores the IDs of stored messages that a hook has rebuilt, which would otherwise be stored a second time.
 
-A message is recognised by its whole content, and a result of the last round also by its call. Any other one is new.
+A rebuilt message is matched with its event by role and content. A tool result of the last response can also be matched
+by the ID of its tool call. A message that matches no event counts as new.
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ from .._types import Json
 def find_response(
     messages: Sequence[BaseMessage], last: str | None, earlier: list[Json], later: list[Json]
 ) -> int | None:
-    """The position of the response to a model call, by the events before and after that call.
+    """Returns the index in `messages` of the response to a model call, or `None` if the response cannot be found.
 
-    If the response is not stored yet or has changed, it follows the message that had the ID `last`.
+    `earlier` and `later` are the events before and after that call. If the response is not stored yet or has changed,
+    it is taken to be the first assistant message after the message that had the ID `last`.
     """
     replies = [at for at, message in enumerate(messages) if role_of(message) == "assistant"]
     if any(is_same(event, messages[replies[-1]]) for event in missing(messages, later)[:1]):
@@ -42,16 +44,18 @@ def restore_earlier(messages: Sequence[BaseMessage], log: list[Json]) -> None:
 
 
 def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: Callable[[Json], bool]) -> set[str]:
-    """Restores and returns the IDs of the last response and its results.
+    """Restores and returns the IDs of the last response and its tool results.
 
-    A result that `may_change` is matched by its call.
+    If `may_change` returns true for a stored result, the ID of its tool call suffices for a match, whatever the
+    content.
     """
     restored = set()
     events = missing(messages, log)
     # Messages after a new user message are new too, even if they equal a stored message, as a prefill does.
     for message in takewhile(lambda each: role_of(each) != "user", unknown(messages, log)):
         same = (e for e in events if is_same(e, message) or (has_same_call(e, message) and may_change(e)))
-        # A response that still has its mark has not been rebuilt, so an equal event is that of a concurrent run.
+        # Skip a response that still has its mark, because no hook has rebuilt it. An event with the same content must
+        # come from a concurrent run.
         if MARK not in message.response_metadata and (event := next(same, None)):
             restore(message, event)
             restored.add(event["id"])
@@ -100,6 +104,6 @@ def unknown(messages: Sequence[BaseMessage], log: list[Json]) -> list[BaseMessag
 
 
 def missing(messages: Sequence[BaseMessage], log: list[Json]) -> list[Json]:
-    """The adapter's own events that are in the transcript, but not among the messages."""
+    """Returns the transcript's events that this adapter has stored, and whose IDs are not among `messages`."""
     ids = {None, *(message.id for message in messages)}
     return [e for e in log if e.get("id") not in ids and not e.get("taken_back") and is_whole(FRAMEWORK, e)]

@@ -1,4 +1,4 @@
-"""The dialect in which a window's `Layout` is applied to LangChain's messages."""
+"""Provides the operations with which a window's `Layout` reads, creates and joins LangChain messages."""
 
 from __future__ import annotations
 

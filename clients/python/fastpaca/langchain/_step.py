@@ -1,6 +1,6 @@
-"""Saves a graph's messages at one step of its run: reads what `_plan.py` needs, and carries its plan out.
+"""Saves a graph's messages at one step of its run: reads the log, asks `_plan.py` for a plan, and executes the plan.
 
-The usual steps of a turn skip the read. They append on the condition that the log still has the version that they know.
+The common steps of a turn skip the read. They append with `if_version`, which fails if the log has changed.
 """
 
 from __future__ import annotations
@@ -50,12 +50,14 @@ class Step(Run):
         super().__init__(chat, metadata=metadata)
         self.graph = graph
         chat.count_for(graph.mark.get("model"))
-        # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
+        # The user message is stored only if no other writer has appended a message since this version. So if two
+        # replies begin at once, the rejected one does not leave its user message in the log.
         self._alone_since: int | None = None
-        # Whether the model is called next, and the IDs of the messages that a user message has overtaken.
+        # `calls_model` says whether a model call follows this step. `_outdated` contains the IDs of the messages that
+        # were not stored because a newer user message was stored first.
         self.calls_model = False
         self._outdated: set[str | None] = set()
-        # Whether the run ends although a message has yet to pass the guards.
+        # Whether the run is ending while a stored message still awaits the guards' check.
         self.leaves_waiting = False
         # Whether `save` has rewound or edited events, which gives the later ones new seqs.
         self.has_gone_back = False
@@ -67,11 +69,12 @@ class Step(Run):
         return self.reply is not None and not self.has_begun
 
     async def discard_text(self, text: str = "") -> None:
-        # LangGraph streams a node's text before it starts the next node, so only the running node's can be late.
+        # Pass `text` on only if a node is saving its own output, because that text may not have been streamed yet.
+        # LangGraph streams the text of earlier nodes before it starts the next node.
         await super().discard_text(text if self.is_node_output else "")
 
     async def save(self, *, is_end: bool = False) -> None:
-        """Makes the log end like the graph's messages. Repeating it does nothing."""
+        """Brings the log up to date with the graph's messages. A second call changes nothing."""
         graph = self.graph
         if graph.is_first or not graph.mark:
             await self.check()
@@ -92,20 +95,24 @@ class Step(Run):
             await self._save_input(graph.messages, is_end)
 
     async def save_end(self) -> None:
-        # The end of a reply stores the response itself, so that its readers keep the text.
+        # Inside a streamed reply, skip the shortcut `save_response`. The request that ends the reply must store the
+        # response, so that the reply's readers keep its text.
         if self.leaves_waiting or self.reply or not await self.save_response(is_end=True):
             await self.save(is_end=True)
 
     async def save_pause(self) -> None:
-        """Saves the calls that wait for an approval, so that queued messages wait for their results."""
+        """Saves the tool calls that await approval.
+
+        The server then holds queued messages back until these calls have results.
+        """
         messages = self.graph.messages
         if self.graph.mark and messages and call_ids(messages[-1]) and not await self._is_logged(messages[-1]):
             await self.save()
 
     async def save_response(self, *, is_end: bool = False) -> int | None:
-        """Saves the model's response without reading the log, unless that has changed since the model was called.
+        """Appends the model's response without reading the log, if the log is unchanged since the model call.
 
-        Returns the new version. After `None`, call `save`.
+        Returns the conversation's new version, or `None` if the caller must fall back to `save`.
         """
         graph = self.graph
         if list(map(role_of, graph.tail)) != ["assistant"] or not self._is_own_mark():
@@ -116,7 +123,7 @@ class Step(Run):
         return await self._append_if_new(event, if_version=graph.mark["version"])
 
     async def extend(self, added: Sequence[BaseMessage]) -> Mark:
-        """Saves messages that have joined the graph's during a model call. Returns what they change in its mark."""
+        """Saves the messages that middleware has added during a model call. Returns the mark's fields to update."""
         graph = self.graph
         for message in added:
             message.id = message.id or str(uuid.uuid4())
@@ -126,11 +133,14 @@ class Step(Run):
         return {"version": appended["version"], "id": new[-1].id, "digest": graph.digest(len(graph.messages))}
 
     def may_be_saved(self) -> bool:
-        """Whether the graph has only run tools since its last model call. They save their own results."""
+        """Whether all messages may be stored already, because only tools have run since the last model call.
+
+        Each tool call stores its own result.
+        """
         return self._is_own_mark() and role_of(self.graph.messages[-1]) == "tool"
 
     def is_saved_in(self, window: Json) -> bool:
-        """Whether the window shows that `save` would do nothing."""
+        """Whether the window contains all messages after the mark, unchanged, so that `save` is unnecessary."""
         events = {event.get("id"): event for event in window["messages"]}
         tail = self.graph.tail
         saved = [events.get(message.id, {}).get("metadata", {}).get(FRAMEWORK, {}).get("digest") for message in tail]
@@ -141,7 +151,7 @@ class Step(Run):
         self.base = {"version": version, "digests": ""}
 
     def mark(self, window: list[Json]) -> Mark:
-        """The mark for the model call that gets this window."""
+        """Returns the `Mark` for the model call that receives this window."""
         graph = self.graph
         newest_first = sorted(window, key=operator.itemgetter("seq"), reverse=True)
         if not (self.base and (newest := next(itertools.filterfalse(shared.is_marker, newest_first), None))):
@@ -172,9 +182,13 @@ class Step(Run):
             raise Refused(409, {"error": "moved_on", "message": message})
 
     async def check_turn(self, window: list[Json]) -> None:
-        """Raises if the window has lost the newest user message or results. Earlier steps have checked the others."""
+        """Raises if the window omits the turn's user message or its newest tool results.
+
+        Earlier steps have already checked the older results.
+        """
         messages = self.graph.messages
-        # A run without input has no user message of its own. That of an earlier turn may have been blocked.
+        # Look for the user message only in the current turn. A run without input has none, and the user message of an
+        # earlier turn may be missing because a guard has blocked it.
         turn = itertools.takewhile(lambda m: role_of(m) != "assistant" or call_ids(m), reversed(messages))
         asked = next(filter(is_user, turn), None)
         results = itertools.takewhile(lambda message: isinstance(message, ToolMessage), reversed(messages))
@@ -182,18 +196,22 @@ class Step(Run):
         await self.chat.check_turn(FRAMEWORK, window, to_parts(asked) if asked else None, calls)
 
     async def ends_unsaved(self) -> bool:
-        """Whether the input ends with an unstored prefill of the model's reply, which hooks must see before it is
-        saved.
+        """Whether the input ends with a prefill of the model's reply that is not stored yet.
+
+        Hooks must see such a prefill before it is stored.
         """
         messages = self.graph.messages
         return bool(messages) and MARK not in messages[-1].response_metadata and not await self._is_logged(messages[-1])
 
     async def read(self) -> list[Json]:
-        """The events from the mark on."""
+        """Reads the log from the mark's event onwards, or the whole log if there is no mark."""
         return [event async for event in self.chat.events(self.graph.mark.get("seq", 1))]
 
     async def _follow_response(self) -> bool:
-        """Appends a user message if this process knows that the log ends with the response before it."""
+        """Tries to append a new user message without reading the log, and returns whether that has succeeded.
+
+        This shortcut applies if the process remembers that the log ends with the graph's previous response.
+        """
         graph = self.graph
         if list(map(role_of, graph.tail)) != ["assistant", "user"] or not graph.is_as_marked():
             return False
@@ -203,7 +221,10 @@ class Step(Run):
         return bool(await self._append_if_new(to_event(asked), if_version=finished or graph.mark["version"] + 1))
 
     async def _follow_finished_turn(self) -> bool:
-        """Appends a graph's only message, unless the log ends with a failed run that it may be the retry of."""
+        """Tries to append a user message that is the graph's only message, and returns whether that has succeeded.
+
+        Appends nothing if the log ends with an unfinished turn, because the message may be a retry of that turn.
+        """
         graph = self.graph
         if graph.has_checkpointer or len(graph.messages) != 1 or not is_user(asked := graph.messages[0]):
             return False
@@ -224,7 +245,7 @@ class Step(Run):
             self._alone_since = await self._version() or await self._create()
 
     def _note_stored(self, event: Json, stored: Mapping[str, Any]) -> None:
-        """Remembers how a turn has ended, which saves the next turn a read.
+        """Remembers the event that has ended a turn, so that the next turn need not read the log.
 
         `stored` is the response to the event's write.
         """
@@ -238,12 +259,15 @@ class Step(Run):
         graph = self.graph
         marks = enumerate(map(listed_mark, graph.messages), 1)
         own = {count: mark for count, mark in marks if mark.get("conversation") == self.chat.id}
-        # Listed user messages alone are input, as when the application redoes the first turn.
+        # Check whether the messages from `FastpacaMiddleware.messages` are still in the transcript. Skip the check if
+        # the graph contains only such messages and no reply: they are then input, as when the first turn is redone.
         if own and (has_replies or len(own) < len(graph.messages)) and await self._has_lost_any(list(own.values())):
-            # The list is stale, so only what follows the listed messages is new.
+            # Some listed messages have since been rewound or erased, and must not be stored again. Treat only the
+            # messages after the last listed one as new.
             graph.start, graph.mark = max(own.items())
         elif has_replies and graph.saved.get("conversation") == self.chat.id:
-            # A hook may have rebuilt every message, without its ID and its mark.
+            # Find the last response by its content, because a hook may have rebuilt every message without its ID and
+            # its mark.
             log = [event async for event in self.chat.events()]
             earlier = [event for event in log if event["seq"] <= graph.saved["seq"]]
             if (start := find_response(graph.messages, graph.saved["id"], earlier, log[len(earlier) :])) is not None:
@@ -256,7 +280,10 @@ class Step(Run):
         return any((mark["seq"], mark["inserted_at"]) not in kept for mark in marks)
 
     async def _has_lost_mark(self) -> bool:
-        """Whether this turn is stored already, but a subclass has replaced the response that had its mark."""
+        """Whether this turn's user message is already stored, although the graph has no mark.
+
+        That happens if a subclass of the middleware has replaced the response that carried the mark.
+        """
         asked = next(filter(is_user, reversed(self.graph.messages)), None)
         return asked is not None and asked is not self.graph.messages[-1] and await self._is_logged(asked)
 
@@ -265,7 +292,8 @@ class Step(Run):
         with self.probing() as probed:
             version, log = graph.mark.get("version") or await self._version(), await self.read()
         await self.check(probed)
-        # A sync would take a new message for any redacted one that has no ID, and is newer than its base.
+        # Base the sync on the current version if the log contains a redacted event without an ID. If such an event were
+        # newer than the sync's base version, the server would mistake a new message for that event.
         if any(event.get("erased") and "id" not in event for event in log):
             version, log = await self._version(), await self.read()
         if graph.is_marked_in(log):
@@ -286,14 +314,14 @@ class Step(Run):
         await self._add(plan.messages, version, is_end)
 
     def _hooks_have_met(self, result: Json) -> bool:
-        """Whether hooks have received this result.
+        """Whether the application's hooks have received this stored tool result.
 
-        If not, another result for its call is a placeholder instead of a mask.
+        If so, a different result for the same call is a hook's masked version. If not, it is only a placeholder.
         """
         return result["id"] in self.graph.before_hooks if self.graph.is_first else bool(hooks("before_model"))
 
     async def _save_input(self, messages: list[BaseMessage], is_end: bool) -> None:
-        """Adds messages that follow whatever the log has."""
+        """Stores messages as new input at the end of the log, except those that an earlier attempt has stored."""
         version = await self._version()
         same_id = [event async for event in self.chat.events(id=messages[0].id)] if messages and version else []
         if any(is_edited(event, messages[0]) for event in same_id):
@@ -317,7 +345,10 @@ class Step(Run):
         return new
 
     async def _sync_history(self) -> None:
-        """Saves a history that the application keeps. LangGraph generates new IDs for each run."""
+        """Syncs a history that the application keeps itself.
+
+        The messages are matched by content, because LangGraph gives them new IDs in each run.
+        """
         messages = self.graph.messages
         log = [event async for event in self.chat.events(include_taken_back=False) if not is_note(event)]
         events = [{name: value for name, value in to_event(m).items() if name != "id"} for m in messages]
@@ -329,7 +360,8 @@ class Step(Run):
             if rejection.body["seq"] > log[0]["seq"]:
                 await self.sync(with_tool_rounds(events, log), rewind=True)
                 return
-            # The list begins elsewhere: it is the end of this conversation, or comes from another one.
+            # The list differs from the transcript at the first message. If both have the same last reply, the list is
+            # the end of this conversation, so store only its new input. Otherwise store the whole list.
             replied = len(messages) - len(list(itertools.takewhile(is_user, reversed(messages))))
             replies = [shared.text_of(event["parts"]) for event in filter(ends_turn, log)]
             await self._save_input(messages[replied if replies[-1:] == [messages[replied - 1].text] else 0 :], False)
@@ -345,18 +377,20 @@ class Step(Run):
         if is_end and self.end_with(events, lambda outcome: self._note_stored(events[-1], outcome)):
             return
         if events and events[0]["role"] == "system":
-            # A sync would take it for instructions.
+            # Append the events, because a sync would treat a leading system message as instructions.
             await self.append(events)
             events, roles = [], set()
         if self.reply is not None and roles == {"tool"}:
-            # Otherwise the results, as of a rejected call, would let queued messages join before the reply begins.
+            # Take the lock before storing tool results, such as the result of a rejected call. Otherwise the server
+            # would append queued messages after the results, before the reply begins.
             await self.lock()
         await self.sync(events, alone_since=self._alone_since if "user" in roles else None)
 
     def _events_of(self, new: list[BaseMessage], is_end: bool) -> list[Json]:
         after_input = len(list(itertools.takewhile(lambda message: not is_user(message), reversed(new))))
         if is_end and not self.is_node_output:
-            # Input that is still new at the end of an agent's run has reached no model, so a guard has blocked it.
+            # Drop user messages that are still unstored at the end of an agent's run. They have reached no model, which
+            # means that a guard has blocked them.
             new = new[len(new) - after_input :]
         events = list(map(to_event, new))
         # Before the first model call, any message after the input comes from a hook.
@@ -369,7 +403,10 @@ class Step(Run):
         return events
 
     async def _go_back(self) -> bool:
-        """Undoes in the log what the graph has undone. Returns whether the log may have changed."""
+        """Edits, removes or rewinds the stored messages that the graph has changed or dropped.
+
+        Returns whether the log may have changed.
+        """
         for attempt in range(1, ATTEMPTS_MAX + 1):
             version = await self._version()
             plan = _plan.way_back(self.graph, await self._read_whole(), has_begun=self.has_begun)
@@ -382,14 +419,15 @@ class Step(Run):
                 await self._rewind(plan, version)
                 break
             except Refused as rejection:
-                # Parallel tool calls go back at the same time.
+                # Retry after a conflict, because parallel tool calls may all attempt this rewind at the same time.
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
         return True
 
     async def _change(self, plan: _plan.Edit | _plan.Remove, version: int) -> bool:
         if self.is_conditional:
-            # An edit changes the version, by which one of several workers gets the turn.
+            # Take the lock before editing. Workers compete for the turn with a write that is conditional on the
+            # conversation's version, and an edit changes that version.
             await self.lock(version)
         if isinstance(plan, _plan.Edit):
             await guards.carry_out(self.chat, plan.verdicts)
@@ -411,7 +449,10 @@ class Step(Run):
             logger.warning(REWOUND, self.chat.id, plan.foreign)
 
     async def _append_if_new(self, event: Json, **condition: int | None) -> int | None:
-        """Returns the new version, or `None` if the condition fails or the log has the event's ID."""
+        """Appends an event, and returns the conversation's new version.
+
+        Returns `None` if the condition fails, or if the log already contains the event's ID.
+        """
         appended = None
         with ignoring("conflict", "event_id_taken", "erased", "not_found"):
             appended = await self.append([event], **condition)
@@ -425,14 +466,17 @@ class Step(Run):
         return [event async for event in self.chat.events(versions=True)]
 
     async def _last_turn(self) -> list[Json]:
-        """The event that has ended the last finished turn, and those after it."""
+        """Reads the final event of the last finished turn, and all later events."""
         return await guards.last_turn(self.chat, ends_turn)
 
     async def _is_logged(self, message: BaseMessage) -> bool:
         return bool([event async for event in self.chat.events(id=message.id)])
 
     async def _create(self) -> int:
-        """Returns the version of the empty conversation, even if another run has created it and gone on."""
+        """Creates the conversation if it is missing, and returns the version that it had while it was empty.
+
+        The result is the same if another run has already created the conversation and stored messages.
+        """
         synced = await self.chat.sync([], format=self._format, base_version=0, partial=True)
         return synced["version"] - synced["unseen"]
 

@@ -38,12 +38,14 @@ T = TypeVar("T")
 ToolResult = ToolMessage | Command[Any]
 Handler = Callable[[ToolCallRequest], Awaitable[ToolResult]]
 
-# In a result's metadata: the `Command` that the tool has returned, or `None` if that could not be stored.
+# A key in a tool result's metadata. Its value is the serialised `Command` that the tool has returned, or `None` if the
+# command could not be stored.
 COMMAND = "command"
 SERIALISER = JsonPlusSerializer()
 TOO_LARGE = "The tool has run, but its result was too large to store."
 
-# The conversation whose tool is running. A subagent inherits its thread, but is no part of that conversation.
+# The ID of the conversation whose tool is running. A subagent inside the tool inherits the `thread_id`, but its
+# messages must not be stored in that conversation.
 calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_calling", default=None)
 
 
@@ -63,7 +65,8 @@ class ToolCall:
         self._call = request.tool_call
         self._ends_turn = bool(request.tool and request.tool.return_direct)
         self._caller = next((m.id for m in reversed(step.graph.messages) if isinstance(m, AIMessage)), None)
-        # Models reuse call IDs, but every attempt at this call of this message gets the same ID for its result.
+        # Derive the result's ID from the tool call and its message, so that every attempt uses the same ID. The call's
+        # ID alone would not do, because models reuse call IDs.
         name = [self._caller, self._call["id"], self._call["name"], self._call["args"]]
         self._id = str(uuid.uuid5(uuid.NAMESPACE_OID, shared.digest(jsonable(name))))
         self._claim = Claim(step.chat, shared.digest(self._caller), self._id)
@@ -74,7 +77,8 @@ class ToolCall:
             try:
                 if (stored := await self._surely(self._begin())) is not None:
                     return stored
-                # Cancelling does not stop a tool on a thread, so its result is still to come.
+                # If the tool runs on a thread, wait for its result even after a cancellation, which cannot stop a
+                # thread.
                 is_on_thread = not self._hook.blocks and is_blocking(self._request.tool)
                 return await (to_the_end(self._call_tool(handler)) if is_on_thread else self._call_tool(handler))
             finally:
@@ -94,18 +98,21 @@ class ToolCall:
             return await self._surely(self._save(result))
 
     async def _begin(self) -> ToolResult | None:
-        """Returns the result if the tool has run before. Raises if it must not run."""
+        """Stores the tool call, and returns the stored result if the tool has run before.
+
+        Returns `None` if the tool should run now, and raises if the tool must not run.
+        """
         step = self._step
         is_only_call = bool(step.graph.messages) and call_ids(step.graph.messages[-1]) == [self._call["id"]]
         with step.probing() as probed:
             version = await step.save_response() if is_only_call else None
         if not version:
             await step.save()
-        # A run in a reply has the turn already.
+        # Take the lock, unless the run is inside a streamed reply, which already excludes other runs.
         if step.reply is None:
             await self._claim.take(version)
         if self._claim.exclusive or (version and step.reply):
-            # The log still ends with the call.
+            # The log still ends with the tool call, so there is no stored result to look for.
             await step.check(probed)
             return None
         with step.probing() as probed:
@@ -170,7 +177,8 @@ class ToolCall:
             is_last = update is updates[-1]
             event = to_event(message.model_copy(update=update))
             event["metadata"] |= metadata if metadata and not update else {}
-            # With the digest of the whole message, later steps do not take the graph's copy for an edit.
+            # Store the digest of the complete message even if the event is shortened, so that later steps do not
+            # mistake the graph's complete message for an edit.
             event["metadata"][FRAMEWORK] |= dict.fromkeys(kept) if is_last else kept
             event["metadata"][FRAMEWORK] |= present(digest=whole, ends_turn=self._ends_turn or None)
             if (lock := self._claim.exclusive) and not update and await unlock_with(lock, [event], "ai-sdk"):

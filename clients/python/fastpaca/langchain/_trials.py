@@ -1,4 +1,4 @@
-"""Runs trials: passes the texts that an agent's `before_agent` and `before_model` hooks would miss through those hooks.
+"""Runs trials: extra calls of the `before_agent` and `before_model` hooks, with texts that the hooks would miss.
 
 The hooks see only the graph's state, which omits queued or appended messages, and the last tool results of a failed
 run. A trial uses a copy of the state, so that no checkpoint contains a text that a guard would hide. The rest of the
@@ -48,9 +48,10 @@ State = dict[str, Any]
 OVERTAKEN = "fastpaca_overtaken"
 KINDS = ("before_agent", "before_model")
 
-# For each run: the identities of the messages, and the IDs of the results, that its hooks have passed.
+# Maps each run to the texts that its hooks have already checked: the `trials.identity` of each accepted message, and
+# the ID of each tool result.
 passed_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
-# For each run without input: the waiting message that its hooks have got as their input, if there is one.
+# Maps each run without input to the queued or appended message, if any, that its hooks have received as input.
 newest_in: weakref.WeakKeyDictionary[object, list[BaseMessage]] = weakref.WeakKeyDictionary()
 
 
@@ -59,9 +60,9 @@ def may_bring_input(messages: Sequence[BaseMessage]) -> bool:
 
 
 async def bring_input(hook: Hook) -> Json | None:
-    """Checks the waiting messages when a run has no input.
+    """Passes queued or appended messages through the guards, at the start of a run that has no input.
 
-    Returns a state update that makes the newest accepted one its input.
+    Returns a state update that makes the newest accepted message the run's input, or ends the run with a hook's reply.
     """
     runner = GuardRunner(hook)
     update = None
@@ -114,7 +115,7 @@ def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:
 
 
 class GuardRunner:
-    """The trials of one step. If `find` returns true, `run` them."""
+    """Runs the trials of one step. Call `find` to look for unchecked texts, and then `run` if there are any."""
 
     format: Format = "ai-sdk"
 
@@ -152,8 +153,8 @@ class GuardRunner:
     async def take_turn(self) -> bool:
         """Calls `find`, and begins the run's reply if a text is unchecked.
 
-        Workers compete for the turn by the conversation's version. So the reply must begin before an edit changes that
-        version.
+        Workers compete for the turn with a write that is conditional on the conversation's version. So the reply must
+        begin before a guard's edit changes that version.
         """
         step = self._hook.step
         if not await self.find() or await step.ends_unsaved():
@@ -165,9 +166,9 @@ class GuardRunner:
         return True
 
     async def run(self, window: Json | None = None) -> list[BaseMessage]:
-        """Runs the trials, and corrects the transcript.
+        """Runs the trials, and applies the guards' verdicts to the transcript.
 
-        If no model may be called, raises the hooks' error or returns their reply.
+        Returns an empty list if the model may be called. Otherwise returns the hooks' reply, or raises their error.
         """
         whole = {event["seq"]: event for event in self._results}
         events = (window or await self._hook.run(self._chat.guess_window()))["messages"]
@@ -235,15 +236,16 @@ class GuardRunner:
     def _unpassed(self, events: list[Json]) -> list[Json]:
         if not (waiting := guards.unguarded(FRAMEWORK, events)):
             return []
-        # A waiting message that is in the state needs no trial: a paused or failed run has checked it before putting it
-        # there.
+        # Count a waiting message as checked if the state already contains it. A paused or failed run has checked the
+        # message before adding it to the state.
         ids = set(map(input_id, waiting))
         self._passed.update(trials.identity(to_parts(message)) for message in self._graph.given if message.id in ids)
         return trials.unpassed(waiting, self._passed)
 
     def _lost_results(self, events: list[Json]) -> list[Json]:
-        """Returns a failed run's last tool results, which hooks miss because the state omits them or ends with newer
-        input.
+        """Returns the last tool results of a failed run, if the hooks would miss them.
+
+        Hooks miss a result if the state omits it, or if newer input follows it.
         """
         results = [e for e in guards.unseen(events) if e["role"] == "tool" and FRAMEWORK in e["metadata"] and "id" in e]
         if not (results and self._graph.is_first):
@@ -255,7 +257,8 @@ class GuardRunner:
     def _history(self) -> list[BaseMessage]:
         """Returns the state's messages before the run's input.
 
-        A trial uses these instead of the window, as the real run does.
+        A trial passes these messages to the hooks, because hooks receive the state and not the window in a real run
+        too.
         """
         messages = [message for message in self._graph.given if not is_instruction(message)]
         end = max((at for at, message in enumerate(messages, 1) if not is_user(message)), default=0)
@@ -274,7 +277,7 @@ class GuardRunner:
     async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
         """Runs the trials of tool results, and records their verdicts.
 
-        Returns a stop if the hooks fail for another reason than a result.
+        Returns a `Stop` if the hooks stop the run, but none of the results is the cause.
         """
         earlier, asked, histories = self._histories()
         ids = [event["id"] for event in self._results]
@@ -301,8 +304,8 @@ class GuardRunner:
         doubted = await trials.taken_for_repeats({str(x.id): x.text for x in histories[0] if x.id in masks}, ask_about)
         for event in edited:
             edit = masked(event, results[event["id"]])
-            # The state keeps the unmasked result. Record its digest, so that a later step does not store it as a newer
-            # edit.
+            # Record the digest of the unmasked result, which the state still contains. Otherwise a later step would
+            # store the unmasked result as a newer edit.
             if own := next((each for each in self._graph.messages if each.id == event["id"]), None):
                 edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
             verdict = Verdict(event["seq"], edit, self.format, blocked.get(event["id"]))

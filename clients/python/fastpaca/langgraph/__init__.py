@@ -50,8 +50,8 @@ if TYPE_CHECKING:
 
 __all__ = ["FastpacaSaver"]
 
-# How many threads stay in memory. Beyond this, or beyond the client's `cache_bytes`, the least recently used are
-# dropped.
+# The most LangGraph threads to keep in memory. The least recently used threads are evicted when this count or the
+# client's `cache_bytes` is exceeded.
 CACHED_THREADS = 1_024
 
 
@@ -308,7 +308,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread = self._thread(thread_id)
         found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), refresh=refresh)
         if refresh and not namespace and thread.outage.is_ending:
-            # Each run begins with this read.
+            # Reset the retry state that an earlier run has left. Each run begins with this read, which has just
+            # succeeded.
             thread.outage.end()
         return found
 
@@ -324,7 +325,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         if not (owner := self._store.owner(of_run)):
             return True
         thread = self._thread(of_run["thread_id"])
-        # A run begins with a read, so its many writes need not ask again.
+        # Skip the check for a write if this owner is already verified. Each run begins with a read, which checks again.
         if writes and thread.owner == owner:
             return True
         thread.owner = None
@@ -352,7 +353,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         found: builtins.list[RunnableConfig] = []
         count = sys.maxsize if limit is None else max(limit, 0)
         for thread_id in [given["thread_id"]] if "thread_id" in given else await self._thread_ids():
-            # A listing of all threads leaves out those of others.
+            # When listing all threads, skip the threads of other owners instead of raising.
             with nullcontext() if "thread_id" in given else ignoring("not_owner"):
                 if len(found) < count and await self._check_owner({"configurable": {**given, "thread_id": thread_id}}):
                     places = await self._thread(thread_id).select(self.serde, wanted, filter or {})
@@ -367,7 +368,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         metadata = get_serializable_checkpoint_metadata(config, metadata)
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = config["configurable"].get("conversation_metadata") or {}
-        # Any checkpoint but that of the input may be the only record of finished tasks.
+        # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
+        # checkpoint of a run's input is the exception: no task has run yet.
         thread = self._thread(thread_id)
         with writing(thread, has_results=metadata.get("source") != "input"):
             if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged):
@@ -382,7 +384,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         await self._check_owner(config, writes=True)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
-        # A task that has finished would run again without its writes.
+        # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
             if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path):
                 await self._report_pause(config)
@@ -390,10 +392,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _report_pause(self, config: RunnableConfig) -> None:
         if self._store.keeps_messages and (paused := await self._get(config, refresh=False)):
             state = paused.checkpoint["channel_values"]
-            # Only the graph can rebuild a channel that is stored as deltas.
+            # Continue only if `messages` is a plain list. A channel that is stored as deltas can be rebuilt only by the
+            # graph.
             messages = state.get("messages")
             if isinstance(messages, builtins.list) and all(isinstance(each, BaseMessage) for each in messages):
-                # LangChain is installed only with the middleware.
+                # Import here, because an application that uses the saver without the middleware may not have LangChain.
                 from ..langchain._tools import save_pause
 
                 await save_pause(self._store.conversation(self._store.id_of(place_of(config)[0])), state)
@@ -412,7 +415,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             await thread.prune(self.serde, thread.is_current if strategy == "keep_latest" else lambda *_: False)
 
     async def _delete(self, thread_id: str) -> None:
-        # This comes first, since an open reply rejects it, and the checkpoints must then stay too.
+        # Rewind the messages before deleting the checkpoints. The server rejects the rewind while a reply is open, and
+        # the checkpoints must then be kept too.
         if self._store.keeps_messages:
             with ignoring("not_found", "tombstoned"):
                 await self._store.conversation(self._store.id_of(thread_id)).rewind(0)
@@ -429,7 +433,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     async def _copy(self, source: str, target: str) -> None:
         if source != target and (entries := await self._thread(source).export(self.serde)):
-            # The metadata names the user, whose erasure must reach the copy too.
+            # Copy the conversation's metadata too. It identifies the user, so erasing that user's chats also erases the
+            # copy.
             metadata = (await self._store.client.get(self._store.id_of(source)))["metadata"]
             await self._thread(target).add(self.serde, entries, metadata)
 

@@ -1,13 +1,13 @@
-"""Mirrors the entries in which the server keeps a thread's checkpoints. Each entry is a tree of nodes.
+"""Keeps a *mirror*, or in-memory copy, of the entries that store a thread's checkpoints. Each entry is a tree of nodes.
 
-A checkpoint with one new message refers to the list before it, and only names the message:
+A checkpoint with one new message refers to the previous list of messages, and adds a reference to the new message:
 
     CHECKPOINT -> STORED -> CHAIN(base, 41) -> MESSAGE -> EVENT(seq 42), or DATA until the middleware has stored it
 
 Now and then, a writer stores the *head*: a copy of the entries that the latest state needs, with the cursor at which
-that was so. A process that lacks the thread reads the head, and the entries after its cursor. Its mirror is then
-*partial*, and it reads the rest only if it needs older checkpoints. An outdated head is still correct, so writers need
-no coordination. Removing entries or redacting a message voids the cursor, and thereby the head.
+the copy was made. A process that is new to the thread reads only the head and the later entries. Its mirror is then
+*partial*, and the other entries are read only for older checkpoints. An outdated head is still correct, so writers need
+no coordination. Removing entries or redacting a message invalidates the cursor, and thereby the head.
 """
 
 from __future__ import annotations
@@ -30,14 +30,19 @@ from .._types import Json
 PIECE_BYTES = 512 << 10
 ENTRIES_PER_REQUEST = 500
 HEAD_KEY = "0" * 16
-# A new head is due once the entries after it take half its size, and at least this. So it costs a constant factor.
+# A new head is written once the entries after the last head exceed both this size and half of that head's size. So
+# heads increase the bytes written by only a constant factor.
 TAIL_BYTES_MIN = 16 << 10
 # The estimated overhead of one entry in an HTTP response, in bytes, excluding the entry's data.
 ENTRY_BYTES = 40
 
 
 class Kind(IntEnum):
-    """The numbers are stored. Each comment describes a node's detail, and then its children."""
+    """The type of a `Node`.
+
+    These numbers are part of the stored format, and must not change. Each comment describes the node's `detail` and,
+    after a semicolon, its `children`.
+    """
 
     DATA = 0  # `Serialised`
     STORED = 1  # the key of the entry that has the node
@@ -63,14 +68,17 @@ class Serialised(NamedTuple):
 
 
 class Base(NamedTuple):
-    """The earlier chain whose first `length` items begin a chain."""
+    """Says that a chain begins with the first `length` items of an earlier chain, which is stored under `key`.
+
+    A chain is a list that is stored as such a base plus its remaining items.
+    """
 
     key: str | None
     length: int
 
 
 class MessageDetail(NamedTuple):
-    # A redaction removes the entry with this key.
+    # The key of the entry that contains a copy of the message, or refers to its event. A redaction removes a copy.
     key: str
     type: str
     id: str | None
@@ -112,7 +120,7 @@ class Node(NamedTuple):
 class Entry(NamedTuple):
     key: str
     node: Node
-    # The ID of the message that it is a copy of.
+    # If the entry contains a copy of a message, the ID of that message. Redacting the message removes the entry.
     copy_of: str | None = None
 
     @property
@@ -122,15 +130,15 @@ class Entry(NamedTuple):
 
 
 class Stale(Exception):
-    """Entries were removed, or a message was redacted. Nothing that was read before may be used."""
+    """Raised if entries were removed or a message was redacted. The mirror must be discarded and read again."""
 
 
 class Incomplete(Stale):
-    """The mirror is partial, and lacks something."""
+    """Raised if an operation may need an entry that a partial mirror omits. All entries must then be read."""
 
 
 def new_key() -> str:
-    # A digest of the content would reveal a short message after its redaction.
+    # Use a random key. A digest of the content would let somebody guess a short message after its redaction.
     return secrets.token_hex(8)
 
 
@@ -147,14 +155,17 @@ def data_entries(key: str, data: tuple[str, bytes], copy_of: str | None = None) 
 
 
 class Entries:
-    """Discard it after any exception: it may then have entries that the server lacks."""
+    """The mirror: an in-memory copy of one thread's entries, together with the entries that have yet to be sent.
+
+    Discard the mirror after any exception, because it may then contain entries that the server has not stored.
+    """
 
     def __init__(self, chat: Chat) -> None:
         self.chat = chat
-        # `None` stands for a lazy entry.
+        # The node of each entry, by key. The value is `None` for a lazy entry, whose data is fetched on demand.
         self.nodes: dict[str, Node | None] = {}
         self.unsent: dict[str, Entry] = {}
-        # Approximate memory.
+        # An estimate of the memory that the mirror uses.
         self.bytes = 0
         self.is_partial = False
         # Merged into the metadata of a conversation that a write creates.
@@ -163,7 +174,10 @@ class Entries:
         self._head_bytes = self._tail_bytes = 0
 
     async def read_head(self) -> list[tuple[str, Node]]:
-        """Begins a partial mirror, if there is a head. Returns its entries, except for lazy ones."""
+        """Initialises a partial mirror from the head, if one is stored.
+
+        Returns the head's entries, except lazy ones.
+        """
         found = (await self._page(HEAD_KEY))["entries"]
         if not found:
             return []
@@ -190,7 +204,8 @@ class Entries:
         data = ormsgpack.packb([self._cursor, list(entries.items())], default=tuple)
         self._head_bytes = len(data)
         self._tail_bytes = 0
-        # Otherwise the last head stays, and readers get a longer tail.
+        # Skip a head that is too large for one entry. The previous head stays valid, and readers just read more entries
+        # after it.
         if len(packed := zlib.compress(data, 1)) <= PIECE_BYTES:
             self.put([Entry(HEAD_KEY, Node(Kind.DATA, Serialised("head", packed)))])
 
@@ -235,11 +250,17 @@ class Entries:
             self.unsent[entry.key] = entry
 
     def drop_data(self, key: str) -> None:
-        """Empties an entry that nothing refers to any more. Removing it would void the mirrors of all clients."""
+        """Overwrites an unused entry with empty data.
+
+        Removing the entry instead would invalidate the mirrors of all clients.
+        """
         self.put([Entry(key, Node(Kind.DATA, Serialised("", b"")))])
 
     async def send(self, remove: Sequence[str] = ()) -> None:
-        """Sends checkpoints and writes last, so that a failure leaves none that lacks a value."""
+        """Sends the unsent entries in batches, and removes the entries whose keys are in `remove`.
+
+        Checkpoints and task writes are sent last, so that after a failure none of them refers to a missing value.
+        """
         entries = sorted(self.unsent.values(), key=lambda entry: entry.node.kind in (Kind.CHECKPOINT, Kind.WRITES))
         may_create = len(self.nodes) == len(entries)
         self.unsent = {}
@@ -284,7 +305,11 @@ class Entries:
         return tuple(item for part in reversed(parts) for item in part)
 
     def reachable(self, roots: Iterable[Node], *, into_messages: bool = True) -> dict[str, Node]:
-        """The keys that these nodes need, each with a node that names it. Chains count without their bases."""
+        """Returns the keys of all entries that `roots` refer to, directly or indirectly.
+
+        Each key maps to a node that refers to the key. A chain's items are followed, but the entry of its base is not
+        included.
+        """
         found: dict[str, Node] = {}
         waiting = list(roots)
         while waiting:
@@ -307,7 +332,7 @@ class Entries:
 
 
 def key_of(node: Node) -> str | None:
-    """The entry that a node refers to."""
+    """Returns the key of the entry that a node refers to, or `None` if the node is not a reference."""
     if node.kind == Kind.MESSAGE:
         return str(node.detail.key)
     return str(node.detail) if node.kind in (Kind.STORED, Kind.INPUT) else None

@@ -1,4 +1,4 @@
-"""The private names of LangGraph that the saver uses, and a probe of what it assumes about checkpoints."""
+"""Wraps the private LangGraph APIs that the saver uses, and checks its assumptions about checkpoints."""
 
 from __future__ import annotations
 
@@ -41,12 +41,18 @@ def check() -> None:
 
 
 def encrypts(serde: SerializerProtocol) -> bool:
-    """Whether a serialiser encrypts. A cipher is recognised by giving different bytes for the same value."""
+    """Whether a serialiser encrypts.
+
+    A custom serialiser counts as encrypting if it returns different bytes for the same value twice in a row.
+    """
     return isinstance(serde, EncryptedSerializer) or serde.dumps_typed("text") != serde.dumps_typed("text")
 
 
 def only_passes_on(task_path: str, writes: Sequence[tuple[str, Any]]) -> bool:
-    """Whether a node of the middleware has only named the next node. It may run again, so that needs no request."""
+    """Whether these writes come from one of the middleware's own nodes, and only select the next node.
+
+    Such writes need not be stored, because the node can safely run again.
+    """
     is_own = task_path.endswith((" FastpacaMiddleware.before_agent", " FastpacaMiddleware.after_agent"))
     return is_own and all(channel.startswith(("branch:to:", "__no_writes__")) for channel, _ in writes)
 
@@ -54,9 +60,9 @@ def only_passes_on(task_path: str, writes: Sequence[tuple[str, Any]]) -> bool:
 def parents_of(namespace: str, metadata: Mapping[str, Any]) -> dict[str, str]:
     """Returns the checkpoint ID of each graph that encloses a subgraph, by namespace.
 
-    The result is empty unless the subgraph lives only as long as its task.
+    The result is empty for the outermost graph, and for a subgraph that keeps its state between tasks.
     """
-    # A subgraph with a checkpointer of its own has no task's ID in its namespace.
+    # A colon precedes a task ID. The namespace of a subgraph with its own checkpointer contains no task ID.
     parents = metadata.get("parents", {}) if ":" in namespace else {}
     return {graph: id for graph, id in parents.items() if graph != namespace}
 
@@ -68,7 +74,10 @@ def root_checkpoint(config: RunnableConfig) -> str | None:
 
 
 def delta_channels(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> set[str]:
-    """The channels that are rebuilt from the writes since their last snapshot, if they were ever written."""
+    """Returns the names of a checkpoint's `DeltaChannel`s that must be rebuilt from earlier writes.
+
+    Channels that were never written are omitted.
+    """
     return set(metadata.get("counters_since_delta_snapshot", ())) & checkpoint["channel_versions"].keys()
 
 

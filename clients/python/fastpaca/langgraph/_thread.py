@@ -1,4 +1,7 @@
-"""The checkpoints of one thread. A process keeps its mirror between runs, and then reads only what is new."""
+"""Reads and writes the checkpoints of one LangGraph thread.
+
+A process keeps its in-memory copy of the thread's entries, the mirror, between runs. Later runs read only new entries.
+"""
 
 from __future__ import annotations
 
@@ -31,9 +34,10 @@ T = TypeVar("T")
 Serde = SerializerProtocol
 # A checkpoint's namespace and ID.
 Place = tuple[str, str]
-# Gets a checkpoint's place and metadata.
+# A function that decides, from a checkpoint's place and metadata, whether pruning keeps the checkpoint.
 Keeps = Callable[[Place, Mapping[str, Any]], bool]
-# The metadata of a checkpoint that was pruned, except for what a later `DeltaChannel` is rebuilt from.
+# Replaces the metadata of a pruned checkpoint that is kept only because a later checkpoint needs its values to rebuild
+# a `DeltaChannel`.
 PRUNED = Node(Kind.DICT, ())
 
 
@@ -51,13 +55,14 @@ class Writes:
 
 
 class Saved:
-    """A checkpoint and its writes. Writes may arrive first."""
+    """A stored checkpoint and its tasks' writes. `node` is `None` if only the writes have arrived so far."""
 
     def __init__(self) -> None:
         self.key = ""
         self.node: Node | None = None
         self.writes: dict[str, Node] = {}
-        # Whether its messages are known, so that a child can share them.
+        # Whether the checkpoint's messages are loaded, so that the next checkpoint can refer to them instead of storing
+        # them again.
         self.is_loaded = False
 
     @property
@@ -80,13 +85,13 @@ class Saved:
         return cast(dict[str, Any], values.decode(self.node.children[1]) if self.node else {})
 
     async def channels_of(self, child: Checkpoint, new_versions: ChannelVersions, values: Values) -> dict[str, Node]:
-        """Encodes the channels of a checkpoint that follows this one, and shares those that are unchanged."""
+        """Encodes the channels of `child`, the next checkpoint. Unchanged channels reuse this checkpoint's nodes."""
         inherited = self.channels
         versions = self.checkpoint(values)["channel_versions"]
         if not self.is_loaded:
             await values.load(inherited.values(), only_messages=True)
         channels = dict.fromkeys(child["channel_values"], Node(Kind.DATA))
-        # Other channels may refer to the messages.
+        # Encode `messages` first, because other channels may refer to its messages.
         for name in sorted(channels, key=lambda name: name != "messages"):
             value = child["channel_values"][name]
             version = child["channel_versions"].get(name)
@@ -126,7 +131,10 @@ class Saved:
 
 
 class Thread:
-    """Runs one operation at a time, because each relies on what the earlier ones have stored."""
+    """Reads and writes one LangGraph thread's checkpoints.
+
+    Operations run one at a time, because each relies on the entries that earlier operations have stored.
+    """
 
     def __init__(self, chat: Chat, refers: bool, outage: Outage) -> None:
         self.outage = outage
@@ -136,11 +144,11 @@ class Thread:
         self._unlocked = chat.signal()
         # Whether the current run has seen checkpoints.
         self._had_entries = False
-        # The `owned_by` that the conversation was last found to have.
+        # The `owned_by` metadata that the last check has verified for this conversation.
         self.owner: object = None
         # The keys that this process has merged into the conversation's metadata.
         self._metadata: Mapping[str, Any] = {}
-        # The writes that arrive during another operation share the next request.
+        # The task writes that are waiting for another operation to finish. They are sent together in the next request.
         self._waiting: list[Writes] = []
         self._forget()
 
@@ -150,7 +158,7 @@ class Thread:
         self._is_read = False
         self._saved: dict[Place, Saved] = {}
         self._latest: dict[str, str] = {}
-        # In a partial mirror: the latest checkpoint of each namespace when the head was written.
+        # The ID of each namespace's latest checkpoint in the head. A partial mirror may omit older checkpoints.
         self._floor: dict[str, str] = {}
 
     @property
@@ -199,7 +207,7 @@ class Thread:
             self._had_entries = bool(self._entries.nodes)
 
     def _require(self, namespace: str, id: str) -> None:
-        """Raises if the mirror is partial, and may lack something of this checkpoint or of its ancestors."""
+        """Raises `Incomplete` if the mirror is partial, and may omit entries of this checkpoint or its ancestors."""
         if self._entries.is_partial and (id < self._floor.get(namespace, "") or not self._find(namespace, id)):
             raise Incomplete
 
@@ -236,7 +244,8 @@ class Thread:
 
         async def work(values: Values) -> CheckpointTuple | None:
             found = id or self._latest.get(namespace, "")
-            # The head contains the subgraphs of its own graph step, so a missing subgraph has not begun yet.
+            # Skip the check for a subgraph without checkpoints, if its parent's step is no older than the head. The
+            # mirror contains all subgraphs of such steps, so this subgraph has not begun yet.
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
@@ -289,7 +298,10 @@ class Thread:
         return await self._run(serde, work, refresh=True)
 
     def _ancestors(self, place: Place, channels: Collection[str]) -> list[tuple[Place, Saved, set[str]]]:
-        """Returns ancestors until every channel has a value. Each comes with the channels still missing."""
+        """Returns a checkpoint's ancestors, newest first, until a stored value is found for each of `channels`.
+
+        Each ancestor is returned with the channels for which no newer ancestor contains a value.
+        """
         ancestors: list[tuple[Place, Saved, set[str]]] = []
         unseeded = set(channels)
         saved = self._find(*place)
@@ -314,7 +326,7 @@ class Thread:
         new_versions: ChannelVersions,
         conversation_metadata: Mapping[str, Any],
     ) -> bool:
-        """Returns whether it has completed a pause."""
+        """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused."""
 
         async def work(values: Values) -> bool:
             if parent_id:
@@ -333,7 +345,8 @@ class Thread:
             await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             is_merged = self._metadata == conversation_metadata and not begins_run
-            # The middleware merges it itself.
+            # Merge `conversation_metadata` into the conversation's metadata, unless the middleware is in use and does
+            # so.
             if not (is_merged or self._refers):
                 await self._chat.update(metadata=conversation_metadata)
                 self._metadata = dict(conversation_metadata)
@@ -344,7 +357,10 @@ class Thread:
     async def put_writes(
         self, serde: Serde, place: Place, writes: Sequence[tuple[str, Any]], task: str, path: str
     ) -> bool:
-        """Returns, once they are stored, whether they have completed a pause."""
+        """Stores a task's writes.
+
+        Returns whether the graph is now paused: the writes contain an interrupt, and their checkpoint is stored too.
+        """
         targets = tuple((WRITES_IDX_MAP.get(channel, at), channel) for at, (channel, _) in enumerate(writes))
         own = Writes(WritesDetail(*place, task, path, targets), [value for _, value in writes])
 
@@ -356,7 +372,8 @@ class Thread:
             own.is_stored = True
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
 
-        # No checkpoint follows an interrupt or an error.
+        # Send an interrupt or an error without adding it to `_waiting`, because no checkpoint follows with which it
+        # could share a request.
         if any(index < 0 for index, _ in targets):
             return await self._run(serde, work)
         self._waiting.append(own)
@@ -366,7 +383,10 @@ class Thread:
             self._waiting.remove(own)
 
     def _check_not_erased(self) -> None:
-        """The run has the whole state in memory, and would store it again."""
+        """Raises if the thread's checkpoints were erased or deleted during this run.
+
+        The run still holds the whole state in memory, and would otherwise store the erased data again.
+        """
         if self._had_entries and not self._entries.nodes:
             message = f"the checkpoints of {self._chat.id!r} were erased or deleted during this run"
             raise Refused(409, {"error": "erased", "message": message})
@@ -398,13 +418,17 @@ class Thread:
         self._entries.put_head(roots_of([self._saved[place] for place in places]))
 
     def is_current(self, place: Place, metadata: Mapping[str, Any]) -> bool:
-        """Whether a checkpoint is the latest of its namespace, and not of a subgraph whose step has finished."""
-        # A checkpoint may arrive after its writes, and after those of its subgraphs.
+        """Whether a checkpoint is the latest of its namespace, and does not belong to a subgraph of a finished step."""
+        # Accept IDs newer than the latest stored checkpoint too, because a checkpoint may arrive after its own writes
+        # and after its subgraphs' writes.
         steps = [place, *parents_of(place[0], metadata).items()]
         return all(id >= self._latest.get(namespace, "") for namespace, id in steps)
 
     def _delta_sources(self, values: Values, places: Collection[Place]) -> dict[Place, set[str]]:
-        """The other checkpoints from which the `DeltaChannel`s of these are rebuilt, each with those channels."""
+        """Returns the other checkpoints that are needed to rebuild the `DeltaChannel`s of the checkpoints at `places`.
+
+        Each checkpoint maps to the names of the channels that need it.
+        """
         sources: dict[Place, set[str]] = {}
         for place in places:
             saved = self._saved[place]
@@ -425,7 +449,8 @@ class Thread:
                 roots |= saved.pruned(channels) if saved.is_whole else roots_of([saved])
             needed = self._entries.reachable(roots.values())
             remove = [key for key in self._entries.nodes if key not in needed and key not in roots]
-            # The head has copies of what is removed. On its own, it is no reason to void every mirror.
+            # The head is removed along with other entries, because it contains copies of them. Do not remove the head
+            # alone, because any removal invalidates the mirrors of all clients.
             if set(remove) - {HEAD_KEY}:
                 self._entries.put(self._entries.detached(needed).values())
                 self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
@@ -436,7 +461,11 @@ class Thread:
         await self._run(serde, work, refresh=True, whole=True)
 
     async def export(self, serde: Serde) -> list[Entry]:
-        """The entries for another conversation, which has none of the events."""
+        """Returns the thread's entries for copying to another conversation.
+
+        References to events are replaced with copies of the messages, because the other conversation lacks those
+        events.
+        """
 
         async def work(values: Values) -> list[Entry]:
             roots = roots_of(self._saved.values())

@@ -1,8 +1,12 @@
-"""Converts between the values of a graph and nodes. Each message is stored once, however many values have it.
+"""Converts a graph's values to nodes and back.
 
-LangGraph saves most messages before the middleware stores them. So a message begins as a copy, which the server removes
-if that message is redacted. A later write replaces the copy with the seq of the event. Input that is not yet a message,
-such as a string, and the tool calls in a `Send` refer to their message.
+Each message is stored once, however many values contain it.
+
+LangGraph saves most messages before the middleware stores them as events. So the saver first stores a *copy* of the
+message, which the server removes if the message is redacted. A later write replaces the copy with the event's seq.
+
+Input that is not yet a message, such as a string, becomes a reference to its message once that message exists. A tool
+call in a `Send` is also stored as a reference to its message.
 """
 
 from __future__ import annotations
@@ -49,25 +53,30 @@ from ._entries import (
 )
 from ._framework import DeltaSnapshot, Transcript, TranscriptEntry, TranscriptRef, encrypts
 
-# A smaller value, or a shorter list, is stored in the entry that has it.
+# A value of up to this many bytes, or a list of up to this many items, is stored inside its parent's entry instead of a
+# separate entry.
 INLINE_BYTES = 256
 INLINE_ITEMS = 4
-# A dictionary or list whose items have this size on average is stored item by item, so that a change adds only those.
+# A dictionary or list is stored item by item if its items average at least this size. A change then stores only the
+# changed items.
 ITEM_BYTES_MIN = 1_024
-# Messages that are nested deeper are copied with the value around them.
+# How many levels of a value are searched for messages. A deeper message is serialised as part of the enclosing value.
 DEPTH_MAX = 8
-# How many lists of a thread may grow at the same time, as those of parallel subgraphs do, and still share their items.
+# How many lists of a thread are remembered, so that their next versions can reuse the stored items. Several lists grow
+# at once if subgraphs run in parallel.
 CHAINS_MAX = 64
-# Larger copies are worth a request, to see whether the middleware has stored their messages already.
+# If a write would copy more bytes of messages than this, the log is read first. Messages that the middleware has
+# already stored then need no copy.
 COPY_BYTES_MAX = 16 << 10
-# So many small values stay in memory, so that the next run need not fetch them.
+# The most recently stored values stay in memory, so that the next run need not fetch them. These constants limit their
+# number and the size of each.
 RECENT_MAX = 16
 RECENT_BYTES_MAX = 2_048
-# Looking up a member of an enum is slow.
+# An alias for use in loops, because looking up a member of an enum is slow.
 MESSAGE = Kind.MESSAGE
 SCALARS = {str, int, float, bool, bytes, type(None)}
 ROLES = ("human", "user", "ai", "assistant", "system", "developer")
-# The attribute in which each of these may have messages.
+# Maps each of LangGraph's wrapper types to its attribute that may contain messages.
 WRAPPERS: dict[type, str] = {Send: "arg", Overwrite: "value", DeltaSnapshot: "value"}
 
 
@@ -85,32 +94,34 @@ class Message:
 
 @dataclass
 class Known:
-    """What is known to be stored. It is valid as long as the mirror of the entries is."""
+    """Indexes the messages and values that are already stored. It is discarded together with the `Entries` mirror."""
 
     by_key: dict[str, Message] = field(default_factory=dict)
     by_id: dict[str | None, list[Message]] = field(default_factory=dict)
     by_content: dict[int, BaseMessage] = field(default_factory=dict)
     by_call: dict[str | None, AIMessage] = field(default_factory=dict)
-    # By key: the messages that are still copies, and input that no message has yet.
+    # By entry key: the messages that are still stored as copies, and the inputs that have not become messages yet.
     copies: dict[str, Message] = field(default_factory=dict)
     inputs: dict[str, Any] = field(default_factory=dict)
-    # By seq. `None` if the event is redacted, or is neither from the middleware nor a user message.
+    # The message of each event, by seq. The value is `None` if the event is redacted, or is neither from the middleware
+    # nor a user message.
     events: dict[int, BaseMessage | None] = field(default_factory=dict)
     seqs: dict[str, list[int]] = field(default_factory=dict)
-    # By ID: the seq of the newest event that is redacted, and of the newest that a guard has made.
+    # By message ID: the seq of the newest redacted event, and the seq of the newest edit by a guard.
     redacted: dict[str, int] = field(default_factory=dict)
     guarded: dict[str, int] = field(default_factory=dict)
-    # The events are consecutive from this seq on.
+    # The first seq in `events`, which has no gaps. It is 0 until the log has been read.
     first_seq: int = 0
     # False if a copy or an input was added since the log was last read.
     is_settled: bool = True
-    # An older window may have messages that were since erased.
+    # When this index was created. Windows that were read earlier are ignored, because they may contain messages that
+    # have since been erased.
     created_at: float = field(default_factory=time.monotonic)
     # By key: the newest small values that this process has stored.
     recent: dict[str, Node] = field(default_factory=dict)
     # The large values that are stored, by their digest.
     blobs: dict[bytes, Node] = field(default_factory=dict)
-    # By first item: the key and the items of the newest chain.
+    # Maps a list's first item to the entry key and the items of the newest stored list that begins with that item.
     chains: dict[Node, tuple[str, tuple[Node, ...]]] = field(default_factory=dict)
 
 
@@ -187,7 +198,10 @@ class Values:
         return Node(Kind.LIST, None, items) if len(items) <= INLINE_ITEMS else self._chain(items)
 
     def _unchanged(self, first: Node, items: Iterable[Any]) -> tuple[Node, ...]:
-        """The nodes of the leading messages that the last list with the same first item has too."""
+        """Returns the existing nodes for the unchanged messages at the start of `items`.
+
+        The items are compared with the last stored list that begins with the node `first`.
+        """
         _, old = self._known.chains.get(first, (None, ()))
         by_key = self._known.by_key
         count = 0
@@ -207,7 +221,8 @@ class Values:
         if size <= INLINE_BYTES:
             return node
         has_items = type(value) is list or (type(value) is dict and all(type(name) is str for name in value))
-        # Encrypted items never equal stored ones, and the names of a dictionary would not be encrypted.
+        # Store large items separately, unless the serialiser encrypts. Encrypted items could not be reused, since their
+        # bytes differ each time, and a dictionary's keys would be stored unencrypted.
         if has_items and depth and size >= ITEM_BYTES_MIN * len(value) and not encrypts(self.serde):
             if type(value) is list:
                 return Node(Kind.LIST, None, tuple(self._blob(item, depth - 1) for item in value))
@@ -221,7 +236,10 @@ class Values:
         return self._known.blobs[digest]
 
     def _chain(self, items: tuple[Node, ...]) -> Node:
-        """Stores only what follows the items that the last list with the same first item has too."""
+        """Stores a list as a chain: a reference to the items that it shares with an earlier list, plus the rest.
+
+        The earlier list is the last stored one that has the same first item.
+        """
         base, old = self._known.chains.get(items[0], (None, ())) if items else (None, ())
         shared = min(len(old), len(items))
         if old[:shared] != items[:shared]:
@@ -256,7 +274,7 @@ class Values:
         for known in reversed(candidates):
             if is_same(known.value, message):
                 return known.node
-        # Some values, such as tuples, do not equal what they are read back as.
+        # Also compare the serialised forms, because deserialising changes some values, such as tuples.
         data = self.serde.dumps_typed(message)
         if same := next((known for known in candidates if self._data_of(known) == data), None):
             return same.node
@@ -300,15 +318,17 @@ class Values:
         return Node(Kind.PART, None, (self._message(message),)) if message and is_it else None
 
     async def settle(self, *, begins_run: bool = False) -> None:
-        """Replaces copies with references, where the message or its event exists by now.
+        """Replaces copies of messages with references to their events, and inputs with references to their messages.
 
-        The middleware's windows usually have the new events. A copy may wait for the next one, because a redaction
-        removes it. An input may wait only if a run `begins_run` with it, and so has yet to store it.
+        The new events usually come from the middleware's last window, which saves a read of the log. A copy may remain
+        until a later window, because a redaction removes copies too. A redaction does not remove an input, so an input
+        causes a read of the log. The exception is `begins_run`: the run has then not stored its input yet.
         """
         known = self._known
         if not self._refers or known.is_settled:
             return
-        # A new process has just read the log, and has no window yet.
+        # Without a usable window, the known events still count as current if only user messages were copied. This
+        # spares a new process, which has just read the log, a second read.
         is_current = self._follow_window() or (known.first_seq and not self._has_copied_output)
         self._replace_copies()
         if not is_current or self._copied_bytes > COPY_BYTES_MAX or (known.inputs and not begins_run):
@@ -317,7 +337,7 @@ class Values:
             known.is_settled = True
 
     def _follow_window(self) -> bool:
-        """Takes new events from the middleware's last window. Returns whether none of its events is left unknown."""
+        """Records the new events of the middleware's last window. Returns whether all of them could be recorded."""
         known = self._known
         window = self._entries.chat.window_since(known.created_at)
         if not (window and known.first_seq):
@@ -350,7 +370,8 @@ class Values:
                 return Node(Kind.EVENT, seq, () if mark is None else (self._blob(mark),))
         if id not in self._known.redacted:
             return None
-        # A run that began before the redaction still has the text.
+        # Replace the redacted message for later reads. A run that began before the redaction has saved the original
+        # text again.
         message.stored = self._after_redaction(message.node)
         message.data = None
         return Node(Kind.EVENT, self._known.redacted[id])
@@ -374,7 +395,8 @@ class Values:
                 async for event in chat.events(first, last, limit=EVENTS_MAX):
                     self._note_event(newest := event)
         if newest:
-            # The middleware need not read it again. Only the version is unknown.
+            # Tell the middleware which event ends the log, so that the middleware need not read the log again. The
+            # version is unknown, so pass 0.
             chat.note_finished(0, identity(newest, newest["seq"]))
 
     def _note_event(self, event: Json) -> None:
@@ -392,7 +414,7 @@ class Values:
                 known.redacted[event["id"]] = max(event["seq"], known.redacted.get(event["id"], 0))
 
     async def load(self, roots: Iterable[Node], *, only_messages: bool = False) -> None:
-        """Reads what `decode` needs for these nodes, and learns which messages and lists they have."""
+        """Fetches the entries and events that `decode` needs for these nodes, and indexes their messages and lists."""
         known = self._known
         found = dict[Node, None]()
         lacking = self._explore(roots, not only_messages, found)
@@ -476,7 +498,8 @@ class Values:
         match kind:
             case Kind.MESSAGE:
                 message = self._known.by_key[detail.key]
-                # A serialiser with another list of allowed classes may read what this one has left as a dictionary.
+                # If the message was deserialised as a dictionary because its class was not allowed, deserialise it
+                # again. The current serialiser may allow that class.
                 is_read = base_of(type(message.stored)) or isinstance(message.stored, BaseMessage)
                 return clone(message.stored) if is_read else self.serde.loads_typed(self._data_of(message))
             case Kind.DATA | Kind.PIECES:
@@ -496,7 +519,7 @@ class Values:
             case Kind.PART if detail is None:
                 return self.decode(children[0]).content
             case Kind.PART:
-                # No tool has this name, so a redacted call runs nothing.
+                # If the tool call was redacted, return a call with a name that no tool has, so that no tool runs.
                 erased = {"name": ERASED, "args": {}, "id": detail, "type": "tool_call"}
                 calls = getattr(self.decode(children[0]), "tool_calls", ())
                 return next((call for call in calls if call["id"] == detail), erased)
@@ -512,7 +535,10 @@ class Values:
         return Transcript(ref.transcript_id, entries, False)
 
     def as_copy(self, node: Node) -> list[Entry]:
-        """The loaded entry that a node refers to, for a conversation that lacks the events."""
+        """Returns the entries that copy a node's target to another conversation.
+
+        Call `load` first. A message is copied in full, because the other conversation does not contain its event.
+        """
         if node.kind != Kind.MESSAGE:
             return [Entry(node.detail, self._stored(node))]
         return data_entries(node.detail.key, self._data_of(self._known.by_key[node.detail.key]), node.detail.id)
@@ -536,7 +562,10 @@ def equal(a: Any, b: Any) -> bool:
 
 
 def is_same(a: Any, b: Any) -> bool:
-    """As `a == b` for messages, but several times faster. A strict serialiser may have left one as a dictionary."""
+    """Compares two messages like `a == b`, but several times faster.
+
+    Returns false for dictionaries, which a strict serialiser returns in place of classes that it does not allow.
+    """
     if type(a) is not type(b) or type(a) is dict:
         return False
     return equal((a.__dict__, a.__pydantic_extra__), (b.__dict__, b.__pydantic_extra__))
