@@ -176,7 +176,8 @@ class Fastpaca(Client):
 
     @functools.cached_property
     def _inner(self) -> AsyncFastpaca:
-        # The asynchronous twin shares this client's state, so its coroutines block instead of suspending.
+        # This `AsyncFastpaca` shares the blocking client's `Threads` runtime, so its coroutines block and
+        # never suspend.
         return self._twin(AsyncFastpaca, self._http)
 
     @overload

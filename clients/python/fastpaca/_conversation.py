@@ -81,7 +81,7 @@ else:
 
 T = TypeVar("T")
 
-# How many conversations a client remembers as having had their settings compared.
+# The most conversations for which a client remembers that `_check_settings` has already run.
 CHECKED_MAX = 10_000
 STOP_POLL_SECONDS = 0.1
 
@@ -145,7 +145,10 @@ class AsyncConversation(Generic[Request]):
 
     @property
     def _requests(self) -> Requests:
-        """The record of requests for the running code. Inside a reply, all handles share the reply's record."""
+        """Returns the record of the model requests that were read, with their receipts.
+
+        Inside a reply, all handles of the conversation share the reply's record.
+        """
         reply = _reply.current.get()
         if reply is None or reply._chat.id != self.id or reply._has_ended:
             return self._own_requests
@@ -237,10 +240,11 @@ class AsyncConversation(Generic[Request]):
         try:
             response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
         except Refused as rejection:
-            # Without its base, an edit could rewind what others have appended.
+            # Never retry a rewinding sync without its base, because it could rewind other writers' messages.
             if not (base and rejection.body.get("unknown_base")) or options.get("rewind"):
                 raise
-            # A restore has lost the base. The whole list brings back what was lost, or is rejected.
+            # The server no longer knows the base, as after a restore from a backup. Send the whole list, which either
+            # stores the lost messages again or is rejected.
             positions = history.not_skipped(base)
             options = whole
             response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
@@ -275,9 +279,11 @@ class AsyncConversation(Generic[Request]):
         checked.add(key)
         if written.get("created"):
             return
-        # One attempt is enough for a warning. A background task could outlive its event loop, and leak its socket.
+        # Read the settings without retries, since they only serve a warning. Do not use a background task, which could
+        # outlive its event loop and leak its socket.
         with suppress(Refused, Unreachable), Outage(is_ending=True).shared():
-            # Each read states the context size, so a budget that only defaults to it may differ.
+            # Compare `token_budget` only if the caller has set it. Its default, `context_tokens`, is sent
+            # with each read.
             given = {n: value for n, value in self._settings.items() if n != "token_budget" or n in self._options}
             if names := differences(given, await self._root.get(self.id)):
                 advice = "Settings apply only when a conversation is created. Change them with update()."
@@ -373,7 +379,7 @@ class AsyncConversation(Generic[Request]):
                     break
                 except Exception as error:
                     should_retry = await recovery.should_retry(error, receipt.get("receipt"), given)
-                # Outside the handler, so that the provider's error keeps its own cause and context.
+                # Raise outside the `except` block, so that the provider's error keeps its own cause and context.
                 if not should_retry:
                     raise recovery.error
         except BaseException:
@@ -398,7 +404,8 @@ class AsyncConversation(Generic[Request]):
         """Returns the arguments for the SDK, and the window that they were made from. `retry` extends the query."""
         format = self._format_of(options)
         if not instructions:
-            # The blocks of a sync have the handle's format.
+            # Default to the last sync's system messages. They are in the handle's format, so other formats
+            # use their text.
             instructions = self._instructions if format == self.format else text_of(self._instructions)
         given = instructions if isinstance(instructions, str) else as_blocks(instructions, format)
         call, query = budget.split(options)
@@ -631,7 +638,7 @@ class AsyncConversation(Generic[Request]):
         """
         options.setdefault("estimator", self._estimator)
         reply = AsyncReply(self, id or str(uuid.uuid4()), format or self.format or "text", options)
-        # The server makes no message of JSON chunks, so the caller appends that.
+        # Keep the receipts on the handle for the format `json`, because the caller then appends the message itself.
         reply._requests = None if format == "json" else self._own_requests.hand_over()
         await reply._start(stream)
         return reply
@@ -655,7 +662,7 @@ class AsyncConversation(Generic[Request]):
             try:
                 replies = (await self._http.json("GET", path(self.id, "replies")))["replies"]
             except Refused as rejection:
-                # The request that is awaited may also create the conversation.
+                # Keep waiting if the conversation is missing, because the request that begins the reply may create it.
                 if rejection.code != "not_found" or not wait_seconds:
                     raise
             if replies or time.monotonic() >= deadline:
@@ -899,7 +906,7 @@ class AsyncConversation(Generic[Request]):
 
 
 def summary_prompt(plan: Json) -> str:
-    # Half a word for each token leaves room for other languages, and for models that count badly.
+    # Ask for half as many words as tokens: some languages need more tokens per word, and models miscount words.
     words = max(1, plan["max_tokens"] // 2)
     dates = DATES if times.LINE.search(plan["transcript"]) else ""
     return PROMPT.format(words=words, dates=dates, transcript=plan["transcript"])

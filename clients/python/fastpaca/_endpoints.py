@@ -82,16 +82,18 @@ class Client:
         """
         url = url or os.environ.get("FASTPACA_URL") or "http://localhost:4000"
         if key is None:
-            # The server reads this variable too, and accepts several keys with commas.
+            # Use the first key. The server reads the same variable, and accepts several keys separated by commas.
             key = os.environ.get("FASTPACA_API_KEY", "").split(",")[0].strip()
         self.key = key or None
         self.key_name = key_name
         self._http = Http(type(self)._runtime(trust_env), url, key, timeout, trust_env)
         self._cache = Cache(cache_bytes)
-        # By conversation: how many probes of `complete` have got no response, since its last success.
+        # Counts, by conversation, the failed probes since `complete` last succeeded. A probe is a request that tests
+        # whether the fallback is still needed.
         self._failed_probes: dict[str, int] = {}
         self._summarising: dict[str, object] = {}
-        # Set once an event loop has ended before its summary, as with one `asyncio.run` for each job.
+        # Makes reads wait for the summaries that they start. It is set once an event loop has ended during a summary,
+        # as happens with one `asyncio.run` for each job.
         self._waits_for_summaries = threading.Event()
         self._checked: set[bytes] = set()
         self._server: _server.Server | None = None
@@ -412,7 +414,7 @@ class Endpoints(Client):
                 await self._http.json("POST", path(conversation, "compact"), body)
                 return
             except Refused as rejection:
-                # The range has changed meanwhile.
+                # Try again if the range has changed while the summary was being written.
                 if rejection.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
                     raise
 
@@ -463,7 +465,8 @@ class Endpoints(Client):
                         is_waiting = False
                         cursor = frame["version"]
                         history = frame.get("history", history)
-                        # A ping with `history` only names the history at the start of a connection, so hide it.
+                        # Hide the ping that opens a connection. It only reports `history`, the ID that a
+                        # restore changes.
                         is_wanted = frame["type"] != "ping" or (pings and "history" not in frame)
                         if is_wanted and drop_repeated_chunks(frame, delivered):
                             yield frame | present(history=history)
@@ -474,7 +477,7 @@ class Endpoints(Client):
                 return
             except (Refused, httpx2.TransportError) as error:
                 if self._is_not_restored(history, error):
-                    # The cursor stays, so that the server sends another reset once the conversation exists.
+                    # Keep the old cursor, so that the server sends another `reset` once the conversation exists.
                     if not is_waiting:
                         yield {"type": "reset", "version": 0, "history": history}
                     is_waiting = True

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 # A heartbeat keeps the reply open while the model is silent, and its response tells whether the reply was stopped.
 HEARTBEAT_SECONDS = 1
 IDLE_SECONDS = 30
-# A node that has restarted, or a new leader, resets the writer's idle timer.
+# Extra time to retry beyond the idle timeout, because a restarted node or a new leader resets the reply's idle timer.
 RESTART_SECONDS = 15
 BATCH_BYTES_MAX = 256 * 1024
 BATCH_CHUNKS_MAX = 1_000
@@ -78,7 +78,7 @@ class AsyncReply:
         self._options = options
         self._outage = Outage()
         self._changed = self._http.runtime.signal()
-        # The first `_taken` of these are stored or done.
+        # All chunks and steps, in order. The first `_taken` of them have been stored or run.
         self._queue: list[Chunk | Step] = []
         self._taken = 0
         self._writer: str | None = None
@@ -92,11 +92,12 @@ class AsyncReply:
         self._receipt: Receipt | None = None
         self._has_output = False
         self._automatic = AutomaticCalls[Chunk]()
-        # The length of the queue at a search of other chats, until a request has expanded its result.
+        # The queue's length when `recall_other_chats` last ran, or `None` once a request has replaced its references
+        # with excerpts. Output in between suggests that the model has received only the references.
         self._searched_at: int | None = None
         # The text that an agent has streamed since its last stored message.
         self._text = ""
-        # The end of that stored message, if the agent's stream has yet to deliver it.
+        # The rest of the last stored message's text, which the stream has yet to deliver. It is not stored again.
         self._late_text = ""
         # The agent's last messages, which are stored in place of the streamed text.
         self._final: list[Json] = []
@@ -148,7 +149,10 @@ class AsyncReply:
         return path(self._chat.id, "replies", self.id, *rest)
 
     async def _start(self, stream: Any, *, begins_later: bool = False) -> None:
-        """Returns once the reply has begun. With `begins_later`, the stream's own code begins it, in a step."""
+        """Starts the jobs that read and store the stream, and returns once the reply has begun on the server.
+
+        With `begins_later`, the code that produces the stream begins the reply, through `_step`.
+        """
         runtime = self._http.runtime
         try:
             if not begins_later:
@@ -239,7 +243,7 @@ class AsyncReply:
         self._changed.notify()
 
     def _queue_receipt(self) -> None:
-        """Sends the receipt of a new request ahead of its response."""
+        """Queues the receipt of a new model request, so that the server receives it before the response's chunks."""
         if self._requests is not None and self._requests.receipt is not self._receipt:
             self._receipt = self._requests.receipt
             self._requests.close()
@@ -257,12 +261,14 @@ class AsyncReply:
                 await runtime.consume(await runtime.call(stream) if callable(stream) else stream, self._add)
                 break
             except Exception as error:
-                # The caller may report the error too.
+                # Give the handle the failed request's receipt, in case the caller passes the error to
+                # `report_overflow`.
                 self._chat._own_requests.newest = requests.newest or self._chat._own_requests.newest
                 requests.close()
                 receipt = None if self._has_ended else requests.newest
                 should_retry = await recovery.should_retry(error, receipt, requests.given)
-            # A retry must read a new request, and repeat no output or write. Both of those replace `requests.retry`.
+            # Retry only a function that reads its request from Fastpaca, and has neither streamed output nor written
+            # messages. Output and writes both replace `requests.retry`.
             can_repeat = callable(stream) and requests.count > 0 and requests.retry is query
             if not (should_retry and can_repeat):
                 raise recovery.error
@@ -277,7 +283,7 @@ class AsyncReply:
         finally:
             self._has_ended = True
             if self._outcome.get("status") == "stopped":
-                # An agent notices a stop as an error.
+                # A stop makes the agent's run raise an error, but a stopped reply has not failed.
                 self._error = None
             for step in self._queue[self._taken :]:
                 if isinstance(step, Step):
@@ -380,7 +386,8 @@ class AsyncReply:
         body = present(format=self._format, **{**self._options, **options})
         begun, *_, was_resent = await self._http.exchange("PUT", self._path(), body, {})
         if "writer" not in begun and was_resent and begun.get("next") == 0:
-            # The response to an earlier attempt was lost.
+            # An earlier attempt has begun the reply, but its response was lost. Take the reply over to
+            # become its writer.
             begun = await self._http.json("PUT", self._path(), body | {"take_over": True})
         if "writer" not in begun:
             raise Refused(409, begun | {"error": "exists", "message": f"the reply {self.id!r} has already begun"})
@@ -388,8 +395,8 @@ class AsyncReply:
         self._next = begun["next"]
 
     async def _restart(self) -> None:
-        """Discards the unfinished output, for readers and for the message. Fails if the reply has ended."""
-        # If the server no longer knows this reply, the request would begin a new one. An impossible version stops that.
+        """Discards the reply's unfinished output, so that it is neither shown nor stored. Fails if the reply ended."""
+        # Pass an impossible `if_version`, so that the request cannot begin a new reply if the server forgot this one.
         begun = await self._request("PUT", None, {"format": self._format, "restart": True, "if_version": 2**53 - 1})
         self._writer = begun["writer"]
         self._next = begun["next"]

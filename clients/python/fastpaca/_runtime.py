@@ -1,7 +1,8 @@
 """Everything that differs between the blocking and the asynchronous client.
 
-The client is written once, as coroutines that wait only through a `Runtime`. Those of `Threads` block instead of
-suspending, so `finish` runs them without an event loop. That also works inside a running one, as in a notebook.
+The client is written once, as coroutines that wait only through a `Runtime`. The methods of the runtime `Threads` block
+instead of suspending, so `finish` can run the coroutines without an event loop. `finish` also works inside a running
+event loop, as in a notebook.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ Work = Coroutine[Any, Any, T]
 OnEnd = Callable[[bool], None]
 # How soon a waiting thread notices that an event loop has stopped.
 LOOP_CHECK_SECONDS = 0.1
-# A network can drop idle connections without a reset, and each one would then cost a request its whole timeout.
+# Close idle connections early. A network can drop them silently, and a request on a dropped connection would wait for
+# its whole timeout.
 KEEP_ALIVE_SECONDS = 5
 IDLE_CONNECTIONS_MAX = 32
 
@@ -90,10 +92,10 @@ class Threads:
 
     def __init__(self, trust_env: bool) -> None:
         self._trust_env = trust_env
-        # A forked worker must not read the responses on its parent's connections.
+        # One connection pool for each process ID, so that a forked worker never reads from its parent's connections.
         self._pools: dict[int, httpx2.Client] = {}
         self._jobs: set[threading.Thread] = set()
-        # An adapter's asynchronous replies are tasks of the application's event loops.
+        # The runtime for an adapter's asynchronous replies, which run in the application's event loop.
         self.tasks = Tasks(trust_env)
 
     async def send(self, request: httpx2.Request, steps: list[str]) -> httpx2.Response:
@@ -134,7 +136,7 @@ class Threads:
                     on_end(False)
                 self._jobs.discard(thread)
 
-        # The interpreter also waits for threads that are no daemons, so a script needs no `close()`.
+        # Awaited work uses a non-daemon thread, for which Python waits at exit, so a script needs no `close()`.
         thread = threading.Thread(target=contextvars.copy_context().run, args=[run], daemon=not awaited)
         if awaited:
             self._jobs.add(thread)
@@ -190,7 +192,7 @@ class Tasks:
 
     def __init__(self, trust_env: bool) -> None:
         self._trust_env = trust_env
-        # Connections belong to one event loop, but a client may outlive many calls of `asyncio.run`.
+        # One connection pool for each event loop, because a client may be used in many calls of `asyncio.run`.
         self._pools: dict[asyncio.AbstractEventLoop, httpx2.AsyncClient] = {}
         self._jobs: dict[asyncio.Task[None], bool] = {}
 
@@ -246,7 +248,7 @@ class Tasks:
                     if not take(item):
                         break
             else:
-                # boto3 has only blocking streams.
+                # Read a blocking stream, such as boto3's, on a thread.
                 items = iter(stream)
                 end = object()
                 while (item := await asyncio.to_thread(next, items, end)) is not end and take(item):
@@ -309,5 +311,5 @@ class TaskSignal:
 
 
 Runtime = Threads | Tasks
-# Wakes those who wait for a condition.
+# Lets threads or tasks wait for a condition, which they check again after each `notify`.
 Signal = ThreadSignal | TaskSignal

@@ -1,4 +1,7 @@
-"""Runs the real server as a child process. It stops when its standard input closes, so it cannot outlive this one."""
+"""Runs the real server as a child process.
+
+The server stops when its standard input closes, so it cannot outlive the Python process.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +30,9 @@ from ._runtime import LazyCertificates
 KEY_NAME = "embedded"
 START_SECONDS_MAX = 120
 STOP_SECONDS_MAX = 30
-# After a reload, the server of the previous process may still be stopping.
+# How long to wait for a data folder that is in use. After a reload, the previous server may still be stopping.
 IN_USE_SECONDS_MAX = 10
-# Smaller segments keep an almost empty folder small, and the application needs the cores too.
+# Small segments keep an almost empty data folder small. Workers are not pinned, since the application shares the cores.
 DEFAULTS = {"listen": "127.0.0.1:0", "pin_workers": False, "segment_bytes": "16MiB"}
 
 log = logging.getLogger("fastpaca.server")
@@ -41,7 +44,8 @@ def open(path: str | os.PathLike[str] | None, settings: Mapping[str, object]) ->
     data = None if path is None else Path(path).expanduser().resolve()
     with lock:
         server = running.get(data) if data else None
-        # A notebook keeps the clients of earlier runs of a cell, so only the newest can be closed.
+        # Restart with new settings once the newest client is closed. Ignore older clients: a notebook keeps those of a
+        # cell's earlier runs alive, and the user can no longer close them.
         is_replaced = server is not None and server.newest is None and server.settings != settings
         if server is not None and (is_replaced or server.process.poll() is not None):
             server.stop()
@@ -63,7 +67,7 @@ def start(data: Path | None, settings: Mapping[str, object]) -> Server:
 
 
 class InUse(RuntimeError):
-    """Another server has the folder."""
+    """Another server is using the data folder."""
 
 
 class Server:
@@ -79,7 +83,7 @@ class Server:
         self._is_temporary = data is None
         self._last_lines: deque[str] = deque(maxlen=10)
 
-        # Only a named key can sign tokens.
+        # Write a keys file to give the key a name, which signing tokens requires.
         keys = self._scratch / "keys.toml"
         keys.write_text(f'[{KEY_NAME}]\nsecret = "{self.key}"\nrights = ["write", "operate", "backup"]\n')
         fixed = {"data_dir": self._data, "keys_file": keys, "log_format": "json"}

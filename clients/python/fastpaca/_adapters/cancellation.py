@@ -29,10 +29,10 @@ async def to_the_end(work: Awaitable[T], lock: AbstractAsyncContextManager[Any] 
         with noting_cancellation():
             return await asyncio.shield(task)
     except asyncio.CancelledError:
-        # Otherwise AnyIO would repeat its cancellation in every turn of the event loop.
+        # Shield the wait, or AnyIO would repeat its cancellation in every iteration of the event loop.
         with anyio.CancelScope(shield=True):
             while not task.done() or (task.cancelled() and not has_begun):
-                # When `asyncio.run` ends, it also cancels the step's own task.
+                # Restart the task if it was cancelled before the work began, as happens when `asyncio.run` ends.
                 task = asyncio.ensure_future(step()) if task.done() else task
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([task])

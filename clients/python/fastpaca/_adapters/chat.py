@@ -25,13 +25,14 @@ T = TypeVar("T")
 
 
 class Chat(AsyncConversation[Any]):
-    """Adds what only adapters need, so that they use no private attribute of the client."""
+    """A conversation's handle with extra methods for adapters, so that they need no private part of the client."""
 
     # The adapter's options for guards. `guard_errors` includes the framework's own classes.
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
     has_trials = True
-    # The run's `time_zone`. The handle's own option stays unset, since it would also date the old messages of a write.
+    # The run's `time_zone`. The handle's own `time_zone` stays unset, because that option would also add the current
+    # time to the old messages in a write.
     zone: tzinfo | None = None
     # Whether windows keep a tool call that a user message has interrupted. The adapter must then add a result.
     keeps_interrupted = True
@@ -46,7 +47,10 @@ class Chat(AsyncConversation[Any]):
         return bool(self._others.scope)
 
     def offers_recall(self) -> bool:
-        """Whether a model may have the tool `recall_other_chats`. Warns if `others` may have been forgotten."""
+        """Whether to offer the model the tool `recall_other_chats`.
+
+        Warns if the application seems to have forgotten the option `others`.
+        """
         return self._others.can_search()
 
     @property
@@ -60,7 +64,7 @@ class Chat(AsyncConversation[Any]):
 
     @property
     def finished_at(self) -> int | None:
-        """The version at which a run of this process has left the conversation with a finished turn."""
+        """The conversation's version when a run in this process last finished a turn, or `None` if unknown."""
         return self._client._cache.get(self.id).finished_at
 
     @finished_at.setter
@@ -91,14 +95,14 @@ class Chat(AsyncConversation[Any]):
         return entry.finished_at if entry.finished_with == messages else None
 
     def window_since(self, moment: float) -> list[Json]:
-        """The messages of the last window, if this process has read it after that `time.monotonic()`."""
+        """Returns the cached window's messages if it was read after `moment`, a `time.monotonic()`, or else `[]`."""
         entry = self._client._cache.get(self.id)
         return list(entry.messages) if entry.used_at > moment else []
 
     async def check_owner(self, *, creates: bool) -> None:
         """Raises unless the conversation has the required owner.
 
-        Without `creates`, a missing one raises `not_found`.
+        A missing conversation is created if `creates` is true, and otherwise raises `not_found`.
         """
         if self._owned:
             await self._owned.check(self._settings if creates else None)
@@ -133,7 +137,8 @@ class Chat(AsyncConversation[Any]):
         `find` locates texts in the framework's messages. `unavailable` collects the run's references that could not be
         read.
         """
-        # Only a run with `others` can add a reference that its window lacks.
+        # Skip the search for references if there can be none: the window contains none, and a run without `others`
+        # cannot create one.
         if not (self.has_others or self._has_read_reference):
             return Expansion(self._others, nowhere, False, unavailable)
         return Expansion(self._others, find, any(map(is_rewritten, window)), unavailable)
@@ -147,7 +152,10 @@ class Chat(AsyncConversation[Any]):
             self._others.warn_unexpanded("unfiltered", remedy)
 
     async def read_again(self, version: int) -> Json | None:
-        """Repeats the last `read_window`. `None` if the log has changed, since no guard has seen what is new."""
+        """Repeats the last `read_window`.
+
+        Returns `None` if the conversation has changed since `version`, because no guard has checked the new messages.
+        """
         window = await self.read_window(*self._last_read) if self._last_read else None
         return window if window and window["version"] == version else None
 
@@ -165,36 +173,47 @@ class Chat(AsyncConversation[Any]):
         *,
         skips: Collection[str] = (),
     ) -> Json | None:
-        """The window for the next attempt, or `None` to raise `recovery.error`.
+        """Returns the window with which to retry a rejected model call.
 
-        It `skips` the steps of the fallback after which a guard would no longer recognise what it has to hide.
+        After `None`, raise `recovery.error`. `skips` names the fallback steps to skip. For example, the step `text`
+        turns tool results into plain text, in which a guard for tool results would miss them.
         """
         read = functools.partial(self.read_window, call, preamble_id)
         while (window := await recovery.retry(error, receipt, read)) and window.get("fallback") in skips:
             if recovery.was_probe:
-                # The probe omitted a fallback step that was already active.
+                # Do not skip this fallback step. It was already active, and only the rejected probe had omitted it.
                 break
             receipt = window["receipt"]
         return window
 
     async def translated(self, window: Json) -> list[Json]:
-        """The last window that was read, as items of OpenAI Responses."""
+        """Reads `window` again at the same version, translated by the server into items of OpenAI Responses."""
         read = self._client.window(self.id, format="openai-responses", at_version=window["version"], **self._call)
         return list((await read)["request"]["input"])
 
     async def guess_window(self) -> Json:
-        """Reads the window as for this process's last model call. Starts no summary, since the next call may differ."""
+        """Reads the window before the next model call is known, assuming that it equals this process's last call.
+
+        Starts no summary, because the real call may leave a different amount of room.
+        """
         call = split((self.last_call() or [{}])[0] | self._limits)[0]
         return await self.read_changes(call, {}, may_summarise=False)
 
     def check_budget(self, over: Json | None) -> None:
-        """Raises if a window is `over` its budget. A model that lacks the newest messages repeats itself."""
+        """Raises `over_budget` if `over`, the window's field `over_budget`, is set.
+
+        The window then omits the newest messages, so the model would repeat its previous response.
+        """
         if over:
             message = f"event {over['seq']} of {self.id!r} does not fit the token budget"
             raise Refused(409, {"error": "over_budget", "message": message, **over})
 
     async def check_shown(self, window: list[Json], what: str, is_it: Callable[[Json], bool]) -> None:
-        """Raises if a message that the model must get was never stored. The server may have cut or redacted it."""
+        """Raises if a message that the model must receive was never stored.
+
+        `is_it` recognises the message, and `what` names it in the error. A message that is only in the log is accepted,
+        because the window may have dropped it. So is any redacted event, which may have been that message.
+        """
         if any(map(is_it, reversed(window))):
             return
         async with aclosing(self.events(order="desc", limit=32)) as log:
@@ -206,7 +225,7 @@ class Chat(AsyncConversation[Any]):
     async def check_turn(
         self, framework: str, window: list[Json], asked: list[Json] | None, calls: Iterable[str]
     ) -> None:
-        """Checks that the window has the user message with the parts `asked`, and the results of these calls."""
+        """Runs `check_shown` for the user message whose parts are `asked`, and for the result of each of `calls`."""
         if asked is not None:
             is_asked = functools.partial(says, framework, asked or [text("")])
             await self.check_shown(window, "the newest user message", is_asked)
@@ -235,7 +254,8 @@ class Chat(AsyncConversation[Any]):
             return without_unchecked(
                 await self.read_changes(described, {"preamble_id": preamble_id, **retry}, read_for)
             )
-        # The budget covers only the messages, but reasoning is still bound to what precedes them.
+        # Without the model's limits, instructions and tools do not count against the budget. Still send their digest,
+        # so that the server can drop reasoning that becomes invalid when they change.
         tools = call.get("tools") or []
         query = {
             "model": call.get("model"),

@@ -23,7 +23,7 @@ RECENT_EVENTS = 100
 
 
 class Due:
-    """The end of a conversation, as a reply without input finds it."""
+    """Reads the end of a conversation, to decide whether a run without input still has a message to reply to."""
 
     def __init__(self, chat: Chat, framework: str, options: ReplyOptions) -> None:
         self._chat = chat
@@ -98,7 +98,8 @@ def has_answered_outsider(framework: str, log: list[Json]) -> bool:
         elif is_awaited and is_response(event):
             if is_new and event["metadata"].keys() & {"reply", framework}:
                 return True
-            # The Agents SDK stores reasoning, text and calls apart, and marks only the last item of a run.
+            # Keep waiting if the response may continue in the next event. The Agents SDK's adapter stores reasoning,
+            # text and tool calls as separate events, and marks only a run's last event.
             is_awaited = not text_of(event["parts"]) or has_calls(event) or bool(following and has_calls(following))
     return is_awaited
 
@@ -111,7 +112,10 @@ def is_user_message(event: Json, following: Json | None) -> bool:
 
 
 async def claim(chat: Chat, framework: str, options: ReplyOptions) -> NamedReply:
-    """The options of a reply without input. Raises `moved_on` if another request has replied already."""
+    """Returns the reply options with which only one worker can begin a reply without input.
+
+    Raises `moved_on` if another worker has already replied.
+    """
     due = await Due.read(chat, framework, options)
     if await due.is_late():
         raise nothing_left(chat)

@@ -1,7 +1,8 @@
-"""Keeps a framework's own messages in events.
+"""Stores a framework's messages as events, and restores the messages from those events.
 
-An event is a `ModelMessage` of the AI SDK, which the server can count, shorten, summarise and translate. Its metadata
-has the framework's original, which the model gets back as long as the window has not changed the event's parts.
+An event is a `ModelMessage` of the AI SDK, which the server can count, shorten, summarise and translate. The event's
+metadata contains the *original*: the framework's own message. The model receives the original, unless the window has
+changed the event's parts.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from .tool_parts import parts_of, steps
 T = TypeVar("T")
 JsonPath = list[str | int]
 
-# Strings of this length are stored only in the parts, and not again in the original.
+# Strings of at least this length are stored only in an event's parts, and not again in the framework's original.
 SHARED_LENGTH_MIN = 100
 # The fields that the server adds to an event when it is read.
 LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
@@ -59,12 +60,12 @@ def answers(call: str, message: Json) -> bool:
 
 
 def is_rewritten(message: Json) -> bool:
-    """Whether the fallback has made this message plainer, because the provider has rejected a request."""
+    """Whether the server's fallback has simplified this message after the provider rejected a request."""
     return bool(message["metadata"].get("window", {}).get("fallback"))
 
 
 def is_shortened(value: object) -> bool:
-    """Whether a window has left out the middle of one of its texts."""
+    """Whether any string in `value` contains the marker with which a window replaces the middle of a long text."""
     return " characters omitted ...]" in str(value)
 
 
@@ -92,7 +93,7 @@ def event(framework: str, id: str, role: str, parts: list[Json], original: Any) 
     known: dict[str, JsonPath] = {}
     for path, string in long_strings(parts, []):
         known[string] = path
-        # Pydantic writes bytes in the alphabet for URLs, and reads both.
+        # Also match the URL-safe form of a file's base64. Pydantic writes that form, and can read either.
         if path[-1] == "data":
             known.setdefault(string.translate(URL_SAFE), path)
     shared = [[path, known[string]] for path, string in long_strings(original, []) if string in known]
@@ -100,13 +101,16 @@ def event(framework: str, id: str, role: str, parts: list[Json], original: Any) 
         at(original, path[:-1])[path[-1]] = None
     kept = {"original": original, "shared": shared, "digest": digest(parts)}
     if role == "user" and SURROGATE.search(text_of(parts)):
-        # The stored parts will not match their digest.
+        # Store a digest of the text too. The server stores no lone surrogates, so the parts' digest will not match.
         kept[TEXT_DIGEST] = text_digest(parts)
     return {"id": id, "role": role, "content": parts, "metadata": {framework: kept}}
 
 
 def original(framework: str, message: Json) -> Any:
-    """The framework's own message, or `None` if there is none or the window has changed it."""
+    """Returns the framework's message from an event's metadata.
+
+    Returns `None` if the event contains none, or if the event's parts have changed since they were stored.
+    """
     return filled(message["metadata"][framework], message["parts"])[0] if is_whole(framework, message) else None
 
 
@@ -160,7 +164,10 @@ def text(words: str, type: str = "text") -> Json:
 
 
 def attachment() -> Json:
-    """Stands for content that has no part, such as a file in a provider's store. Windows leave out empty messages."""
+    """Returns a placeholder for content that no part can represent, such as a file in a provider's store.
+
+    Without the placeholder, the message could be empty, and windows omit empty messages.
+    """
     return text("[attachment]")
 
 
@@ -188,11 +195,13 @@ def text_of(parts: list[Json]) -> str:
 
 
 def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T]) -> Iterator[T]:
-    """Yields `convert`'s result for the `steps` of each message. Do not modify a result: later reads share it.
+    """Splits each message of the window with `steps`, and yields `convert(message, role, parts)` for each step.
 
-    It also gets the role and the parts to rebuild the message from: text, a user's files, tool calls, and their results
-    as text. That serves summaries, shortened and redacted results, and messages that others have appended or edited.
-    The results of a message that `is_rewritten` also have their `files`.
+    Do not modify the results, because they are cached for later reads.
+
+    `role` and `parts` let `convert` rebuild a message that has no usable original: a summary, a shortened or redacted
+    result, or a message that another writer has appended or edited. The parts are text, a user's files, tool calls, and
+    tool results as text. If the message `is_rewritten`, its tool results also contain their `files`.
     """
     tools: dict[str, str] = {}
     # The newest tool calls without a result. In formats without call IDs, results are matched in order.
@@ -234,7 +243,10 @@ def outline(message: Json) -> list[tuple[str, dict[str, str], Json | None]]:
 def convert_one(
     message: Json, convert: Callable[[Json, str, list[Json]], T], at: int, role: str, call: str | None, tool: str | None
 ) -> T:
-    """Converts the step `at`. If that is a result, `tool` is `None` unless its `call` is in the window."""
+    """Converts the step at index `at` of a message.
+
+    For a tool result, `call` is the call's ID, and `tool` is the tool's name, or `None` if the window omits the call.
+    """
     step = (found := derived(message, steps))[at]
     parts = [text(words)] if (words := text_of(step["parts"])) else []
     parts += files_of(step["parts"]) if role == "user" else []
@@ -246,5 +258,5 @@ def convert_one(
             parts.append(part | {"toolCallId": call, "toolName": tool, "files": files})
         elif part["type"] == "tool-result" and call is None:
             parts.append(text(part["text"]))
-    # Only a whole event can have the framework's original.
+    # Pass the event itself only if it was not split, because the stored original describes the whole event.
     return convert(message if len(found) == 1 else step, role, parts)

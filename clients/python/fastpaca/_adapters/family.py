@@ -1,7 +1,7 @@
 """Guesses a model's family from its name.
 
-The server knows the families, and a window names that of its model. These guesses serve where there is no such window:
-before the first read, and with a server of release 0.4.0 or earlier.
+Normally the server reports the family with each window. The guesses are needed only before the first window is read,
+and with a server of release 0.4.0 or earlier.
 """
 
 from __future__ import annotations

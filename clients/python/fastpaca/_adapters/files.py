@@ -1,4 +1,4 @@
-"""Reads the files in a message of any format as the AI SDK's part `file`, in which the adapters store their own."""
+"""Converts the files in a message of any format to the AI SDK's `file` part, which is what the adapters store."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import re
 from .._data.formats import field
 from .._types import Json
 
-# The types of the parts that have a file. The group is its kind, as far as the type tells.
+# Matches the types of the parts that contain a file. The group captures `image`, `audio` or `video`, if present.
 TYPES = re.compile(r"(?:input_)?(?:(image|audio|video)|file|document|media|inline)(?:[-_]url|[-_]data|Data)?")
 # The fields in which the formats store a file's base64 or URL.
 CONTENT = ("data", "url", "bytes", "base64", "image", "image_url", "file_data", "file_url", "fileUri", "file_uri")
@@ -28,7 +28,7 @@ def is_url(file: Json) -> bool:
 
 
 def files_of(parts: list[Json]) -> list[Json]:
-    """The files among the parts of a message or of a result, except those that are only IDs in a provider's store."""
+    """Returns the files among these parts as `file` parts. Skips files that are only IDs in a provider's store."""
     return list(filter(None, map(file_of, parts)))
 
 
@@ -47,7 +47,7 @@ def file_of(part: Json) -> Json | None:
     if data.startswith("data:"):
         head, _, data = data.partition(",")
         media_type = head.removeprefix("data:").partition(";")[0] or media_type
-    # Google's SDK writes bytes in the alphabet for URLs.
+    # Convert URL-safe base64, which Google's SDK writes, to standard base64.
     data = data if ":" in data else data.translate(URL_SAFE)
     return file(data, media_type or guessed_type(match[1], fields))
 

@@ -42,7 +42,7 @@ class Stop(NamedTuple):
 
     error: Exception | None = None
     refusal: Sequence[Any] = ()
-    # False if the hooks stop at a tool round whatever its results contain, so that the text may be harmless.
+    # False if the hooks stop even when the tool results are replaced with a notice. The results may then be harmless.
     is_at_text: bool = True
 
 
@@ -53,7 +53,7 @@ class Verdict(NamedTuple):
     # The event's replacement, or `None` to remove the event.
     edit: Json | None
     format: Format | None = None
-    # How the hooks have blocked its text. `None` if they have masked it.
+    # How the hooks stopped the run when they blocked the event's text. `None` if they only masked the text.
     stop: Stop | None = None
     # Whether this run has stored the text, or replies to it. Only such texts are ever redacted.
     is_own: bool = True
@@ -88,7 +88,7 @@ def is_input(framework: str, event: Json) -> bool:
     kept = kept_by(framework, event)
     if is_whole(framework, event):
         return True
-    # Up to release 0.5.0, the Agents SDK's adapter has stored no digest.
+    # Without a digest, trust the flag `is_input`. Up to release 0.5.0, the Agents SDK's adapter stored no digest.
     return bool(kept[TEXT_DIGEST] == text_digest(event["parts"])) if TEXT_DIGEST in kept else "is_input" in kept
 
 

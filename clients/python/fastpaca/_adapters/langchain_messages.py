@@ -25,16 +25,17 @@ from .files import file, files_of, is_url
 from .run import overtakes
 
 FRAMEWORK = "langchain"
-# The key in a reply's `response_metadata` that has its `Mark`.
+# The key in a reply's `response_metadata` under which the middleware records its `Mark`, which includes the receipt.
 MARK = "fastpaca"
-# In a mark and next to an original: the digest of the message's parts before any guard. A guard may change a message
-# in place after a checkpoint has saved it, and that outdated form is no edit.
+# The key, in a `Mark` and in an event's metadata, for the digest of a message's parts before any guard changed them. A
+# checkpoint may still contain that earlier form of the message, which must not be mistaken for an edit.
 UNGUARDED = "unguarded"
 # The text that replaces a redacted message in `FastpacaSaver`'s checkpoints.
 ERASED = "erased"
 # The ID prefix of a message that stands in for the input of a run that has none. Such a message is not stored.
 NO_INPUT = "fastpaca-no-input"
-# The blocks and the key that must be sent back during a tool round: for Claude, also on Bedrock, and for Gemini.
+# Where a reply stores the reasoning that must be sent back during a tool round. Claude uses these types of blocks, also
+# on Bedrock, and Gemini uses this key.
 REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
 SIGNATURES = "__gemini_function_call_thought_signatures__"
 ROLES: dict[Any, str] = {HumanMessage: "user", AIMessage: "assistant", ToolMessage: "tool"}
@@ -83,7 +84,8 @@ def to_event(message: BaseMessage) -> Json:
 
 def to_parts(message: BaseMessage) -> list[Json]:
     blocks = jsonable(message.content_blocks)
-    # `content_blocks` takes data URLs apart, but a file is stored once only if both forms have the same string.
+    # Restore the data URLs that `content_blocks` has split. A file is stored only once if the event's part and the
+    # original message contain the same string.
     urls = {url.partition(",")[2]: url for _, url in shared.long_strings(message.content, []) if url[:5] == "data:"}
     parts = [part for block in blocks if (part := to_part(block, urls))]
     if isinstance(message, ToolMessage):
@@ -140,7 +142,10 @@ def from_events(events: list[Json]) -> list[BaseMessage]:
 
 
 def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
-    """The original message. One that the window has changed, or another writer has appended, is rebuilt."""
+    """Returns an event's original LangChain message, in a list.
+
+    If the window has changed the event, or another writer has appended it, builds messages from `parts` instead.
+    """
     if message := derived(event, original):
         return [message]
     words = shared.text_of(parts)

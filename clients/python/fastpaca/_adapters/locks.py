@@ -28,7 +28,7 @@ async def lock(chat: Chat, options: ReplyOptions, prefix: str = "") -> AsyncRepl
 
 async def unlock(reply: AsyncReply) -> None:
     reply._end_of_stream()
-    # If this fails, the lock expires. An error here would hide the run's own, or its cancellation.
+    # Ignore a failure, because the lock expires anyway. Raising would hide the run's own error or cancellation.
     with suppress(Refused, Unreachable):
         await reply._wait()
 
@@ -51,7 +51,10 @@ async def unlock_with(reply: AsyncReply, events: list[Json], format: Format | No
 
 @dataclass
 class Round:
-    """The calls of one response that run in this process. They share a lock, since open replies are limited."""
+    """The tool calls of one model response that are running in this process.
+
+    The calls share one lock, because each lock is a reply, and the server limits the number of open replies.
+    """
 
     lock: Future[AsyncReply] = field(default_factory=Future)
     calls: set[str] = field(default_factory=set)
@@ -62,7 +65,7 @@ mutex = threading.Lock()
 
 
 class Claim:
-    """The right to run one call of a round. `release` it even if `take` has raised."""
+    """The exclusive right to run one tool call of a model response. Call `release` even if `take` has raised."""
 
     def __init__(self, chat: Chat, round: str, call: str) -> None:
         self._chat = chat
@@ -70,11 +73,14 @@ class Claim:
         self._call = call
         self._prefix = f"{round}-{INSTANCE}-{os.getpid()}-"
         self._round: Round | None = None
-        # The lock, if this call has got it at the expected version, while no other reply was open.
+        # The round's lock, if this claim acquired it at the expected version while no other reply was open.
         self.exclusive: AsyncReply | None = None
 
     async def take(self, version: int | None = None) -> None:
-        """Raises `replying` if this call is running, or if another process runs any of its round."""
+        """Acquires the round's lock, or shares it with the round's other calls in this process.
+
+        Raises `replying` if this call is already running, or if another process is running any call of the round.
+        """
         with mutex:
             round = rounds.setdefault((self._chat.id, self._prefix), Round())
             if self._call in round.calls:

@@ -1,7 +1,8 @@
 """Arranges a framework's messages so that the model's chat template accepts them.
 
 Many templates reject a second system message, or two messages of one role in a row, which a summary or a cut can
-create. With a `format`, the server repairs that. An adapter's window only names the model's rule, in `roles`.
+create. The server repairs the order only in a window that is read with a `format`. Adapters read without one, so the
+window names the model's rule in its field `roles`, and this module applies the rule.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from .events import text_of
 
 T = TypeVar("T")
 
-# The server writes the same texts.
+# These placeholders match the texts that the server inserts when it arranges a request itself.
 NO_REPLY = "(The assistant did not reply.)"
 OPENING = "(The assistant speaks first.)"
 SYSTEM = "[System message]\n\n{}\n\n[End of the system message]"
@@ -37,14 +38,14 @@ class Dialect(Protocol[T]):
 
 @dataclass(frozen=True)
 class Layout:
-    # `joined`, `one_system` or `alternating`. Models that accept any order have none.
+    # The model's rule for roles: `joined`, `one_system` or `alternating`. `None` if the model accepts any order.
     rule: str | None = None
     # The texts that stand for missing messages: summaries and markers.
     gaps: frozenset[str] = frozenset()
     is_cut: bool = False
-    # Whether the user must speak first, even before a cut.
+    # Whether the provider requires a user message before the first reply, even if the window has dropped nothing.
     needs_opening: bool = False
-    # Whether a step of the fallback is in force. A system message that loses its role then gets a label.
+    # Whether a fallback step is active. A system message that becomes a user message is then wrapped in `SYSTEM`.
     is_fallback: bool = False
 
     @classmethod
@@ -56,8 +57,12 @@ class Layout:
         return cls(window["roles"], gaps, bool(gaps or window.get("omitted")), opens, "fallback" in window)
 
     def arrange(self, messages: Iterable[T], dialect: Dialect[T]) -> list[T]:
-        """Changes no message in place. Leading system messages are left to the caller."""
-        # Until the first cut, the order is the application's own.
+        """Returns a new list in which the messages follow the model's rule.
+
+        No message is modified. The caller must join the system messages at the start.
+        """
+        # Unless the model requires alternating roles, merge messages only once the window omits something. Until then,
+        # the order is what the application has chosen.
         joins = self.rule == "alternating" or (self.rule is not None and self.is_cut)
         arranged = list(messages)
         if joins or self.rule not in (None, "joined"):
@@ -67,7 +72,7 @@ class Layout:
         return opened(arranged, dialect) if joins or self.needs_opening else arranged
 
     def _with_one_system(self, messages: Iterable[T], dialect: Dialect[T]) -> list[T]:
-        """Makes user messages of the later system messages that the model would reject."""
+        """Turns the system messages in mid-conversation, which the model would reject, into user messages."""
         changed: list[T] = []
         has_begun = False
         for message in messages:
@@ -99,7 +104,7 @@ class Layout:
 
 
 def opened(messages: list[T], dialect: Dialect[T]) -> list[T]:
-    """Puts a user message before a reply that would come first."""
+    """Inserts a placeholder user message if the assistant would otherwise speak first."""
     first = next((at for at, message in enumerate(messages) if dialect.role(message) not in ("system", None)), None)
     if first is None or dialect.role(messages[first]) != "assistant":
         return messages

@@ -1,7 +1,8 @@
 """Saves the messages of one run of an agent, and keeps a tool from running twice.
 
-A run may be inside a reply, which then carries the text of the model call in progress. When that call's message is
-saved, the reply discards the text, so it is stored once. The last message is stored by the end of the reply.
+A run may be inside a reply, which streams the text of the current model call. When the run saves that call's message,
+the reply discards the streamed text, so that the text is not stored twice. The run's last message is stored by the
+request that ends the reply.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ from .chat import Chat
 from .times import with_timed_input
 
 EVENTS_MAX = 1_000
-# How the ID of a reply to a queued message begins. Once that reply has begun, nothing else shows that it was queued.
+# The ID prefix of a reply to a queued message. Once the reply has begun, only this prefix shows other workers that the
+# message came from the queue.
 TO_QUEUE = "due-"
 
 
@@ -51,7 +53,7 @@ class Run:
 
     @property
     def has_begun(self) -> bool:
-        """Whether the run has a reply that the server knows of. It begins once the input is saved."""
+        """Whether the run's reply has begun on the server, which happens once the run's input is saved."""
         return self.reply is not None and self.reply._writer is not None
 
     @property
@@ -65,7 +67,7 @@ class Run:
 
     @property
     def last_events(self) -> list[Json]:
-        """The events that `end_with` has left for the end of the reply to store."""
+        """The events that were passed to `end_with`, and will be stored when the reply ends."""
         return self.reply._final if self.reply is not None and not self.reply._has_ended else []
 
     async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone_since: int | None = None) -> Synced:
@@ -93,7 +95,7 @@ class Run:
         return synced
 
     def saving_results(self) -> AbstractContextManager[None]:
-        """Surrounds the writes of finished tools, which outlast an outage even if the run is cancelled."""
+        """Returns a context in which writes of tool results are retried through an outage, even in a cancelled run."""
         return saving_results(patience_of(self.reply))
 
     async def append(self, events: Sequence[Json], **options: Any) -> Appended | None:
@@ -103,8 +105,8 @@ class Run:
 
     async def _settle_and_append(self, events: Sequence[Json], options: Json) -> Appended | None:
         if self.if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
-            # Skip the request in `_settle`: the version keeps a stopped run from writing into the next turn, and the
-            # probe reports a stop.
+            # Skip `_settle`, whose request would only check for a stop here. Instead, `if_version` keeps a stopped run
+            # from writing into the next turn, and the append's response reports a stop (see `probing`).
             with ignoring("conflict"):
                 return await self._append(events, {"if_version": self._last_version})
         await self._settle(events)
@@ -120,7 +122,7 @@ class Run:
         if not events:
             return None
         if appended.get("deduped") and "if_version" in options and self.reply and not self.has_begun:
-            # The input is not new. Until the caller has found out why, it must not take the turn.
+            # The input was already stored. Do not begin the reply until the caller has found out why.
             return appended
         self._has_saved = True
         self._has_appended = True
@@ -129,10 +131,12 @@ class Run:
         return appended
 
     def end_with(self, events: Sequence[Json], when_stored: Callable[[Json], object] | None = None) -> bool:
-        """Has the end of the reply store the run's last messages, so that its readers keep their text.
+        """Defers storing the run's last messages until the reply ends, so that readers keep seeing the streamed text.
 
-        Returns false if there is no reply: save them yourself then. If the run goes on, the next save must have them.
-        `when_stored` gets the outcome, if the reply has completed with these messages.
+        Returns false if there is no open reply. The caller must then save the messages itself. If the run continues
+        after all, its next save must include these messages.
+
+        `when_stored` is called with the outcome if the reply completes with these messages.
         """
         if self.reply is None or self.reply._writer is None or self.reply._has_ended or self._is_lock:
             return False
@@ -150,7 +154,8 @@ class Run:
         if (reply := self.reply) is None or reply._writer is None:
             return
         reply._final = []
-        # The framework may be ahead of the code that reads its stream.
+        # The framework may finish a message before its stream has delivered all of the text. Remember the rest, so that
+        # the reply does not store it when it arrives.
         arrived = reply._text
         reply._text = ""
         reply._late_text += text[len(arrived) :] if text.startswith(arrived) else ""
@@ -184,7 +189,10 @@ class Run:
             self.reply._changed.notify()
 
     async def lock(self, if_version: int | None = None) -> None:
-        """Begins the run's reply, or else an empty one until `unlock`. Raises `replying` if another run has one."""
+        """Keeps other runs out by beginning the run's reply.
+
+        A run without one opens an empty reply until `unlock`. Raises `replying` if another run has an open reply.
+        """
         if self.reply is not None:
             return await self._begin(if_version)
         self.reply = await locks.lock(self.chat, {"if_version": if_version})
@@ -192,7 +200,7 @@ class Run:
         self._last_version = if_version
 
     async def unlock(self) -> bool:
-        """Returns whether that has let queued messages join the transcript."""
+        """Ends the empty reply that `lock` has opened. Returns whether queued messages then joined the transcript."""
         if not self._is_lock or self.reply is None:
             return False
         reply = self.reply
@@ -202,8 +210,11 @@ class Run:
         return "due_version" in reply._outcome
 
     async def unlock_with(self, events: Sequence[Json]) -> int | None:
-        """Appends the events as it unlocks, and returns the new version. After `None`, do both yourself."""
-        # The end of a reply takes no metadata for the conversation.
+        """Appends the events and unlocks in one request, and returns the conversation's new version.
+
+        Returns `None` if that was not possible. The caller must then append and unlock separately.
+        """
+        # Unsaved conversation metadata needs a real append, because the request that ends a reply cannot set it.
         if not (self._is_lock and self.reply and events) or (self._metadata and not self._has_saved):
             return None
         if (version := await locks.unlock_with(self.reply, list(events), self._format)) is not None:
@@ -221,12 +232,13 @@ class Run:
         if (reply := self.reply) is None or reply._writer is not None:
             return
         if version is not None and not self._has_appended:
-            # Of several workers that reply to a due message, a late one must not reply again.
+            # Prefer the reply's own `if_version`, so that only the first of several workers replies to a
+            # queued message.
             version = reply._options.get("if_version") or version
 
         async def begin(version: int | None) -> None:
             async def once() -> None:
-                # Parallel tool calls of a resumed run get here together.
+                # Check again, because the parallel tool calls of a resumed run all try to begin the reply.
                 if reply._writer is None:
                     await reply._begin(**present(if_version=version))
 
@@ -240,14 +252,14 @@ class Run:
             await begin(await self._version_if_alone(version))
 
     async def _version_if_alone(self, version: int) -> int:
-        """The current version. Raises if messages were appended since the given one."""
+        """Returns the conversation's current version. Raises `moved_on` if messages were appended since `version`."""
         since = await self.chat._client.sync(self.chat.id, [], format=self._format, base_version=version, partial=True)
         if since["unseen"]:
             raise Refused(409, {"error": "moved_on", "message": f"another run has continued {self.chat.id!r}"})
         return since["version"]
 
     async def _settle(self, new: Sequence[Json]) -> None:
-        """Takes the text of the model's new messages out of the reply, before they are saved."""
+        """Discards the reply's streamed text before the model's `new` messages are saved, so it is not stored twice."""
         turn = max((at for at, event in enumerate(new) if event.get("role") == "user"), default=-1)
         said = [event for event in new[turn + 1 :] if is_models(event)]
         if said or (self.reply is not None and self.reply._final):

@@ -1,4 +1,4 @@
-"""The conversations of one adapter, and how its coroutines run with either client."""
+"""Creates an adapter's conversation handles, and runs its coroutines with a blocking or an asynchronous client."""
 
 from __future__ import annotations
 
@@ -92,7 +92,10 @@ class Store:
 
     @property
     def has_others(self) -> bool:
-        """Whether recall across chats is in use. An agent without the tool may get the same config."""
+        """Whether the application uses recall across chats.
+
+        A recall tool on any adapter of this client counts, because agents with and without the tool may share a config.
+        """
         return any(self._scopes.values()) or self.client in clients_with_tool
 
     def note_others_tool(self) -> None:
@@ -120,9 +123,9 @@ class Store:
         return owner
 
     def conversation(self, id: str, of_run: Mapping[str, Any] | None = None, invocation: object = None) -> Chat:
-        """Returns a handle with the adapter's options and those `of_run`.
+        """Returns a handle that combines the adapter's options with the run's options, `of_run`.
 
-        Handles with the same `invocation`, which must allow weak references, check each owner only once.
+        Handles with the same `invocation` check each owner only once. `invocation` must support weak references.
         """
         of_run = of_run or {}
         options: Json = {name: value for name, value in self._options.items() if name not in self._scopes}
@@ -152,7 +155,7 @@ class Store:
         return self._outages.setdefault(id, Outage())
 
     def is_claude(self, model: str) -> bool:
-        """Whether the framework's model is Claude. If its name is an alias, only the application's options say so."""
+        """Whether the model is Claude, by its name or, for an alias, by the adapter's option `family` or `model`."""
         return is_claude(model, self._options.get("family") or self._options.get("model"))
 
     async def run(self, work: Work[T]) -> T:
@@ -164,8 +167,8 @@ class Store:
     def run_blocking(self, work: Work[T]) -> T:
         """Runs the work, and blocks until it is done.
 
-        An asynchronous client can do so only for another thread than its event loop's, as when a blocking tool runs an
-        agent.
+        With an asynchronous client, the work runs on that client's event loop. The caller must then be on another
+        thread, as when a blocking tool runs an agent.
         """
         if self._blocks:
             return finish(for_adapter(work))
@@ -175,9 +178,9 @@ class Store:
         return asyncio.run_coroutine_threadsafe(for_adapter(work), self._loop).result()
 
     async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
-        """Starts an agent's `run`, which returns a stream of its text, as a task of the current event loop.
+        """Starts `run`, a function that returns an agent's stream of text, as a task of the current event loop.
 
-        Returns once its `Run` has saved the input and begun the reply, or raises what it has raised until then.
+        Returns once the agent's input is saved and the reply has begun. An error before that point is raised here.
         """
         return await start_reply(self._asynchronous, id, run, options)
 
@@ -197,15 +200,16 @@ class Store:
 
 
 def store_of(adapter: object) -> Store | None:
-    """Lets LangChain's middleware and LangGraph's checkpointer find each other's conversations."""
+    """Returns an adapter's `Store`, so that LangChain's middleware and LangGraph's checkpointer can share one."""
     store = getattr(adapter, "_store", None)
     return store if isinstance(store, Store) else None
 
 
 async def for_adapter(work: Work[T]) -> T:
-    """Lets a run survive the outages that its open reply survives.
+    """Runs an adapter's work.
 
-    Also replaces the server's advice on `replying`, which names an option that a framework's own methods lack.
+    Inside a reply, failed requests are retried for as long as the reply can stay open. Also rewords the error
+    `replying`. The server's message recommends an option that a framework's methods do not accept.
     """
     reply = current.get()
     is_open = reply is not None and reply._writer is not None and not reply._has_ended

@@ -1,4 +1,4 @@
-"""The option `time_zone` in adapters: dates a run's input, and adds the line with that date to the model's copy."""
+"""Implements `time_zone` for adapters: stores when a run's input was sent, and shows that time to the model."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ from .._types import Json
 
 
 def with_timed_input(events: Sequence[Json], zone: tzinfo | None) -> Sequence[Json]:
-    """Dates the last user message of a write, unless a reply follows it. Earlier messages may be old history."""
+    """Adds the current time to the last user message in `events`, unless a model's reply follows that message.
+
+    Earlier messages receive no time, because they may be old history.
+    """
     if zone is None:
         return events
     for at, event in reversed(list(enumerate(events))):
-        # An event in the stored form is an old message that returns after a rewind.
+        # An event with `sent_format` was read from the log. It is an old message that is appended again after a rewind.
         if is_models(event) or "sent_format" in event:
             break
         if event.get("role") == "user":
@@ -26,7 +29,7 @@ def with_timed_input(events: Sequence[Json], zone: tzinfo | None) -> Sequence[Js
 
 
 def time_line(event: Json | None) -> str | None:
-    """Returns the line that the model reads before this event, or `None` if the event is not timed."""
+    """Returns the `[Sent ...]` line that tells the model when this event was sent, or `None` if it needs none."""
     return derived(event, line_of) if event and "created_at" in event else None
 
 

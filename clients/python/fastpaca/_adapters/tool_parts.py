@@ -1,4 +1,4 @@
-"""Reads tool calls and results of any format as those of the AI SDK, in which the adapters store their own.
+"""Converts tool calls and results of any format to the AI SDK's format, which is what the adapters store.
 
 An edit or an import can give a call and its result different formats, or put several tool rounds into one event.
 """
@@ -22,7 +22,8 @@ RESULTS = (
     "function_call_output",
     "custom_tool_call_output",
 )
-# Most specific first. The `id` of a message is its own, but that of a part may be its call's.
+# The fields that may contain a tool call's ID, most specific first. `id` is not listed, because it can name the call
+# only in a part. In a message, it names the message.
 IDS = ("call_id", "tool_use_id", "tool_call_id", "toolCallId", "toolUseId")
 NAMES = ("name", "toolName", "tool_name")
 CONTENTS = ("content", "output", "response", "result")
@@ -34,9 +35,10 @@ DENIED = "The user has denied this call."
 
 
 def steps(event: Json) -> list[Json]:
-    """The event as messages that have one result, text and calls, or a steering message. Other parts stay as they are.
+    """Splits an event into *steps*: messages that a framework can represent.
 
-    A result has `text` and `failed`. If its format has no IDs, its `toolCallId` is `None`.
+    Each step contains either one tool result, or text and tool calls, or a steering message. Other parts are kept
+    unchanged. A result's part has the keys `text` and `failed`. Its `toolCallId` is `None` in a format without IDs.
     """
     is_reply = event["role"] in ("assistant", "model")
     found: list[Json] = []
@@ -61,7 +63,7 @@ def steps(event: Json) -> list[Json]:
         if kind != "step-start":
             (results if kind == "tool-result" else said).append(part)
     end_step()
-    # An ID names one message.
+    # Only the last step keeps the event's ID, because message IDs must be unique.
     return [step | {"id": None} for step in found[:-1]] + found[-1:]
 
 
@@ -125,9 +127,9 @@ def is_use(part: Json) -> bool:
 
 
 def with_texts(parts: list[Json], texts: list[str | None], *, is_mask: bool) -> list[Json]:
-    """Replaces the results among an event's parts by these texts, in their own format. `None` keeps a result.
+    """Replaces the content of each tool result in `parts` with the corresponding string, in the result's own format.
 
-    A mask keeps their files, and whether they have failed.
+    A `None` in `texts` leaves its result unchanged. With `is_mask`, a result keeps its files and its error status.
     """
     places = [at for at, x in enumerate(parts) if (x["state"] in FINISHED if is_use(x) else x["type"] in RESULTS)]
     if not places:
@@ -164,14 +166,14 @@ def with_text(result: Json, text: str, is_mask: bool) -> Json:
 
 
 def like(old: Any, text: str) -> Any:
-    """Parses the new text as JSON if the old result was JSON, because a page may read its fields."""
+    """Parses the new text as JSON if the old result was JSON, because the application's UI may read its fields."""
     with suppress(ValueError):
         return text if isinstance(old, str) else json.loads(text)
     return text
 
 
 def files_in(content: Any) -> list[Json]:
-    """The blocks of a result's content that are no part of its `words`."""
+    """Returns the blocks of a tool result that contain neither text nor JSON, such as images."""
     blocks = content.get("value") if isinstance(content, dict) and content.get("type") == "content" else content
     if not (isinstance(blocks, list) and all(isinstance(block, dict) for block in blocks)):
         return []
@@ -205,7 +207,8 @@ def call(id: str, name: str | None, input: Any) -> Json:
     if isinstance(input, str):
         with suppress(ValueError):
             input = json.loads(input or "{}")
-    # The frameworks accept only objects, and a call that is left out would strand its result.
+    # Wrap other arguments in an object, which the frameworks require. Dropping the call instead would leave its result
+    # without a call.
     input = input if isinstance(input, dict) else {} if input is None else {"input": input}
     return {"type": "tool-call", "toolCallId": id, "toolName": name or "tool", "input": input}
 

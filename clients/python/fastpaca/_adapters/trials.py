@@ -26,7 +26,7 @@ from .tool_parts import TEXTS
 
 T = TypeVar("T")
 
-# The stand-in for a user message if the conversation has no other that passes.
+# A harmless stand-in for a user message, in case the hooks accept no other message of the conversation.
 GREETING = "Hello"
 
 
@@ -50,7 +50,7 @@ class Findings:
     """The outcome of the trials of all waiting messages."""
 
     verdicts: list[Verdict] = field(default_factory=list)
-    # The `identity` of each message that may reach a model, after its verdict.
+    # The `identity` of each message that the hooks have accepted, computed after any masking.
     passed: set[str] = field(default_factory=set)
     # Set if the hooks have stopped for another reason than a text. Some messages are then unchecked, so no model may be
     # called.
@@ -203,7 +203,10 @@ def is_outage(stop: Stop) -> bool:
 
 
 def edit_of(event: Json, given: list[Json], left: list[Json], format: Format) -> Json | None:
-    """The stored form of an event after the hooks' changes, or `None` if there are none. Its metadata stays."""
+    """Returns an edit that applies the hooks' changes to an event, or `None` if they have changed nothing.
+
+    `given` and `left` are the message's parts before and after the hooks. The edit keeps the event's metadata.
+    """
     if [part for part in given if part["type"] not in TEXTS] != [part for part in left if part["type"] not in TEXTS]:
         return with_parts(event, left) | {"sent_format": format, "sent_as": "content"}
     words = without_repeats(text_of(given), text_of(left))
@@ -211,7 +214,7 @@ def edit_of(event: Json, given: list[Json], left: list[Json], format: Format) ->
 
 
 def with_results(edit: Json) -> Json | None:
-    """Puts back the tool results that were no part of the trial. `None` if the message has nothing left."""
+    """Adds the tool results that `unguarded` has set aside back to an edit. Returns `None` if the edit is empty."""
     parts = [*edit.pop(RESULTS_APART, ()), *edit["parts"]]
     return edit | {"parts": parts} if parts else None
 

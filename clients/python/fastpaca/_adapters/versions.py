@@ -1,8 +1,8 @@
-"""The versions of the frameworks that this release was tested with, and what happens with any other.
+"""Lists the tested versions of the frameworks, and checks whether an adapter works with any other version.
 
-An adapter relies on the order of its framework's hooks, and on a few private names. Its `_framework` module has all of
-those, and a probe that runs a small agent without a server or a provider. On an untested version, the probe runs once,
-when the first adapter is created.
+An adapter relies on the order of its framework's hooks, and on a few private names. Its `_framework` module contains
+these assumptions, and a *probe* that tests them by running a small agent without a server or a provider. On an untested
+version, the probe runs once, when the first adapter is created.
 """
 
 from __future__ import annotations
@@ -73,7 +73,8 @@ def verify(packages: tuple[str, ...], probe: Callable[[], Work[None]]) -> None:
     if all(installed(package) in TESTED[package] for package in packages):
         return
     try:
-        # The caller may be inside an event loop, or inside a run whose context the probe must not inherit.
+        # Run the probe on its own thread with an empty context, because the caller may be inside an event loop or
+        # inside an agent's run.
         with ThreadPoolExecutor(1) as thread:
             thread.submit(contextvars.Context().run, asyncio.run, probe()).result()
     except Exception as error:

@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 
 __all__ = ["FastpacaSession", "RunOptions", "recall_others_tool", "recall_tool"]
 
-# The SDK passes the context of its run if all four methods of a session accept it.
+# The type of the parameter `wrapper`. The SDK passes its run's context there if all four session methods accept it.
 Wrapper = RunContextWrapper[Any] | None
 
 
@@ -102,7 +102,8 @@ def recall_others_tool(max_tokens: int | None = None) -> FunctionTool:
 
 def function_tool(tool: this_chat.Tool, call: Callable[[Chat, str], Work[str]]) -> FunctionTool:
     async def recall(context: ToolContext[Any], arguments: str) -> str:
-        # Agents outlive sessions, so a tool must not be bound to one.
+        # Find the session through the run's input filter. The tool cannot hold one, since an agent serves
+        # many sessions.
         owner = getattr(context.run_config and context.run_config.call_model_input_filter, "__self__", None)
         if not isinstance(owner, Input):
             raise UserError("the recall tool needs the `run`, `reply` or `run_config` of a FastpacaSession")
@@ -285,8 +286,8 @@ class FastpacaSession(SessionABC):
             # The messages of an agent that is a tool are not stored. They would come between that tool's call and its
             # result.
             return
-        # A view is left over if the run had no input filter. The model has then received references instead of
-        # excerpts.
+        # Warn if the run has bypassed the adapter's callbacks, which would have cleared `view`. The model has then
+        # received references to other chats instead of their excerpts.
         view = self._log.view
         if view and view.is_for_run and saving.get() is None and any(map(is_models, cast(list[Json], items))):
             self._log.chat.warn_of_references(view.items, "Use the session's `run`, `reply` or `run_config`.")

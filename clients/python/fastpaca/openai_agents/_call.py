@@ -20,10 +20,10 @@ from .._runtime import resolved
 from .._types import Json, ModelCall
 from ._framework import agents_after, get_handoffs, get_output_schema
 
-# Reports an error, and returns whether the request in progress has been replaced by a shorter or plainer one.
+# Reports a provider's error to the server. Returns whether the request was replaced with a shorter or simpler one.
 Recover = Callable[[Exception], Awaitable[bool]]
 
-# The server ends the attempts of a model call sooner, but the SDK needs a number.
+# The retry limit that the SDK requires. It is never reached, because the server runs out of fallback steps first.
 RETRIES_MAX = 16
 # LiteLLM's setting for cache breakpoints. The SDK itself has no model class for Claude.
 BREAKPOINTS = "cache_control_injection_points"
@@ -56,7 +56,7 @@ async def describe(call: CallModelData[Any], config: Json) -> ModelCall:
 
 
 def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
-    """The agents that a run's settings may apply to. Empty if a handoff does not reveal its agent."""
+    """Returns all agents that a run can reach through handoffs and tools, or `[]` if a handoff's agent is unknown."""
     agents: list[Any] = [first]
     for agent in agents:
         if agent is None:
@@ -66,9 +66,9 @@ def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
 
 
 def run_settings(first: Agent[Any], config: Json, store: Store, recover: Recover) -> tuple[ModelSettings, list[Json]]:
-    """The run's `model_settings`, and the list of cache breakpoints that was added to them.
+    """Returns the run's `model_settings` with prompt caching and retries added, and the added cache breakpoints.
 
-    They apply to every agent, so each addition must suit them all.
+    A run's settings apply to all of its agents, so each feature is added only if it suits every agent.
     """
     agents = agents_of(first)
     settings = ModelSettings().resolve(config.get("model_settings"))
@@ -86,7 +86,7 @@ def run_settings(first: Agent[Any], config: Json, store: Store, recover: Recover
 
 
 def with_recovery(own: ModelRetrySettings, recover: Recover) -> ModelRetrySettings:
-    """Adds the attempts after a rejected request, unless the application has turned retries off."""
+    """Extends the application's retry settings to call `recover` after an error, unless retries are turned off."""
     if own.max_retries is not None and own.max_retries <= 0:
         return own
 
@@ -98,7 +98,7 @@ def with_recovery(own: ModelRetrySettings, recover: Recover) -> ModelRetrySettin
         decision = own.policy(replace(context, max_retries=own.max_retries or 0))
         return cast(bool | RetryDecision, await resolved(decision))
 
-    # The SDK notes on a policy which errors it retries.
+    # Copy the attributes of the application's policy, in which the SDK records which errors that policy retries.
     vars(policy).update(getattr(own.policy, "__dict__", {}))
     return replace(own, max_retries=(own.max_retries or 0) + RETRIES_MAX, policy=policy)
 
@@ -111,7 +111,7 @@ def model_name(agent: Agent[Any], config: Json) -> str:
     model = config.get("model") or agent.model or get_default_model()
     if isinstance(model, str):
         return model
-    # Importing the class would need LiteLLM.
+    # Compare the class by name, because importing it fails if LiteLLM is not installed.
     is_litellm = any(kind.__name__ == "LitellmModel" for kind in type(model).__mro__)
     name = str(getattr(model, "model", ""))
     return f"litellm/{name}" if is_litellm else name

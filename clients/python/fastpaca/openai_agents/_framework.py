@@ -37,7 +37,7 @@ def replayed(items: list[Json], reasoning_ids: Any) -> list[Json]:
 
 
 def agents_after(agent: Agent[Any]) -> list[Any]:
-    """The agents of its handoffs and tools. A handoff that does not reveal its agent gives `None`."""
+    """Returns the agents that `agent` hands off to or uses as tools, with `None` for a handoff to an unknown agent."""
     others = [each._agent_ref and each._agent_ref() if isinstance(each, Handoff) else each for each in agent.handoffs]
     return others + [
         tool._agent_instance for tool in agent.tools if isinstance(tool, FunctionTool) and tool._is_agent_tool

@@ -44,7 +44,7 @@ class GuardRunner:
         # True from a waiting message's successful trial until the SDK calls the input callback.
         self._has_waiting = False
         self._has_input = True
-        # By call: the stored outputs of the last response that an output guardrail may still reject.
+        # The stored tool results of the last response that an output guardrail may still reject, by call ID.
         self.unchecked: dict[str, object] = {}
 
     async def before_run(self, input: list[Json]) -> bool:
@@ -74,9 +74,7 @@ class GuardRunner:
         return self.guards_output(agent) and agent.tool_use_behavior != "run_llm_again"
 
     async def before_saving(self, items: list[Json]) -> None:
-        """Replaces a stored result with the notice that the SDK saves after an output guardrail has rejected that
-        result.
-        """
+        """Replaces each stored tool result that an output guardrail has rejected with the SDK's notice from `items`."""
         outputs = {str(call_id(item)): item.get("output") for item in items if is_result(item)}
         await self._replace({id: outputs[id] for id, old in self.unchecked.items() if outputs.get(id, old) != old})
 
@@ -121,10 +119,10 @@ class GuardRunner:
         await guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=self._has_input, is_whole=is_whole)
 
     async def _combine(self, history: list[Json], new: list[Json]) -> list[Json]:
-        """Calls the application's input callback. In a run without input, passes the newest waiting message as the
-        input.
+        """Calls the application's input callback.
 
-        The trial has already stored the callback's changes to that message, so they are not applied again.
+        In a run without input, passes the newest waiting message as the input. The trial has already stored the
+        callback's changes to that message, so they are not applied again.
         """
         has_waiting, self._has_waiting = self._has_waiting, False
         if new or not (has_waiting and history and is_user(history[-1])):
@@ -165,7 +163,7 @@ async def waiting_items(chat: Chat) -> list[tuple[Json, list[Json]]]:
     found = []
     for event in guards.unguarded(FRAMEWORK, await guards.last_turn(chat)):
         if guards.RESULTS_APART in event:
-            # The server translates such a message only together with its calls.
+            # Convert a user message with tool results here, because the server translates it only with their calls.
             found.append((event, [{"role": "user", "content": convert.content_of(event["parts"])}]))
         else:
             found.append((event, await convert.to_items(chat, [event])))

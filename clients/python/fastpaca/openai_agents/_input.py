@@ -1,7 +1,8 @@
 """Builds the input that a model of the OpenAI Agents SDK receives from the log.
 
-The SDK decides on a model's input, with its limits, callbacks and the filters of handoffs. This module only takes away
-from that: a user message that is sent again, and whatever the window has lost since the run began.
+The SDK chooses a model's input by applying its limits, callbacks and handoff filters. This module removes
+two things from that input: a user message that a retried run sends again, and the items that have left the
+window since the run began.
 
 With `context_tokens`, the window depends on the call, so the history that the SDK read before the run is only an
 approximation. If nothing has filtered that history, the window replaces it.
@@ -39,12 +40,15 @@ from ._log import SessionLog, View
 from ._roles import laid_out, leading_summaries, with_summaries
 from ._times import with_times
 
-# The metadata of a result that the model must read before its turn is finished. Other results may be a final output.
+# The metadata that marks a tool result as still needing a model call. An unmarked result may be a run's final output.
 AWAITS_MODEL = {"openai_agents": {"awaits_model": True}}
 
 
 class Input:
-    """Wraps the two callbacks among `config`, the fields of a `RunConfig`. `save` stores the run's input early."""
+    """Fits each model call to the window, by wrapping `session_input_callback` and `call_model_input_filter`.
+
+    `config` contains the fields of a `RunConfig`. `save` stores the run's input before the SDK would store it.
+    """
 
     def __init__(
         self,
@@ -68,7 +72,7 @@ class Input:
         self.view = View([])
         self._new = list[Json]()
         log.has_filter = True
-        # Whether the next model call is the first of one of the run's own agents.
+        # Whether an agent has just started, and has not called its model yet. Agents that run as tools do not count.
         self.agent_starts = False
         # The last call that was fitted to a window, and that window's items.
         self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
@@ -77,21 +81,22 @@ class Input:
         # The next model call's input, as pairs of an event and an item. `with_times` reads each item's timestamp from
         # its event.
         self._sources: convert.Found = []
-        # Whether the SDK asks `retry` after a rejection.
+        # Whether the SDK's retry policy calls `retry` when the provider rejects a request.
         self.can_retry = False
-        # The cache breakpoints that the adapter adds, and those of the next attempt. The run's settings have that list.
+        # `own_marks` are the adapter's cache breakpoints. `marks` is the list inside the run's settings, which is
+        # changed in place to turn those breakpoints on or off for the next attempt.
         self.own_marks: list[Json] = []
         self.marks: list[Json] = []
         # The state of the retries, once the current model call has failed.
         self._recovery: Recovery | None = None
-        # The input of that call before and after `_outgoing`, and its instructions.
+        # The current model call's input before and after `_outgoing`, and that call's instructions.
         self._unarranged: list[Json] = []
         self._arranged: list[Json] = []
         self._instructions: str | None = None
         self._unavailable: set[str] = set()
-        # The summaries in those instructions. A retry sends them even if its window lacks them.
+        # The summaries that were added to `_instructions`. A retry sends them too, even if its window omits them.
         self._summaries: list[Json] = []
-        # The run that holds the turn, and what the last `filter` has learnt about its lock.
+        # The run that holds the conversation's lock, and whether the last `filter` found that lock still open.
         self.run = Run(self._chat)
         self.probed: Probe | None = None
 
@@ -99,8 +104,12 @@ class Input:
         return {"session_input_callback": self.combine, "call_model_input_filter": self.filter}
 
     async def combine(self, history: list[Json], new: list[Json]) -> list[Json]:
-        """The input of a run. The SDK stores those of its items that are not from `history`."""
-        # An agent that is a tool inherits this callback, but has read another session.
+        """Joins the history and the new items, as the SDK's `session_input_callback`.
+
+        The SDK stores each returned item that is not from `history`.
+        """
+        # Use the session's last read only once. An agent that runs as a tool inherits this callback, but its history
+        # comes from another session.
         view, self.log.view = self.log.view, None
         is_own = not (self._save and self._has_history)
         self._has_history = True
@@ -123,12 +132,12 @@ class Input:
         return combined
 
     def is_plain(self, new: list[Json]) -> bool:
-        """Whether `combine` would only join the history and this input, if the last turn has finished."""
+        """Whether `combine` can be skipped after a finished turn, because it would only append `new` to the history."""
         is_from_user = all(isinstance(item, dict) and is_user(item) for item in new)
         return self.callback is None and self.limit is None and is_from_user and "/files/" not in str(new)
 
     def begin(self, view: View, new: list[Json]) -> None:
-        """Notes a run's history and input. For a plain input, it takes the place of `combine`."""
+        """Records a run's history and input. If the input `is_plain`, the run calls this instead of `combine`."""
         self.log.view = None
         self.view = view
         self._new = new
@@ -141,7 +150,7 @@ class Input:
         self._sources = [*stored, *zip(with_timed_input(unsaved, self._chat.zone), unsaved, strict=True)]
 
     async def _is_retry(self, view: View, stored: list[Json], combined: list[Json], added: list[Json]) -> bool:
-        """Whether the input repeats the user messages of an unfinished turn, which the model gets too."""
+        """Whether the new items repeat an unfinished turn's user messages, which the model would then receive twice."""
         end = max((at for at, item in enumerate(stored, 1) if is_user(item) and item not in view.markers), default=0)
         asked = stored[max(0, end - len(added)) : end]
         seqs = {name: seq for seq, name in view.identities.items()}
@@ -150,26 +159,29 @@ class Input:
         return is_repeated and (end == len(stored) or await self._awaits_model(stored[-1]))
 
     async def _awaits_model(self, last: Json) -> bool:
-        # An agent that is a tool inherits this callback, and may have another session.
+        # Check that `last` is from this conversation. An agent that runs as a tool inherits the input callback, and may
+        # use another session.
         return any(
             AWAITS_MODEL.items() <= event["metadata"].items() and convert.to_item(event, {}) == last
             for event in await convert.newest(self._chat, 1)
         )
 
     async def filter(self, call: CallModelData[Any]) -> ModelInputData:
-        """The input of one model call."""
+        """Fits the input of one model call to the window, as the SDK's `call_model_input_filter`."""
         items = cast(list[Json], call.model_data.input)
-        # Only a tool round makes the input grow. One that is not in the log is that of an agent that is a tool.
+        # Read a new window after a tool result, since only tool rounds make the input grow. Ignore a result that is not
+        # in the log: it belongs to an agent that runs as a tool.
         is_due = bool(items) and is_result(items[-1]) and fingerprint(items[-1]) in self.log.stored
         described: ModelCall = {}
         self.probed = None
-        # Without receipts, the server could not drop the reasoning that is bound to an erased excerpt.
+        # A run with `others` needs a window for its receipt. The server uses receipts to drop reasoning that depends on
+        # an excerpt from a chat that was later erased.
         needs_window = self.log.store.context_tokens or self._chat.has_others or self._chat.zone
         if needs_window and (is_due or self.agent_starts):
             described = await describe(call, self.config)
             is_due = True
             self.agent_starts = False
-            # A streamed run saves its input only after this filter.
+            # Save the input now, so that the window includes it. A streamed run would save it only after this filter.
             if self._save is not None and self._unsaved():
                 await self._save(self._new)
         self._fitted = (call, described) if is_due else None
@@ -194,7 +206,8 @@ class Input:
             items = await self._read_again(items)
         layout = self._layout()
         self._unarranged = items
-        # An agent that is a tool inherits the filter. Its calls are not fitted, and its input is not the user's.
+        # Add no times for an agent that runs as a tool, because its input is not from the user. Such an agent inherits
+        # this filter, but `_fitted` is `None` for its calls.
         if self._fitted or not self._chat.zone:
             items = with_times(items, self._sources)
         items = await run(expansion.of(items))
@@ -226,12 +239,13 @@ class Input:
         return receipt_of(self._window) if is_window else changed(receipt_of(self._window))
 
     async def retry(self, error: Exception, sent: list[Json]) -> list[Json] | None:
-        """The input for another attempt, if a shorter or plainer one could help."""
+        """Returns a shorter or simpler input with which to retry a rejected model call, or `None` if none can help."""
         if self._fitted is None:
             return None
         call, described = self._fitted
         recovery = self._recovery = self._recovery or self._chat.recovery()
-        # A filter that hides something in tool results would not find them once they are text.
+        # If a filter has changed the input, skip the fallback step that turns tool results into text. A filter that
+        # masks tool results would no longer find them.
         skips = [] if self.receipt(sent) == receipt_of(self._window) else ["text"]
         if not self.own_marks:
             skips.append("uncached")
@@ -254,7 +268,7 @@ class Input:
             items = cast(list[Json], call.model_data.input)
             with self.run.probing() as probed:
                 fitted = await self.log.store.run(self._fit(items, described, window))
-            # The application's filter may take any time.
+            # The user may stop the reply while the application's filter runs, so the run must then check again.
             self.probed = None if self._filter else probed
             call = replace(call, model_data=replace(call.model_data, input=cast(Any, fitted)))
         return call.model_data if self._filter is None else await resolved(self._filter(call))
@@ -267,7 +281,7 @@ class Input:
         if unsaved and not self.view.fingerprints:
             return items  # The conversation may not exist yet.
         window = window or await self._read(call)
-        # Until the input is saved, this is about the previous run.
+        # Ignore `over_budget` until the input is saved, because it still refers to the previous run.
         self._chat.check_budget(None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)
         self._note_sources(shown, unsaved)
@@ -301,7 +315,10 @@ class Input:
         return Counter(map(fingerprint, items)) == Counter(self.view.fingerprints + known)
 
     async def _check_turn(self, items: list[Json], fitted: list[Json]) -> None:
-        """Raises if the window has lost the newest user message or results. Earlier calls have checked the others."""
+        """Raises if the newest user message or tool results are neither in `fitted` nor in the log.
+
+        Older items were checked at earlier model calls.
+        """
         asked = (item for item in reversed(items) if is_user(item) and item not in self.view.markers)
         for item in [*itertools.islice(asked, 1), *itertools.takewhile(is_result, reversed(items))]:
             name = identity(item)
@@ -313,7 +330,11 @@ class Input:
         return replayed(items, self.config.get("reasoning_item_id_policy"))
 
     async def _still_shown(self, items: list[Json], shown: convert.Found, unsaved: list[str]) -> list[Json]:
-        """The window's version of the stored items, with its summaries in place of those that it lacks."""
+        """Applies the window, `shown`, to an input that a limit, a callback or a handoff may have filtered.
+
+        Each stored item is replaced with the window's version, or dropped if the window omits it. The window's
+        summaries replace the dropped items. Items that are not from the log are kept.
+        """
         current: defaultdict[str, convert.Found] = defaultdict(list)
         for event, item in shown:
             name = await self._identity(event, item) if event and "to_seq" not in event else identity(item)
@@ -335,13 +356,13 @@ class Input:
     async def _identity(self, event: Json, item: Json) -> str:
         seq = event["seq"]
         if seq not in self.view.identities:
-            # The SDK has saved it since, so it has the whole item.
+            # This item was saved during the run, so the SDK holds its unshortened form. Identify it by that form.
             whole = self._logged(seq, item) if is_rewritten(event) else self._whole(seq, item)
             self.view.identities[seq] = identity(await whole)
         return self.view.identities[seq]
 
     async def _whole(self, seq: int | None, item: Json) -> Json:
-        """The log's version of a message that a window may have shortened."""
+        """Reads the full message from the log if a window has shortened `item`. Otherwise returns `item`."""
         if seq is None or call_id(item) or not is_shortened(item):
             return item
         return await self._logged(seq, item)
@@ -351,14 +372,15 @@ class Input:
         return convert.to_item(events[0], {}) if events else item
 
     async def _recall(self, items: list[Json]) -> None:
-        """Finds out which items of a resumed run are from the log. Its state may be from another process."""
+        """Records which items of a resumed run are in the log, since another process may have stored them."""
         events: list[Json] = []
         async with aclosing(self._chat.events(order="desc", include_taken_back=False)) as log:
             async for event in log:
                 events.append(event)
                 if len(events) > 2 * len(items):
                     break
-        # A redacted message cannot be recognised, so it could be any of them. Summaries are not among the events.
+        # If any event is redacted, treat every item as stored, since any item could be the redacted one. Treat system
+        # items as stored too: they may be summaries, which are not among the log's events.
         is_redacted = any(event.get("erased") for event in events)
         stored = await convert.to_items(self._chat, list(filter(convert.is_item, reversed(events))))
         stored += [item for item in items if is_redacted or item.get("role") == "system"]
@@ -374,7 +396,7 @@ def has_changed(item: Json, version: Json) -> bool:
 
 
 def with_gaps(items: list[Json], shown: convert.Found) -> list[Json]:
-    """Adds the window's summaries and markers, which stand for the items that it has lost."""
+    """Inserts the window's summaries and omission markers into `items`, in place of the items that were dropped."""
     start = next((at for at, item in enumerate(items) if item.get("role") not in ("system", "developer")), 0)
     summaries = [item for event, item in shown if event and "to_seq" in event and not is_marker(event)]
     items = [*items[:start], *(summary for summary in summaries if summary not in items), *items[start:]]
@@ -390,7 +412,7 @@ def has_identity(name: str, event: Json) -> bool:
 
 
 def unwrapped(config: Json, name: str) -> Any:
-    """The application's own callback, also if `config` is from `FastpacaSession.run_config`."""
+    """Returns the application's own callback `name`, even if `FastpacaSession.run_config` has already wrapped it."""
     owner = getattr(config.get(name), "__self__", None)
     return owner.wrapped[name] if isinstance(owner, Input) else config.get(name)
 
@@ -401,6 +423,6 @@ def cut_cleanly(history: list[Json], limit: int) -> list[Json]:
         if item.get("type") == "reasoning" or item.get("role") in ("user", "developer", "system"):
             break
         if item.get("role") == "assistant" and str(item.get("id")).startswith("msg_"):
-            # With its ID, OpenAI would miss the reasoning that was cut off.
+            # Remove the message's ID, or OpenAI would demand the reasoning item that the limit has cut off.
             del item["id"]
     return convert.without_orphans(history)

@@ -20,7 +20,8 @@ from .._data.messages import is_models, is_note, with_metadata
 from .._http import Refused
 from .._types import Json
 
-# Items, each with its event. An item that the server has translated from another format has none, unless it is timed.
+# Pairs of an event and its item. The event is `None` for an item that the server has translated from another format,
+# except for a user message whose time the model must read.
 Found = list[tuple[Json | None, Json]]
 
 FRAMEWORK = "openai_agents"
@@ -30,7 +31,7 @@ STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_
 UNSTABLE_FIELDS = ("id", "status", "metadata", "created_by", "_agents_tool_description", "_agents_tool_title")
 ROLES = ("user", "assistant", "system", "developer")
 CONTENT_TYPES = ("input_text", "input_image", "input_file", "input_audio", "output_text", "refusal")
-# The note that holds an item which the server cannot read, such as an encrypted one.
+# The part type of a note that wraps an item which the server cannot read, such as an encrypted item.
 OPAQUE = "data-agents-item"
 INTERRUPTED = "Interrupted: the run ended before this call had a result."
 
@@ -87,7 +88,7 @@ def with_interrupted_results(found: Found) -> Found:
         elif is_result(item):
             answered.add(call)
         elif call in answered:
-            # Some models give every call the same ID.
+            # Let each result match only one call, because some models give every call the same ID.
             answered.remove(call)
         elif next_user is not None and not item.get("async"):
             if result := interrupted_result(item):
@@ -102,7 +103,7 @@ def to_event(item: Json) -> Json:
     if item.get("role") == "user":
         # A user message without this key, such as a queued one, has not been checked by the guards yet.
         kept: Json = {"is_input": True}
-        # The server decides about content of another shape.
+        # Omit the digest if the content has an unexpected shape. The server then accepts or rejects the message.
         with suppress(KeyError, TypeError):
             kept[TEXT_DIGEST] = text_digest(parts_of(item))
         return with_metadata(item, **{FRAMEWORK: kept})
@@ -132,7 +133,7 @@ def is_item(event: Json) -> bool:
 
 
 async def newest(chat: Chat, limit: int) -> list[Json]:
-    """The newest events that are items, oldest first."""
+    """Reads the newest `limit` events that represent SDK items, and returns them oldest first."""
     found: list[Json] = []
     async with aclosing(chat.events(order="desc", include_taken_back=False, limit=min(limit + 1, EVENTS_MAX))) as log:
         async for event in log:
@@ -172,7 +173,10 @@ async def with_events(chat: Chat, events: list[Json]) -> Found:
 
 
 def with_timed_events(events: list[Json], translated: list[Json]) -> Found:
-    """Pairs the translated user messages with their events, in order, if those are timed."""
+    """Pairs each translated user message with its event if the model must read its time.
+
+    All other items are paired with `None`.
+    """
     sent = [event for event in events if is_user(event) and (text_of(event["parts"]) or not has_results(event))]
     positions = [at for at, item in enumerate(translated) if is_user(item)]
     timed = {}
@@ -182,7 +186,7 @@ def with_timed_events(events: list[Json], translated: list[Json]) -> Found:
 
 
 def ordinary_item(event: Json) -> Json | None:
-    """The item of an event that needs neither the server nor other events to convert it."""
+    """Converts an event to its item. Returns `None` if the conversion needs the server or other events."""
     is_special = event.get("erased") or is_foreign(event) or is_stray(event) or is_rewritten(event)
     return None if is_special else to_item(event, {})
 
@@ -219,7 +223,7 @@ def file_content(file: Json) -> Json:
 
 
 def is_stray(event: Json) -> bool:
-    """Whether a window has turned this result into text."""
+    """Whether this is a tool result that the window has turned into text, because the window omits its call."""
     return bool(event.get("sent_as") == "item" and event["parts"][0]["type"] == "text")
 
 
@@ -235,9 +239,10 @@ def fingerprints(found: Found) -> list[str]:
 
 
 async def rejoined(chat: Chat, messages: list[Json]) -> list[Json]:
-    """Restores the calls of a response that also has items of the provider's own, such as a tool search.
+    """Restores the tool calls that a window omits if their response also contains provider-run items.
 
-    A window ends a round at those. It then leaves out the calls before them, and turns their results into text.
+    The server treats a provider-run item, such as a tool search, as the end of a tool round. The window then omits the
+    calls before that item, and turns their results into text. This function reads both from the log.
     """
     by_seq = {message["seq"]: message for message in messages if "to_seq" not in message}
     for message in filter(is_stray, messages):
@@ -250,13 +255,16 @@ async def rejoined(chat: Chat, messages: list[Json]) -> list[Json]:
     for message in messages:
         while restored and restored[-1] < message["seq"]:
             joined.append(by_seq[restored.pop()])
-        # The fallback may have made several messages of one seq.
+        # Do not look up a rewritten message by seq, because the fallback may split one event into several messages.
         joined.append(message if "to_seq" in message or is_rewritten(message) else by_seq[message["seq"]])
     return joined
 
 
 async def exchange_of(chat: Chat, seq: int) -> list[Json]:
-    """The result at `seq`, its call, and the reasoning that leads to the call. Empty if the user spoke in between."""
+    """Reads the tool result at `seq`, its call, and the reasoning right before the call, oldest first.
+
+    Returns `[]` if a user message lies between the call and the result.
+    """
     found: list[Json] = []
     async with aclosing(chat.events(to_seq=seq, order="desc", include_taken_back=False, limit=20)) as log:
         async for event in log:
@@ -276,9 +284,9 @@ async def window_items(chat: Chat, window: Json) -> Found:
     if all(items) and all(is_models(b) for a, b in pairwise(items) if a.get("type") == "reasoning"):
         return without_stale_ids(with_interrupted_results(list(zip(messages, items, strict=True))))
     found = without_stale_ids(with_interrupted_results(await with_events(chat, await rejoined(chat, messages))))
-    # `omitted` does not count the old results that the policy `auto` cuts.
+    # Check the texts too, because `omitted` does not count the old results that the policy `auto` shortens.
     if any(event is None for event, _ in found) and (window.get("omitted") or any(map(is_shortened, messages))):
-        # The transcript has whole calls and results where the window has shortened them.
+        # Translated items come from the transcript, at full length. Use the window's shortened calls and results.
         with suppress(Refused):
             shown = {identity(item): item for item in await chat.translated(window) if call_id(item)}
             return [(event, item if event else shown.get(identity(item), item)) for event, item in found]
@@ -288,7 +296,8 @@ async def window_items(chat: Chat, window: Json) -> Found:
 def without_stale_ids(found: Found, next_seq: int | None = 1) -> Found:
     """Removes the IDs and reasoning that OpenAI would reject: an item's ID and its reasoning require each other.
 
-    So from a gap in the log to the next reasoning, a response loses its IDs, and the reasoning right before them.
+    A gap in the seqs may have contained reasoning. So the model's items after a gap lose their IDs, up to the next
+    reasoning item. Reasoning directly before those items is dropped too.
 
     A copied or imported response, which has a `created_at`, may have lost its reasoning without leaving a gap. So the
     start of such a response counts as a gap too.
@@ -318,14 +327,18 @@ def has_own_id(event: Json | None, item: Json, *prefixes: str) -> bool:
 
 
 def groups(events: list[Json]) -> Iterator[list[Json]]:
-    """Splits events into ranges that can be translated in one request. Summaries and the SDK's rounds stand alone."""
+    """Splits events into ranges that the server can translate in one request each.
+
+    A summary, or an event that is already an SDK item, forms its own group.
+    """
 
     def stands_alone(event: Json) -> bool:
         is_item = "type" in event or event.get("sent_as") == "item"
         return "to_seq" in event or is_item or is_opaque(event) or is_rewritten(event)
 
     def follows(event: Json, last: Json) -> bool:
-        # A range must not span what the window leaves out, which never lies between a call and its result.
+        # End a range at a gap in the seqs, or the translation would include events that the window omits. A gap before
+        # a result is safe, because a window never cuts between a call and its result.
         return bool(event["seq"] == last["seq"] + 1 or has_results(event))
 
     group: list[Json] = []
@@ -373,7 +386,7 @@ def own_fields(event: Json) -> Json:
 
 
 def to_item(event: Json, calls: dict[str, str]) -> Json:
-    """Undoes the stored form. `calls` has the type of each earlier tool call."""
+    """Converts a stored event back to the SDK's item. `calls` maps the ID of each earlier tool call to its type."""
     parts: list[Json] = event["parts"]
     if event.get("erased"):
         call = parts[0].get("tool_use_id", "")

@@ -1,4 +1,4 @@
-"""Reads and writes the items of one session, and remembers what its runs have seen of them."""
+"""Reads and writes the items of one session, and remembers which items its runs have read or saved."""
 
 from __future__ import annotations
 
@@ -17,14 +17,17 @@ from .._model_call.receipts import Receipt, with_receipt
 from .._types import Json
 from . import _items as convert
 
-# Tells `FastpacaSession.add_items`, which a subclass may override, for which run it saves.
+# The run whose items `FastpacaSession.add_items` is saving. It is no parameter, since subclasses override that method.
 saving: contextvars.ContextVar[Run | None] = contextvars.ContextVar("fastpaca_agents_run", default=None)
 # Whether the response that is being saved may end the run.
 is_final: contextvars.ContextVar[bool] = contextvars.ContextVar("fastpaca_agents_final", default=False)
 
 
 class View:
-    """One read of a session. It `is_finished` if the log ends with a reply, so no call is open and no message waits."""
+    """The result of one read of a session.
+
+    `is_finished` is true if the log ends with a run's final reply, so that no tool call or user message is waiting.
+    """
 
     def __init__(self, found: convert.Found, window: Json | None = None, *, is_finished: bool = False) -> None:
         self.found = found
@@ -34,7 +37,7 @@ class View:
         self.markers = [item for event, item in found if event and "to_seq" in event and shared.is_marker(event)]
         self.layout = Layout.of(window or {})
         self.is_finished = is_finished
-        # How many items the session had saved by then, and whether the SDK has read it, for a run.
+        # The length of `SessionLog.saved` at this read, and whether the SDK made the read to start a run.
         self.saved_count = 0
         self.is_for_run = False
 
@@ -54,9 +57,10 @@ class SessionLog:
         self.chat = store.conversation(id)
         # A plain `Runner` hides interrupted calls, as with the SDK's own sessions. `AgentRun` reports them.
         self.chat.keeps_interrupted = False
-        # The fingerprints of what was read or saved, as opposed to what a filter has written.
+        # The fingerprints of all items that were read from the log or saved to it. Items that a filter adds are absent.
         self.stored: set[str] = set()
-        # For `Input`: the fingerprints of what was saved, in order, and the last read, until a run begins with it.
+        # For `Input`: `saved` lists the fingerprints of the saved items in order. `view` is the last read, until a run
+        # takes it as its history.
         self.saved: list[str] = []
         self.view: View | None = None
         self.has_filter = False
@@ -71,11 +75,12 @@ class SessionLog:
             receipt = {} if saving.get() else self.receipt
             items = [with_receipt(item, receipt, None) if is_models(item) else item for item in items]
             self.receipt = {}
-        # A format would deduplicate by ID, but some model providers give all their items the same one.
+        # Append without a format. With one, the server would drop items with a known ID, and some providers give all
+        # items the same ID.
         run = saving.get() or Run(self.chat, format=None)
         waiting = run.last_events
         if ends_turn(items):
-            # A response without this key was imported.
+            # Mark the run's last item, which distinguishes its response from an imported one.
             items = [*items[:-1], with_metadata(items[-1], **{convert.FRAMEWORK: {"ends_turn": True}})]
             if run.end_with(waiting + items):
                 return
@@ -104,7 +109,7 @@ class SessionLog:
                 log.warning(message, event["seq"], self.chat.id)
 
     async def flush(self) -> None:
-        """Appends the messages that wait for the end of the reply, because they were not its last after all."""
+        """Appends the messages that `Run.end_with` has deferred, because the run has continued after them."""
         await self.add([])
 
     async def read(self, limit: int | None) -> View:
@@ -123,12 +128,13 @@ class SessionLog:
     async def _read_window(self) -> View:
         """Reads the window before a run. Ignores `over_budget`, which still refers to the previous turn."""
         finished_at = self.chat.finished_at
-        # Only the filter knows the call, and so the room to plan a summary for. The last one is close.
+        # The model call, which determines the room for messages, is not known until the input filter runs. So assume
+        # the previous call, and leave any summary to the filter's read.
         is_guess = self.has_filter and self.store.context_tokens
         window = await (self.chat.guess_window() if is_guess else self.chat.read_changes({}, {}))
         messages = window["messages"]
         self._last_seq = max((event.get("to_seq") or event["seq"] for event in messages[-1:]), default=0)
-        # A window may lack the end of the log: open calls, and encrypted items, which the server cannot group.
+        # Check whether the window reaches the end of the log. It may omit calls without a result, and encrypted items.
         has_end = window["version"] in (finished_at, messages[-1]["seq"] if messages else 0)
         if not has_end and any(map(convert.is_opaque, await convert.newest(self.chat, 1))):
             return await self.read(sys.maxsize)
@@ -157,5 +163,5 @@ def ends_turn(items: list[Json]) -> bool:
 
 
 def is_reply(found: convert.Found) -> bool:
-    """Whether the items end with the last one of a run."""
+    """Whether the last item is marked as the final reply of a run."""
     return any(event and "ends_turn" in shared.kept_by(convert.FRAMEWORK, event) for event, _ in found[-1:])

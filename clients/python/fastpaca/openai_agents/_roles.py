@@ -12,7 +12,7 @@ from ._items import is_result, message_item
 
 
 class Items:
-    """The dialect of OpenAI Responses."""
+    """The `Dialect` with which a `Layout` reads and writes the items of OpenAI Responses."""
 
     def role(self, message: Json) -> str | None:
         if "role" in message:
@@ -26,7 +26,7 @@ class Items:
         return message_item(role, text)
 
     def join(self, first: Json, second: Json) -> Json | None:
-        # For a chat template, the SDK itself puts calls into the message before them.
+        # Do not merge tool calls, which have no role. The SDK itself adds them to the preceding chat message.
         if "role" not in first or "role" not in second:
             return None
         parts = [*parts_of(first), *parts_of(second)]
@@ -41,14 +41,17 @@ def parts_of(message: Json) -> list[Json]:
 
 
 def with_summaries(instructions: str | None, items: list[Json], layout: Layout) -> str | None:
-    """The instructions, followed by the summaries that would otherwise be further system messages."""
+    """Appends the leading summaries to the instructions, so that the model receives no additional system message."""
     if not (summaries := leading_summaries(items, layout)):
         return instructions
     return "\n\n".join(filter(None, [instructions, *map(Items().text, summaries)]))
 
 
 def laid_out(items: list[Json], instructions: str | None, layout: Layout) -> list[Json]:
-    """The items for a call with these instructions. A retry cannot change those, so a new summary is a user message."""
+    """Arranges the items by the layout, without the summaries that the instructions already contain.
+
+    A retry cannot change the instructions, so a summary that is new in a retry becomes a user message.
+    """
     dialect = Items()
     summaries = leading_summaries(items, layout)
     rest = [item for item in items if item not in summaries]

@@ -52,7 +52,7 @@ T = TypeVar("T")
 RunInput = str | list[TResponseInputItem] | RunState[Any]
 OnResult = Callable[[RunResultStreaming], object]
 
-# The note that says that an approved tool may have started.
+# The part type of a note which records that an approved tool may have started, so that no approval is used twice.
 RESUMED = "data-agents-resumed"
 
 # The newest run that the current code has started, or is part of.
@@ -60,7 +60,7 @@ current: contextvars.ContextVar[AgentRun | None] = contextvars.ContextVar("fastp
 
 
 def is_inside_a_tool(session_id: str, wrapper: RunContextWrapper[Any] | None) -> bool:
-    """Whether the SDK calls the session for an agent that is a tool of that session's own run."""
+    """Whether the caller is an agent that runs as a tool, inside a run of the same session."""
     run = current.get()
     return isinstance(wrapper, ToolContext) and run is not None and run.is_running and run.session_id == session_id
 
@@ -117,17 +117,17 @@ class AgentRun(RunHooks[Any]):
         self.started = Future[bool]()
         self.is_running = False
         self._saving = asyncio.Lock()
-        # The items to save before a tool starts, and the items of the last response and its results that were saved
-        # early.
+        # `_before_tools` are the items to save before a tool starts. `_saved` identifies the items that this adapter
+        # has saved ahead of the SDK, so that they are not saved again.
         self._before_tools: list[Json] = []
         self._saved: set[str] = set()
         self._awaits_model = False
-        # The items that the run has read ahead, until the SDK asks for them.
+        # The history that `_begin` has read in advance. The SDK's first `get_items` receives it.
         self._history: list[TResponseInputItem] | None = None
         # The input of the model call in progress. A retry sends the same list.
         self._sent: list[Json] | None = None
         self._reported: Exception | None = None
-        # The last response's receipt, and its bill until its first item is saved.
+        # The last response's receipt and token usage. The billed tokens are stored only with its first item.
         self._receipt: Receipt = {}
         self._billed_tokens = 0
         self._cached_tokens: int | None = None
@@ -135,7 +135,10 @@ class AgentRun(RunHooks[Any]):
 
     @asynccontextmanager
     async def holding_the_turn(self, input: RunInput) -> AsyncIterator[None]:
-        """Raises `replying` if another run has the turn, and `moved_on` if an approval is outdated."""
+        """Locks the conversation for the duration of the block, and prepares a new or resumed run.
+
+        Raises `replying` if another run holds the lock, and `moved_on` if an approval is outdated.
+        """
         self._run = self._input.run = Run(self._chat, metadata=self._metadata, format=None)
         self.is_running = True
         current.set(self)
@@ -146,17 +149,17 @@ class AgentRun(RunHooks[Any]):
                 await self._begin(cast(list[Json], agents.ItemHelpers.input_to_new_input_list(input)))
             yield
         except agents.UserError as error:
-            # The SDK wraps what a hook raises.
+            # Unwrap Fastpaca's errors, which the SDK wraps in a `UserError` if a hook raises them.
             if isinstance(error.__cause__, Refused | Unreachable):
                 raise error.__cause__ from None
             raise
         except Exception as error:
             is_before_model = self._sent is None and not self._before_tools
             await await_session_mutation(self._guards.after_error(error, is_before_model=is_before_model))
-            # If the SDK could not retry an overflow, the next run fits.
+            # Report the error even if the SDK could not retry. After an overflow, the next run's window is shorter.
             with suppress(Exception):
                 await self._recover(error)
-            # The SDK raises the error of the last attempt.
+            # Raise the provider's first error, instead of the last retry's error that the SDK has raised.
             if error is self._reported and (first := self._input.first_error(error)) is not error:
                 raise first from first.__cause__
             raise
@@ -188,7 +191,7 @@ class AgentRun(RunHooks[Any]):
 
     async def _begin(self, new: list[Json]) -> None:
         await await_session_mutation(self._call(self._lock()))
-        # The history mostly shows that the last turn has finished, which saves a read of the log's end.
+        # Read the history first. It usually shows that the last turn has finished, which saves reading the log's end.
         self._log.view = None
         self._history = await self.get_items(self._input.limit)
         view = self._log.view or View([])
@@ -196,15 +199,19 @@ class AgentRun(RunHooks[Any]):
             if await self._guards.before_run(new):
                 self._history = None
         elif self._input.is_plain(new):
-            # After a finished turn, no input is a retry. For any callback, the SDK would copy and index the history.
+            # Remove the adapter's input callback, which makes the SDK copy and index the history. The callback would
+            # only look for a retried input, and there can be none after a finished turn.
             config = self.options["run_config"]
             (vars(config) if isinstance(config, RunConfig) else config)["session_input_callback"] = None
             self._input.begin(view, new)
 
     async def _close_round(self, new: list[Json]) -> bool:
-        """Answers the calls that an earlier run has left open. Returns whether the last turn had finished."""
+        """Stores an "interrupted" result for each tool call that an earlier run has left without a result.
+
+        Returns whether the last turn had finished.
+        """
         last = await self._call(self._last_round())
-        # The SDK would hide these calls from the model, which might then repeat them.
+        # Without results, the SDK would hide these calls from the model, which might then repeat them.
         calls = last.open_calls(new)
         results = list(filter(None, map(interrupted_result, calls)))
         if results:
@@ -213,7 +220,7 @@ class AgentRun(RunHooks[Any]):
         return not calls and last.is_finished()
 
     async def _resume(self, state: RunState[Any]) -> None:
-        # An outdated approval must not stop the reply of a later turn.
+        # Check before locking too, because taking the lock for an outdated approval could stop a later turn's reply.
         self._check_pause(state, await self._call(self._last_round()))
         await self._call(self._lock())
         last = await self._call(self._last_round())
@@ -250,7 +257,10 @@ class AgentRun(RunHooks[Any]):
         return last
 
     def _check_pause(self, state: RunState[Any], last: Round) -> bool:
-        """Raises unless the log still waits for the state's approvals. True if one is of an agent that is a tool."""
+        """Raises `moved_on` unless the log still waits for the approvals in `state`.
+
+        Returns whether any approval belongs to a nested agent, which runs as a tool.
+        """
         asked = {same_call(dict(each.raw_item)) for each in state.get_interruptions()}
         if not asked:
             return False
@@ -261,7 +271,7 @@ class AgentRun(RunHooks[Any]):
             message = f"{self.session_id!r} no longer waits for this approval"
             raise Refused(409, {"error": "moved_on", "message": message})
         self._before_tools = [{"role": "assistant", "parts": [{"type": RESUMED, "data": pause}]}]
-        # No hook announces the tools of such an agent.
+        # A nested agent's tools do not trigger `on_tool_start`, so the caller must save the note at once.
         return not asked <= response
 
     def _mark_started(self, has_started: bool) -> None:
@@ -269,7 +279,10 @@ class AgentRun(RunHooks[Any]):
             self.started.set_result(has_started)
 
     async def _save(self, items: list[Json], *, is_early: bool = True) -> None:
-        """Saves what is missing. A cancelled run waits for that, since the items may tell of a tool that has run."""
+        """Saves the items that are not saved yet.
+
+        A cancellation waits for the save, because the items may record that a tool has run.
+        """
 
         async def save() -> None:
             async with self._saving:
@@ -278,7 +291,7 @@ class AgentRun(RunHooks[Any]):
                 if is_early:
                     self._saved.update(map(identity, missing))
                 else:
-                    # An equal message that follows, such as that of an error handler, is another one.
+                    # Forget these messages, so that a later one with equal content, as from an error handler, is saved.
                     self._saved -= {identity(item) for item in items if item.get("type") == "message"}
 
         await await_session_mutation(save())
@@ -309,7 +322,10 @@ class AgentRun(RunHooks[Any]):
                     await asyncio.wait([task])
 
     async def text(self, agent: Agent[Any], input: RunInput, on_result: OnResult | None) -> AsyncGenerator[str, None]:
-        """The model's text. A stop stores what a reply has, so text waits for the guardrails that may reject it."""
+        """Runs the agent, and yields the model's text.
+
+        Text is held back until the guardrails have passed, because a stop would store all text yielded so far.
+        """
         input_guardrails = 0 if isinstance(input, RunState) else len(self._guards.input_guardrails)
         held = list[str]()
         async with (
@@ -327,11 +343,11 @@ class AgentRun(RunHooks[Any]):
                     while held and passed >= input_guardrails and not self._guards.guards_output(agent):
                         yield held.pop(0)
             except GeneratorExit:
-                # Otherwise closing the events would wait for the end of the run.
+                # Cancel the run, or closing the event stream would wait until the run has finished.
                 result.cancel()
                 raise
             except Exception:
-                # The SDK stores nothing of a failed model call, so that the run can be retried.
+                # Discard the failed call's text. The SDK stores none of it either, so that the run can be retried.
                 with suppress(Refused):
                     await self._call(self._log.flush())
                     await self._call(self._run.discard_text())
@@ -361,7 +377,7 @@ class AgentRun(RunHooks[Any]):
     async def clear_session(self) -> None:
         await self._session.clear_session()
 
-    # The SDK's `RunHooks`. The others go straight to the application's.
+    # The SDK's `RunHooks`. `__init__` forwards all hooks that are not defined here to the application's hooks.
 
     async def on_llm_start(
         self,
@@ -374,7 +390,7 @@ class AgentRun(RunHooks[Any]):
             self._mark_started(True)
         await self._call(self._log.flush())
         if self._run.reply is None:
-            # The last response has given up the turn, but has not ended the run after all.
+            # Lock again: saving the last response released the lock, because that response seemed to end the run.
             await self._call(self._run.lock())
         await self._call(self._run.check(self._input.probed))
         await self._hooks.on_llm_start(context, agent, system_prompt, input_items)
@@ -390,13 +406,15 @@ class AgentRun(RunHooks[Any]):
         self._receipt = self._input.receipt(self._sent or [])
         self._sent = None
         self._billed_tokens = 0 if any(map(is_hosted, self._before_tools)) else response.usage.input_tokens
-        # The SDK reports 0 for a figure that the provider omits. The Responses API, which has IDs, never omits it.
+        # Treat 0 cached tokens as unknown, because the SDK also reports 0 if the provider omits the count. The
+        # exception is the Responses API, recognised by its response ID, which always sends the count.
         cached_tokens = response.usage.input_tokens_details.cached_tokens
         self._cached_tokens = cached_tokens if cached_tokens or response.response_id else None
         for item in self._before_tools:
             if item.get("type") == "reasoning" and self._reasoning_ids == "omit":
                 item.pop("id", None)
-        # The SDK saves nothing when such an agent pauses, but an approval is only valid for a call in the log.
+        # Save the calls now if output guardrails check this agent's tool results. The SDK saves nothing when such an
+        # agent pauses for approval, but an approval is valid only for a call in the log.
         if self._guards.guards_results(agent) and any(map(call_id, self._before_tools)):
             await self._save(self._before_tools)
 
@@ -411,7 +429,8 @@ class AgentRun(RunHooks[Any]):
     async def on_tool_end(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool, result: object) -> None:
         call = context.tool_call if isinstance(context, ToolContext) else None
         if isinstance(tool, agents.FunctionTool) and call is not None:
-            # An error message does not fit the tool's schema. The SDK saves it later.
+            # Skip a result that does not fit the tool's output schema, such as an error message. The SDK
+            # saves it later.
             with suppress(agents.UserError):
                 item = result_item(tool, call, result)
                 if self._guards.guards_results(agent):

@@ -1,7 +1,7 @@
 """Adds the times of user messages to the input of a model call of the OpenAI Agents SDK.
 
-A user's item has no ID, and two messages can have the same text. So the whole input is aligned with the items that it
-was made from, as in a diff.
+Each time comes from the message's event. But a user's item has no ID, and two messages can have the same text. So the
+events are found by aligning the whole input with the stored items, as in a diff.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def with_times(items: list[Json], sources: Found) -> list[Json]:
 
 
 def aligned(old: list[Json], new: list[Json]) -> Iterable[tuple[int, int]]:
-    """Returns the position in each list of the items that a filter has kept, or has changed in place."""
+    """Returns an index into `old` and an index into `new` for each item that a filter has kept or changed in place."""
     if old == new[: len(old)]:
         return enumerate(range(len(old)))
     # Filters usually keep the newest items, so the lists are compared from their ends.

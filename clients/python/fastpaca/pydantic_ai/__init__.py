@@ -141,7 +141,8 @@ class FastpacaHistory(AbstractCapability[Any]):
     ) -> None:
         _framework.check()
         given = {"owned_by": owned_by, "others": others, "others_except": others_except, "time_zone": time_zone}
-        # `None` is valid only beside the owner, which may depend on the run.
+        # Collect the options to evaluate for each run. If `owned_by` is a function, that includes options set to
+        # `None`, because `others=None` is valid only together with an owner.
         of_run = {name: x for name, x in given.items() if callable(x) or (x is None and callable(owned_by))}
         fixed = {name: value for name, value in given.items() if value is not OMITTED and name not in of_run}
         settings = cast(ConversationOptions, options | fixed)
@@ -254,7 +255,8 @@ class FastpacaHistory(AbstractCapability[Any]):
         """Returns a copy of this capability for one run."""
         if self._is_bound:
             return copy.copy(self)
-        # Another capability's `for_run` has chosen this one, and Pydantic AI does not bind such a result.
+        # Add the storing hooks here. Pydantic AI skips `for_agent` for a capability that another
+        # capability's `for_run` has returned.
         return CombinedCapability([await RunHistory(self._setup, self.get_ordering).for_run(ctx), copy.copy(self)])
 
     async def after_run(self, ctx: RunContext[Any], *, result: AgentRunResult[Any]) -> AgentRunResult[Any]:
@@ -324,7 +326,7 @@ class FastpacaHistory(AbstractCapability[Any]):
                         elif isinstance(event, AgentRunResultEvent) and on_result is not None:
                             await resolved(on_result(event.result))
             except Exception as error:
-                # Pieces of the blocked text may have arrived after the run's own hooks have discarded it.
+                # Discard blocked text again, because more chunks may have arrived since the run's hooks discarded it.
                 is_blocked = _framework.is_blocked_by(error, _framework.source_of(error), self._store.guard_errors)
                 if is_blocked and reply.has_unsaved_text:
                     with suppress(Refused):

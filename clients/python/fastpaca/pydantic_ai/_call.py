@@ -31,7 +31,8 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
         {"name": tool.name, "description": tool.description or "", "parameters": tool.parameters_json_schema}
         for tool in parameters.declared_tool_defs.values()
     ]
-    # In the mode `auto`, the schema is there both as a tool and as an object, but only one is sent.
+    # Count the output schema once. In the mode `auto`, it is listed both as a tool and as an object, but
+    # sent only once.
     output = None if parameters.output_tools else parameters.output_object
     return {
         "model": request.model.model_name,
@@ -56,7 +57,7 @@ def with_times(messages: list[m.ModelMessage], window: list[Json]) -> list[m.Mod
     """Returns a copy of the messages in which each timed prompt begins with its time."""
     if not any(map(time_line, window)):
         return messages
-    # A timestamp identifies a prompt. The messages of one append share theirs, and are matched from the newest.
+    # Match prompts with events by timestamp. Prompts of one append share a timestamp, so match those newest first.
     lines = defaultdict(list)
     for event, stored in with_sources(window, to_message):
         for prompt in prompts_of([stored] if stored else []):
@@ -74,19 +75,20 @@ def with_times(messages: list[m.ModelMessage], window: list[Json]) -> list[m.Mod
 
 
 def enable_cache(request: ModelRequestContext, store: Store) -> bool:
-    """Caches the conversation, and returns true, unless the application has decided on that."""
+    """Turns on Claude's prompt caching, unless the application has set `cache` itself. Returns whether it did so."""
     settings: Json = dict(settings_of(request))
     has_breakpoints = request.model.system == "anthropic" or store.is_claude(request.model.model_name)
     if not (store.context_tokens and has_breakpoints) or "cache" in settings:
         return False
     ttl = store.cache_ttl
     added: Any = {"cache": ttl or True}
-    # Pydantic AI ignores `cache` if there is a setting of the provider's own.
+    # If the application uses a provider's own cache settings, add the one for messages: Pydantic AI then
+    # ignores `cache`.
     for provider in ("anthropic", "bedrock", "openrouter"):
         own = (settings.get(f"{provider}_cache_{part}") for part in ("instructions", "tool_definitions"))
         lifetimes = set(filter(None, own))
         if lifetimes and not {f"{provider}_cache", f"{provider}_cache_messages"} & set(settings):
-            # A longer lifetime must not follow a shorter one.
+            # Use `ttl` only if all earlier breakpoints last an hour, since a longer lifetime must not follow a shorter.
             added[f"{provider}_cache_messages"] = ttl if ttl and lifetimes == {"1h"} else True
     request.model_settings = (request.model_settings or {}) | added
     return True

@@ -32,11 +32,11 @@ with importing(PACKAGES):
 
 # The result that Pydantic AI gives to the call of an output tool.
 FINAL_RESULT = "Final result processed."
-# Older versions have no state.
+# The class of state parts, for `isinstance`. Older versions of Pydantic AI have none, and `()` matches nothing.
 STATE: Any = getattr(m, "StatePart", ())
 # The kinds of parts that the log keeps. A capability's part is kept unless it is an instruction.
 STORED_KINDS = {"user-prompt", "tool-return", "retry-feedback", "capability"}
-# These describe only the current run, and each run makes its own.
+# The kinds of parts that are not stored, because they describe only the current run, and each run creates its own.
 RUN_KINDS = {
     "system-prompt",
     "retry-prompt",
@@ -47,11 +47,11 @@ RUN_KINDS = {
     "instruction-baseline",
     "compaction",
 }
-# An error that comes from these packages is no guard's, unless a capability of the framework has raised it.
+# An error raised in these packages does not count as a guard's, unless one of Pydantic AI's capabilities raised it.
 NOT_GUARDS = ("fastpaca", "pydantic_ai", "pydantic_graph", "asyncio", "anyio")
-# Code that these modules call only reads the run: the body of `async with`, or an `event_stream_handler`.
+# The modules that call application code which only observes a run: an `async with` body or an `event_stream_handler`.
 READ_BY = ("pydantic_ai.agent", "pydantic_ai.run", "pydantic_ai.result")
-# These functions call the other handlers of events.
+# The functions through which Pydantic AI calls other event handlers, which also only observe the run.
 HANDLED_BY = {"on_event", "_run_handler"}
 # The fields of a run's context in which hooks leave work for the run. Older versions lack some.
 OUTBOXES = (
@@ -70,7 +70,7 @@ class Source(Enum):
     RUN = auto()
     # A cancellation, or code that only reads the run, such as a send to a browser.
     READER = auto()
-    # A wrapper of the event stream. Unlike other hooks, it cannot be asked again.
+    # A `wrap_run_event_stream` hook. Unlike other hooks, it cannot be called again in a trial.
     STREAM = auto()
     HOOK = auto()
 
@@ -80,7 +80,10 @@ def check() -> None:
 
 
 def check_parts(request: m.ModelRequest) -> None:
-    """Raises for a part that later runs would silently lack. A response needs no check, since it is stored whole."""
+    """Raises if a request contains a part that the adapter cannot store, and that later runs would silently miss.
+
+    Responses need no such check, because they are stored whole.
+    """
     for part in request.parts:
         if isinstance(part, m.SpeechPart):
             raise ValueError("a SpeechPart cannot be stored: pass its transcript as a user prompt")
@@ -91,7 +94,7 @@ def check_parts(request: m.ModelRequest) -> None:
 
 
 def has_processors(ctx: RunContext[Any]) -> bool:
-    """Whether a history processor may redact results, which then must not be stored before it has."""
+    """Whether the agent has a history processor, which may mask the tool results that are not stored yet."""
     return ctx.root_capability is not None and processes_history(ctx.root_capability)
 
 
@@ -99,7 +102,7 @@ def processes_history(capability: AbstractCapability[Any]) -> bool:
     hook: object = type(capability).process_history
     if isinstance(capability, CombinedCapability) and hook is CombinedCapability.process_history:
         return any(map(processes_history, capability._dispatch))
-    # The capability that delivers enqueued messages sets the flag too, but has no hook.
+    # Check the method as well as the flag. The capability that delivers enqueued messages sets only the flag.
     return hook is not AbstractCapability.process_history and capability._has_process_history
 
 
@@ -148,7 +151,7 @@ def source_of(error: BaseException) -> Source:
     modules = [str(frame.f_globals.get("__name__")) for frame in frames]
     if not frames or any(name.startswith("pydantic_ai.models") for name in modules):
         return Source.RUN
-    # The innermost frame of the framework has called the code that has raised the error, or has raised it itself.
+    # Look at the innermost frame of Pydantic AI, which either raised the error or called the code that did.
     callers = [frame for frame, name in zip(frames, modules, strict=True) if package_of(name) == "pydantic_ai"]
     if not callers or (callers[-1] is not frames[-1] and callers[-1].f_globals["__name__"].startswith(READ_BY)):
         return Source.READER
@@ -161,19 +164,19 @@ def source_of(error: BaseException) -> Source:
 
 
 def is_from_preparing(error: Exception) -> bool:
-    """Whether a `prepare_model_request` has raised it."""
+    """Whether a `prepare_model_request` hook has raised the error."""
     return any(frame.f_code.co_name == "prepare_model_request" for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
 def is_blocked_by(error: BaseException, source: Source, guard_errors: tuple[type[Exception], ...]) -> bool:
-    """Whether the error keeps the run's last response from being stored: its guards have not passed that."""
+    """Whether the error may come from a guard, in which case the run's last response must not be stored."""
     return source in (Source.HOOK, Source.STREAM) or (source is Source.READER and isinstance(error, guard_errors))
 
 
 def is_failure(error: Exception) -> bool:
-    """Whether a hook has failed.
+    """Whether an error from a tool hook is a real failure.
 
-    With the framework's own errors, such as `ModelRetry`, it only sets a tool's result.
+    Pydantic AI's own exceptions, such as `ModelRetry`, are not: a hook raises them to set the tool's result.
     """
     return package_of(type(error).__module__) != "pydantic_ai" or isinstance(error, TimeoutError)
 
@@ -262,7 +265,7 @@ def asked(messages: Sequence[m.ModelMessage]) -> str:
 
 
 async def probe_guards(with_processor: bool) -> None:
-    """Each guard adds its name to the prompt."""
+    """Checks when guards run and which messages they receive. Each test guard appends its name to the prompt."""
     guards = "processor hook" if with_processor else "hook"
     window = asking("window")
     sent: list[str] = []
@@ -346,7 +349,7 @@ async def probe_tools() -> None:
 async def probe_errors() -> None:
     async def stream(*_: object) -> AsyncIterator[str]:
         yield "Half"
-        # As in a provider's SDK, which is another package than this.
+        # Raise the error from another package, as a provider's SDK would.
         json.loads("")
 
     try:

@@ -56,7 +56,7 @@ from ._turn import after_last_response
 
 T = TypeVar("T")
 
-# The runs whose tools the current code is part of.
+# The runs that have called the currently executing tools, outermost first.
 callers: ContextVar[tuple[RunHistory, ...]] = ContextVar("fastpaca_pydantic_ai_callers", default=())
 # Whether the current code is part of a reply without input.
 lacks_input: ContextVar[bool] = ContextVar("fastpaca_pydantic_ai_lacks_input", default=False)
@@ -87,11 +87,15 @@ class Setup:
 
 
 class Outgoing(NamedTuple):
-    """A request as the hooks get it. Its last message also has what precedes the run's `own` one in the window."""
+    """A model request before the hooks run, kept to detect their changes.
+
+    `own` is the run's last message. The last of `messages` is a copy of `own`, merged with the window's request parts
+    that directly precede it.
+    """
 
     messages: list[m.ModelMessage]
     own: m.ModelMessage
-    # The parts of that message, and copies of all parts, before the hooks have run.
+    # The storable parts of the last message, and copies of the storable parts of all messages, before the hooks.
     last_parts: list[object]
     parts: list[object]
 
@@ -125,14 +129,14 @@ class RunHistory(AbstractCapability[Any]):
         # The request in progress before the hooks, and its messages after them.
         self._outgoing: Outgoing | None = None
         self._prepared: list[m.ModelMessage] | None = None
-        # After a rejection of that request: how the window for the next attempt differs.
+        # Set after the provider has rejected the request: how the retry's window differs from the rejected window.
         self._retry: Drift | None = None
         # Whether the adapter has added cache breakpoints to a request.
         self._is_cached = False
         self._outage = Outage()
         self._unavailable: set[str] = set()
         self._tool_errors: list[BaseException] = []
-        # By the ID of a running call: the result that is on its way through the other `wrap_tool_execute` hooks.
+        # Each tool's result while other capabilities' `wrap_tool_execute` hooks still process it, by call ID.
         self._returned: dict[str, Any] = {}
 
     def get_ordering(self) -> CapabilityOrdering:
@@ -143,9 +147,9 @@ class RunHistory(AbstractCapability[Any]):
         return (ReplyHistory if current_reply(id) else RunHistory)(self._setup, self._ordering, id)
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        # A sub-agent's messages are the inside of a tool call, even if it has its caller's conversation.
+        # Do not store the messages of an agent that runs inside a tool, even if it uses its caller's conversation.
         is_inside_tool = any(caller.is_running and caller.chat_id == self.chat_id for caller in callers.get())
-        # An agent that is built from another's `root_capability` has these hooks twice.
+        # Also skip a second copy of these hooks, which an agent has if it is built from another's `root_capability`.
         if is_inside_tool or run_key(ctx) in self._setup.runs:
             self._is_nested = True
             return await handler()
@@ -183,7 +187,7 @@ class RunHistory(AbstractCapability[Any]):
     async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
         if self.is_running and isinstance(node, UserPromptNode):
             return await self._open(ctx, node)
-        # The first node replaces the list.
+        # Fetch the list at each node, because the first node replaces `ctx.messages` with a new list.
         self._messages = ctx.messages
         if self.is_running and (final := getattr(node, "final_result", None)):
             self._recorder.output_call = final.tool_call_id
@@ -200,7 +204,8 @@ class RunHistory(AbstractCapability[Any]):
             part.content = await self._with_files(part.content)
         if node.user_prompt is not None:
             node.user_prompt = await self._with_files(node.user_prompt)
-        # A browser's history has no loads, and is replaced by the turn's.
+        # Restore what earlier runs have loaded if the history comes from the log. That includes a run with a browser's
+        # history, which records no loaded tools and was replaced above.
         is_from_log = not given or any(map(framework.ui_id, given))
         if is_from_log and (turn.history or node.user_prompt is not None):
             earlier = await self._do(self._recorder.earlier_parts())
@@ -266,7 +271,7 @@ class RunHistory(AbstractCapability[Any]):
             may_repeat = is_replaced or self._chat.has_trials
             request_context = await self._with_last_window(ctx, request_context, drift, may_repeat)
             self._prepared = request_context.messages
-        # A step costs a task or a thread, and most requests have nothing to expand.
+        # Check for references first, because `_do` costs a task or a thread, and most requests contain none.
         sent = await self._do(expansion.of(self._prepared)) if expansion.references(self._prepared) else self._prepared
         sent = with_times(sent, self._recorder.window.events)
         request_context.messages = without_old_removals(sent, offered)
@@ -279,12 +284,13 @@ class RunHistory(AbstractCapability[Any]):
         messages = ctx.messages
         self._guards.undo_repeats([*request.messages, *messages[after_last_response(messages) :]])
         if storable(outgoing.messages[-1:]) != outgoing.last_parts:
-            # A hook has changed our copy in place, and means the run's history, unless a processor has replaced that.
+            # A hook has changed our copy of the last message in place, intending to change the run's history. So use
+            # the copy instead of the run's own message, unless a processor has already replaced that message.
             messages = [outgoing.messages[-1] if message is outgoing.own else message for message in messages]
         call = describe(request, request.messages)
         made = await self._guards.after_hooks(ctx, request, outgoing.messages, messages)
         drift = await self._do(self._recorder.after_hooks(messages, call, made))
-        # `run_stream` runs tools before this request ends.
+        # Mark the sent messages as handled now, because `run_stream` runs tools before this request ends.
         self._recorder.unsaved.skip_sent(ctx.messages)
         return Drift.ADDED if await self._guards.before_model(ctx, request) else drift
 
@@ -299,14 +305,16 @@ class RunHistory(AbstractCapability[Any]):
             return request
         window = recorder.request(ctx.messages)
         expected = copies(storable(window))
-        # The window may have changed only because it now has the hooks' own masks.
+        # Keep the request if it equals the new window, as when the only change was storing the hooks' own masks.
         if drift in (Drift.CHANGED, Drift.ADDED) and not say_the_same(storable(request.messages), expected):
             if may_repeat:
                 request = await self._guards.repeat(ctx, request, window)
             else:
-                # Only the hooks' own result has their masks. If it is too long, the retry gets the new window.
+                # The hooks may not run again, so keep their output, which contains their masks, and add the new user
+                # messages. If that request is too long, the retry uses the new window.
                 request.messages = [*request.messages, *self._guards.joined()]
-        # Hooks that have changed only the new input have changed the log too.
+        # Compare again: the hooks' changes to the new input are stored by now, so they no longer differ
+        # from the window.
         recorder.window.is_rewritten = not say_the_same(storable(request.messages), expected)
         return request
 
@@ -330,7 +338,7 @@ class RunHistory(AbstractCapability[Any]):
         args: dict[str, Any],
         handler: WrapToolExecuteHandler,
     ) -> Any:
-        # A tool may call other tools, whose calls are not the model's.
+        # Do not store the calls of a nested agent, or calls that one tool makes to another without the model.
         if self._is_nested or any(caller is self for caller in callers.get()):
             return await handler(args)
         self._messages = ctx.messages

@@ -1,6 +1,7 @@
 """Carries the tools and capabilities that a model has loaded into later runs.
 
-Pydantic AI derives them from the run's own messages, which lack the log. So each event records what was loaded.
+Pydantic AI finds them in the run's own messages, which do not include the stored history. So each event's metadata
+records what was loaded.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ from .._types import Json
 from ._messages import FRAMEWORK, is_data, is_input
 from ._turn import ENDS_RUN, since
 
-# In an event's metadata, next to the original.
+# The key, in the adapter's part of an event's metadata, that lists the loaded tools and capabilities.
 LOADED = "loaded"
 CHANGES = (m.ToolAvailabilityDeltaPart, m.CapabilityLoadDeltaPart, m.InstructionDeltaPart)
 
 
 def loaded(ctx: RunContext[Any]) -> Json:
-    """The keys for the events that are stored from now on."""
+    """Returns the metadata with which new events record the tools and capabilities that the run has loaded."""
     names: Json = {"capabilities": sorted(ctx.loaded_capability_ids), "tools": sorted(ctx.discovered_tool_names)}
     if any(is_data(part) for message in ctx.messages for part in message.parts):
         names["has_data"] = True
@@ -40,7 +41,7 @@ async def last_loaded(chat: Chat, window: list[Json]) -> Json:
 
 
 def load_parts(names: Json) -> list[m.ModelRequestPart]:
-    """The parts that load the same again."""
+    """Returns the request parts that make Pydantic AI load the recorded tools and capabilities again."""
     parts: list[m.ModelRequestPart] = []
     if names.get("capabilities"):
         parts.append(m.CapabilityLoadDeltaPart(loaded=names["capabilities"]))
@@ -50,10 +51,10 @@ def load_parts(names: Json) -> list[m.ModelRequestPart]:
 
 
 def without_old_removals(messages: Sequence[m.ModelMessage], offered: Collection[str]) -> list[m.ModelMessage]:
-    """Leaves out the removals of tools that this run has never `offered`.
+    """Drops Pydantic AI's "tool removed" notices for the tools that this run has never `offered`.
 
-    Pydantic AI announces each tool that the history calls and the agent lacks. The log does not keep that note, so
-    each run would put it after its own prompt, and no request would extend that of the previous turn.
+    Pydantic AI adds such a notice for each tool that the history calls but the agent no longer has. The notice is not
+    stored, so each run would add it at a later position, which would invalidate the provider's prompt cache.
     """
     result = list(messages)
     for at, message in enumerate(result):
@@ -78,7 +79,7 @@ def removed_by(part: object) -> Sequence[str]:
 def preamble_id(messages: Sequence[m.ModelMessage], offered: Collection[str]) -> str | None:
     """Returns a digest of the run's unstored changes to tools and instructions, which invalidate earlier reasoning."""
     changes: list[str] = []
-    # The next run may make the same change at a later position.
+    # Include each change's position in the digest, because the next run may make the same change later in the chat.
     position: object = ""
     for message in without_old_removals(messages, offered):
         if isinstance(message, m.ModelResponse):

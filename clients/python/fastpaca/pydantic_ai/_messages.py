@@ -22,7 +22,8 @@ from .._types import Json
 from ._framework import STATE, check_parts
 
 FRAMEWORK = "pydantic_ai"
-# Marks the prompts that a window adds, such as summaries. History processors copy them into the run's messages.
+# The timestamp that marks prompts which a window has added, such as summaries. It keeps them from being stored when a
+# history processor copies them into the run's messages.
 FROM_LOG = datetime.fromtimestamp(0, timezone.utc)
 
 
@@ -32,7 +33,10 @@ def is_data(part: object) -> TypeGuard[m.CapabilityPart]:
 
 
 def is_input(part: object) -> TypeGuard[m.UserPromptPart | m.RetryFeedbackPart | m.CapabilityPart]:
-    """Whether a request's part is stored once the guards have seen it. Its timestamp identifies it."""
+    """Whether a request's part is input, which is stored only after the guards have checked it.
+
+    Such parts are identified by their timestamps.
+    """
     return isinstance(part, (m.UserPromptPart, m.RetryFeedbackPart)) or is_data(part)
 
 
@@ -68,10 +72,11 @@ def response_event(response: m.ModelResponse, receipt: Receipt | None = None) ->
 def request_events(
     request: m.ModelRequest, open_calls: Collection[str], tool_content: list[m.UserPromptPart]
 ) -> Iterator[Json]:
-    """The events of a request, without the results of calls that are not open.
+    """Converts a request to events.
 
-    `tool_content` is stored with the last result, since it must have neither the user's role nor a system prompt's.
-    The data of capabilities is stored with the last prompt, so that a turn still begins with one event.
+    Skips each tool result whose call is not in `open_calls`. `tool_content`, the extra content that tools have
+    returned, is stored with the last result, so that it becomes neither a user message nor a system message. The data
+    of capabilities is stored with the last prompt, so that a turn still begins with one event.
     """
     check_parts(request)
     results = [result for result in results_of([request]) if result.tool_call_id in open_calls]
@@ -86,18 +91,19 @@ def request_events(
             parts = [each for each in request.parts if each is part or (part is prompts[-1] and is_data(each))]
             yield to_event("user", prompt_parts(part), replace(request, parts=parts, instructions=None))
         elif isinstance(part, m.RetryFeedbackPart) or (is_data(part) and not prompts):
-            # As a user message, it would begin a new turn, and the task could leave the window.
+            # Store this part as a system message. A user message would begin a new turn, so the window could drop the
+            # user's real request.
             yield to_event("system", list(content_parts([part])), replace(request, parts=[part], instructions=None))
 
 
 def to_event(role: str, parts: list[Json], message: m.ModelMessage) -> Json:
     original = json.loads(m.ModelMessagesTypeAdapter.dump_json([message], fallback=repr))[0]
-    # An ID from the content would drop a message object that is passed twice.
+    # Use a random ID. With an ID derived from the content, the server would drop a repeated message as a duplicate.
     return shared.event(FRAMEWORK, uuid.uuid4().hex, role, parts, original)
 
 
 def edit_of(old: Json, message: m.ModelMessage) -> Json:
-    """The event of a message that replaces `old`, with its ID and metadata."""
+    """Builds the edit that replaces the event `old` with `message`. The event keeps its ID and metadata."""
     if isinstance(message, m.ModelResponse):
         event = response_event(message)
     else:
@@ -141,7 +147,7 @@ def converted(events: list[Json]) -> list[m.ModelMessage]:
 def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
     """Sorts each round's results by their calls. The log has them in the order in which the tools finished."""
     places = []
-    # For each call's ID: the position of its response, and its own position there.
+    # Maps each call ID to the index of its response, and to the call's number within that response.
     calls: dict[str | None, tuple[int, int]] = {}
     for at, message in enumerate(stored):
         if isinstance(message, m.ModelResponse):
@@ -151,7 +157,10 @@ def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
 
 
 def arranged(stored: list[m.ModelMessage], conversation_id: str | None) -> list[m.ModelMessage]:
-    """Results are stored one by one as tools finish, and return as one request, in call order."""
+    """Merges each round's separately stored tool results into one request, in call order.
+
+    Also sets `conversation_id`.
+    """
     messages: list[m.ModelMessage] = []
     for message in in_call_order(stored):
         if call_of(message):
@@ -223,14 +232,17 @@ def file_content(part: Json) -> m.UserContent:
     if not is_url(part):
         return m.BinaryContent(base64.b64decode(part["data"]), media_type=media_type)
     kinds: dict[str, Any] = {"image": m.ImageUrl, "audio": m.AudioUrl, "video": m.VideoUrl}
-    # Pydantic AI would guess the type from the URL, and raise if that has no extension.
+    # Pass the media type if known. Otherwise Pydantic AI guesses it from the URL, and raises if there is no extension.
     stated = None if media_type.endswith("*") or media_type == "application/octet-stream" else media_type
     content: m.UserContent = kinds.get(media_type.partition("/")[0], m.DocumentUrl)(part["data"], media_type=stated)
     return content
 
 
 def time_of(event: Json) -> datetime:
-    """The timestamp of an event's response or part. It identifies one, even if a processor or the window changes it."""
+    """Returns the timestamp of the response or the request part that an event stores.
+
+    The adapter uses timestamps as IDs, because they stay the same when a processor or the window changes the content.
+    """
     original = event["metadata"].get(FRAMEWORK, {}).get("original", {})
     original = original["parts"][0] if original.get("kind") == "request" else original
     written = original.get("timestamp") or event.get("inserted_at")
@@ -300,7 +312,7 @@ def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -
 
 
 def lost_state(stored: Sequence[m.ModelMessage], run: Sequence[m.ModelMessage]) -> list[m.ModelRequestPart]:
-    """The current values of the run's state that the stored messages lack, since they have left the window."""
+    """Returns the current parts of the run's state that have left the window, and so are missing from `stored`."""
     latest = {(part.kind, part.key): part for message in run for part in message.parts if isinstance(part, STATE)}
     present = timestamps(stored) if latest else set()
     return [part for part in latest.values() if part.timestamp not in present and not part.withdrawn]
@@ -313,12 +325,12 @@ def timestamps(messages: Sequence[m.ModelMessage]) -> set[datetime]:
 
 
 def storable(messages: Sequence[m.ModelMessage]) -> list[object]:
-    """The parts that the log would hold."""
+    """Returns the parts of these messages that belong in the log, which excludes system prompts, for example."""
     return [p for x in messages for p in x.parts if isinstance(x, m.ModelResponse) or is_stored(p)]
 
 
 def copies(parts: list[Any]) -> list[Any]:
-    """Like `copy.copy` of each, in a fraction of the time."""
+    """Returns a shallow copy of each part. This is much faster than `copy.copy`."""
     new: list[Any] = [object.__new__(type(part)) for part in parts]
     for copy, part in zip(new, parts, strict=True):
         copy.__dict__.update(part.__dict__)

@@ -14,7 +14,10 @@ from ._messages import FROM_LOG, merged
 
 
 class Parts:
-    """The dialect of responses, and of requests that have one part. Any request with a prompt is the user's."""
+    """The `Dialect` with which a `Layout` reads and writes Pydantic AI's responses and single-part requests.
+
+    A request with several parts has the role `user` if any part is a user prompt.
+    """
 
     def role(self, message: m.ModelMessage) -> str | None:
         if isinstance(message, m.ModelResponse):
@@ -46,7 +49,7 @@ def items_of(prompt: m.UserPromptPart) -> list[m.UserContent]:
 
 def lay_out(request: ModelRequestContext, layout: Layout) -> None:
     if layout.rule is None or (layout.rule == "joined" and not layout.is_cut):
-        # For Bedrock, Pydantic AI adds an opening of its own.
+        # Insert a first user message if the provider requires one. For Bedrock, Pydantic AI does that itself.
         if layout.needs_opening and request.model.system != "bedrock":
             request.messages = merged(opened(request.messages, Parts()))
         return

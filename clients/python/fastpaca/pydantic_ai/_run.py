@@ -1,6 +1,7 @@
 """Decides what a run of Pydantic AI stores at each of its steps, and when it reads a window.
 
-`LastWindow` has what it has read, `Unsaved` what it has yet to store, `Round` its open calls, and `Writer` the turn.
+`Recorder` uses four helpers. `LastWindow` holds the last window, `Unsaved` the messages that are not stored yet, and
+`Round` the tool calls without a result. `Writer` appends events and locks the conversation.
 """
 
 from __future__ import annotations
@@ -55,20 +56,20 @@ class Recorder:
         self.unsaved = Unsaved(run_id, self.window)
         self.writer = Writer(run, self.window)
         self.changes = Changes(run.chat, run_id, self.window)
-        # The names of the tools that the run's requests have had.
+        # The names of all tools that this run has offered to the model.
         self.offered: set[str] = set()
         # The ID of the call that holds the run's output.
         self.output_call: str | None = None
         self._is_read_ahead = False
-        # Why no further tool may start.
+        # Once set, `before_tool` raises this error, so that no further tool starts.
         self._failure: Exception | None = None
 
     async def open(self, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool) -> None:
         if history or has_answers:
-            # Read first, so that a claim notices whatever is appended from now on.
+            # Read the version before the log, so that `Writer.claim` detects any message appended from now on.
             await self.writer.read_version()
         elif not has_prompt and self._run.is_conditional:
-            # With no input to store, the reply's own condition decides who has the turn.
+            # There is no input to store, so begin the reply now. Its `if_version` decides which worker replies.
             await self._run.lock()
         turn = await find_turn(self._chat, self.window.conversation_id, history, has_prompt, has_answers)
         if turn.feedback:
@@ -83,7 +84,8 @@ class Recorder:
 
     async def earlier_parts(self) -> list[m.ModelRequestPart]:
         """Returns the parts that restore what earlier runs have loaded, and the state that the model still sees."""
-        # The first request's window has both, so it is read now if its call can be guessed.
+        # The window shows both the loaded tools and the state. Read it for the previous model call, if known, so that
+        # the first request can probably reuse it.
         if not self.writer.turn.history and (guess := self._chat.last_call()):
             self.window.read_for = guess
             await self.writer.read_window()
@@ -144,7 +146,10 @@ class Recorder:
     async def after_failed_hook(
         self, call: m.ToolCallPart, result: m.ModelRequest, notice: m.ModelRequest, error: Exception
     ) -> None:
-        """Stores a notice in place of a result at which a tool hook has failed, since that hook cannot be retried."""
+        """Stores a notice in place of a tool's result after a tool hook has raised an error.
+
+        The result is unchecked, and the hook cannot be called again to check it.
+        """
         whole = next(convert.request_events(result, [call.tool_call_id], prompts_of([result])))
         kept = guards.unchecked(self._chat, error, whole["content"])
         events = self.unsaved.events([notice])
@@ -157,12 +162,12 @@ class Recorder:
                 await self.writer.write(events)
 
     async def before_hooks(self, messages: list[m.ModelMessage], has_processors: bool, call: ModelCall) -> None:
-        """Stores what a request's hooks need not see first, and reads the window."""
+        """Stores the responses and tool results that need not wait for the request's hooks, and reads the window."""
         unsaved = self.unsaved
         if unsaved.taken is None:
             if unsaved.round.resumed is None:
                 self.changes.note(messages)
-            # The first request may be the history's last message.
+            # Always take the last message, because the run's first request may come from the given history.
             unsaved.taken = min(unsaved.start(messages), len(messages) - 1)
         if unsaved.take(messages):
             await self.writer.write(unsaved.pop(unsaved.response_end))
@@ -177,7 +182,10 @@ class Recorder:
             unsaved.drop_stored(timestamps(self.window.kept()) if may_be_stored else set())
 
     async def after_hooks(self, messages: list[m.ModelMessage], call: ModelCall, made: HookOutput) -> Drift:
-        """Stores the input as the hooks have left it, and what they have `made` of stored messages."""
+        """Stores the input with the hooks' changes, and edits the stored messages that the hooks have changed.
+
+        Returns how the window now differs from the request that the hooks have seen.
+        """
         writer = self.writer
         seen = self.window.kept_events()
         events, is_as_given = self._input_events(messages)
@@ -197,9 +205,13 @@ class Recorder:
         return self._drift(seen, len(events)) or (Drift.NONE if is_as_given else Drift.INPUT)
 
     async def after_error(self, recovery: Recovery, error: Exception, is_cached: bool) -> Drift | None:
-        """Reads a shorter or plainer window. Returns `None` if that could not help."""
+        """Reads a shorter or simpler window after the provider has rejected a request.
+
+        Returns how the new window differs, or `None` if a retry cannot help.
+        """
         window = self.window
-        # A guard that hides something in tool results would not find them once they are text.
+        # If hooks have changed the window, skip the fallback step that turns tool results into text. A guard that masks
+        # tool results would no longer find them.
         skips = ["text"] if window.is_rewritten else []
         if not is_cached:
             skips.append("uncached")
@@ -216,11 +228,11 @@ class Recorder:
         return self._replace_window(window) if window else Drift.NONE
 
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
-        """The window, followed by the input that is not stored yet."""
+        """Builds the messages of the next model request: the window, followed by the input that is not stored yet."""
         self.changes.note(kept := self.window.clones(), are_stored=True)
         request = convert.with_unstored([*kept, *self.unsaved.messages], messages)
         if self.window.waiting_results():
-            # Hooks that check only the newest message must also meet the results of a failed run.
+            # Merge a failed run's tool results into the newest message, because some hooks check only that message.
             start = after_last_response(request)
             request[start:] = convert.merged(request[start:])
         if isinstance(last := messages[-1], m.ModelResponse):
@@ -246,11 +258,12 @@ class Recorder:
                 await self.changes.store(HookOutput(messages))
                 is_reader = is_blocked and source is not Source.HOOK
                 if is_reader and self.changes.has_new_results and isinstance(error, Exception):
-                    # Code that reads events cannot be asked which result it has met.
+                    # Block all results of the round. The error came from code that reads the event stream, so no trial
+                    # can find out which result caused it.
                     self.changes.blocked = {call.tool_call_id: guards.Stop(error) for call in self.unsaved.round.calls}
             await self.changes.withhold()
         finally:
-            # The tools of a cancelled run are cancelled only after this.
+            # Keep further tools from starting, because a cancelled run cancels its tools only after this method.
             self._failure = RuntimeError("the run has ended")
             await writer.release()
 
@@ -262,13 +275,16 @@ class Recorder:
         return Drift.NONE if self.window.events == seen else Drift.CHANGED
 
     def _describe(self, call: ModelCall, messages: list[m.ModelMessage]) -> bool:
-        """Has the next window read for this call. Returns whether the last one was read for another."""
+        """Sets the model call that the next window must fit. Returns whether it differs from the previous call."""
         last = self.window.read_for
         self.window.read_for = call, preamble_id(messages, self.offered)
         return self.window.read_for != last
 
     def _input_events(self, messages: list[m.ModelMessage]) -> tuple[list[Json], bool]:
-        """Replaces the unsaved messages by what the hooks have left. Also returns whether that is what they got."""
+        """Converts the run's new input, with the hooks' changes, to events, and clears the unsaved messages.
+
+        Returns the events, and whether the hooks have left the input unchanged.
+        """
         unsaved = self.unsaved
         known = timestamps(self.window.kept()) - timestamps(unsaved.messages)
         adopts = bool(self.writer.turn.adopted) and not self.writer.has_written
@@ -306,16 +322,19 @@ class Recorder:
         return None if is_kept and is_whole else Drift.CHANGED
 
     async def _check_window(self, request: m.ModelMessage) -> None:
-        """Raises if the window has lost the request's prompt or results. Earlier requests have checked the others."""
+        """Raises if the window is over its budget, or if the request's prompt or tool results were never stored.
+
+        Older messages were checked at earlier requests.
+        """
         self._chat.check_budget(self.window.over_budget)
         if isinstance(request, m.ModelRequest):
             content = self.unsaved.tool_content(request)
             prompts = [prompt for prompt in prompts_of([request]) if prompt not in content]
-            # A message of another writer has come from the log, where its parts may have another format.
+            # Do not check another writer's message. It was read from the log, where its parts may have another format.
             foreign = set(map(convert.time_of, guards.unguarded(FRAMEWORK, self.window.events)))
             newest = next((p for p in reversed(prompts) if p.timestamp != FROM_LOG), None)
             asked = convert.prompt_parts(newest) if newest and newest.timestamp not in foreign else None
-            # Results before a prompt are the end of a history, which the log overrides.
+            # Do not check results that precede a prompt. They are from the given history, which the log overrides.
             calls = [] if prompts else [result.tool_call_id for result in results_of([request])]
             await self._chat.check_turn(FRAMEWORK, self.window.events, asked, calls)
 
@@ -343,10 +362,10 @@ class Recorder:
         events = unsaved.pop(end)
         if is_cut and is_failure and events:
             events[-1]["metadata"]["interrupted"] = "failed"
-        # No hook has accepted the user messages and the data among the rest.
+        # Store the remaining messages, except user messages and capabilities' data, which no hook has accepted.
         events += filterfalse(is_user, unsaved.events([without(message, is_data) for message in unsaved.messages]))
         if has_reached_tools:
-            # Stored results close the round, and tell every later reader that its tools may have run.
+            # Store an "interrupted" result for each open call, so that later runs know that its tool may have run.
             events += unsaved.events([unsaved.round.interrupted()])
         return events
 

@@ -21,7 +21,7 @@ from .._types import Json
 from ._framework import FINAL_RESULT, ui_id
 from ._messages import FRAMEWORK, prompt_parts, prompts_of, results_of, time_of, to_messages
 
-# In an event's metadata, next to the original: a run has returned after this event.
+# The key, in the adapter's part of an event's metadata, that marks the last event of a finished run.
 ENDS_RUN = "ends_run"
 
 
@@ -29,18 +29,19 @@ ENDS_RUN = "ends_run"
 class Turn:
     # The history for the framework to begin with.
     history: list[m.ModelMessage]
-    # The messages in it that the log lacks, such as a history from elsewhere.
+    # The messages of `history` that still have to be stored, such as a history from another conversation.
     adopted: list[m.ModelMessage] = field(default_factory=list)
     # The first event that an edit or a regenerate replaces.
     replaces: Json | None = None
     # The ID that a browser gave to its user message.
     message_id: str | None = None
-    # The calls that wait for a result, and those of the same response that have one.
+    # The IDs of the last response's tool calls that have no stored result yet, and of its calls that have one.
     open_calls: set[str] = field(default_factory=set)
     answered: set[str] = field(default_factory=set)
     # Whether the history ends with a request that an earlier run has sent.
     is_repeated: bool = False
-    # The stored result of an output tool, and what the history has in its place, such as an objection.
+    # Set if the application has replaced an output tool's result in the history, for example to object to the output:
+    # the stored event, and its replacement.
     feedback: tuple[Json, m.ModelRequest] | None = None
 
 
@@ -99,7 +100,10 @@ async def regenerated(chat: Chat, request: m.ModelMessage) -> Json | None:
 
 
 async def continue_after(chat: Chat, id: str | None, turn: Turn, end: list[m.ModelMessage], awaits: bool) -> None:
-    """Compares the log with the `end` of the history, from its last response on, whose results the run `awaits`."""
+    """Fills in `turn` by comparing the log with `end`, the given history from its last response on.
+
+    `awaits` is true if the run resumes that response's tool calls. It then raises `moved_on` if the log has continued.
+    """
     response = end[0]
     assert isinstance(response, m.ModelResponse)
 
@@ -124,7 +128,7 @@ async def continue_after(chat: Chat, id: str | None, turn: Turn, end: list[m.Mod
     turn.open_calls = unanswered(stored)
     turn.answered = {call.tool_call_id for call in response.tool_calls} - turn.open_calls
     if awaits and (missing := turn.answered & unanswered(end)):
-        # An earlier attempt has run these tools.
+        # Add the stored results to the history, because an earlier attempt has already run these tools.
         parts = [result for result in results_of(stored[-1:]) if result.tool_call_id in missing]
         turn.history = [*turn.history, m.ModelRequest(parts)]
 
@@ -141,10 +145,13 @@ def feedback_on(results: list[Json], following: list[m.ModelMessage]) -> tuple[J
 
 
 async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]) -> Turn:
-    """Takes only the new user messages, and results of open calls."""
+    """Finds where a run with a browser's history continues.
+
+    A browser can forge messages, so only its new user messages and its results for open tool calls are used.
+    """
     end = after_last_response(history)
     prompts, results = prompts_of(history[end:]), results_of(history[end:])
-    # The adapter has removed them, unless the application lets the browser set them.
+    # Keep any system prompts. Pydantic AI's UI adapter has removed the browser's, unless the application allows them.
     system = [part for part in history[0].parts if isinstance(part, m.SystemPromptPart)]
     asked = max((at for at in range(end) if prompts_of([history[at]]) and ui_id(history[at])), default=None)
     asked_id = None if asked is None else ui_id(history[asked])
@@ -159,7 +166,8 @@ async def browser_turn(chat: Chat, id: str | None, history: list[m.ModelMessage]
     if turn.message_id:
         turn.replaces = await user_message(chat, turn.message_id)
     if len(prompts) > 1:
-        # Pydantic AI joins user messages that got no reply. The log has those of failed runs.
+        # Drop the prompts that failed runs have already stored. Pydantic AI joins all user messages without a reply
+        # into one request.
         prompts = prompts[min(await count_unanswered(chat, asked_id, turn.replaces), len(prompts) - 1) :]
 
     if not prompts or (results and not turn.replaces):
@@ -197,7 +205,10 @@ async def count_unanswered(chat: Chat, asked_id: str | None, replaces: Json | No
 
 
 async def open_round(chat: Chat, id: str | None, asked_id: str | None, sent: list[str]) -> Turn | None:
-    """The log's last turn, if it ends with the browser's round. `sent` are the IDs of its calls since `asked_id`."""
+    """Returns the log's last turn if it ends with the tool round that the browser responds to, or else `None`.
+
+    `sent` are the IDs of the tool calls in the browser's history after the user message `asked_id`.
+    """
     events = await since(chat, is_user)
     found = resumed(events, id)
     # Models reuse call IDs, so a result or an approval must belong to the same user message and the same round.
@@ -216,7 +227,7 @@ def resumed(events: list[Json], id: str | None) -> Turn:
 
 
 async def since(chat: Chat, is_first: Callable[[Json], bool], page: int = 32) -> list[Json]:
-    """The transcript from the newest event that `is_first` accepts, or all of it."""
+    """Reads the transcript from the newest message that satisfies `is_first`, or from the start if none does."""
     events = await last_turn(chat, lambda event: is_message(event) and is_first(event), page)
     return list(filter(is_message, events))
 
@@ -226,10 +237,10 @@ def is_message(event: Json) -> bool:
 
 
 def first_finished(events: list[Json], by_anyone: bool) -> Json | None:
-    """The start of the first turn that a run has finished, or with `by_anyone`, of the first finished one.
+    """Returns the first event of the first finished turn in `events`, from which the run will rewind, or `None`.
 
-    The application got no history from a run that failed or was stopped, nor from other writers. So a history that
-    lacks their messages has not dropped them.
+    Without `by_anyone`, only turns that a Pydantic AI run has finished count. The application never received the
+    messages of failed runs, stopped runs or other writers, so their absence from its history is no request to rewind.
     """
     starts = [at for at, event in enumerate(events) if at == 0 or is_user(event)]
     for start, end in zip(starts, [*starts[1:], None], strict=False):

@@ -1,4 +1,4 @@
-"""The messages of a run of Pydantic AI that the log lacks, its open calls, and the events that store them."""
+"""Tracks the messages and tool calls of a Pydantic AI run that are not stored yet, and converts them to events."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ from ._window import LastWindow
 
 @dataclass
 class Round:
-    """The calls of the run's last response, and what has become of them."""
+    """The tool calls of the run's last response, and which of them have started or have a stored result."""
 
     calls: list[m.ToolCallPart] = field(default_factory=list)
-    # The timestamp of their response.
+    # The timestamp of the response that contains the calls.
     called_at: str = ""
     # The IDs of the calls whose results the log lacks.
     open: set[str] = field(default_factory=set)
     # The `content` that the tools have returned, which is stored with their results.
     stored_content: list[object] = field(default_factory=list)
-    # `run_stream` runs the tools of its last response before it reports that response, and never reports their
-    # results. These calls are stored on their own.
+    # The calls that were stored ahead of their response, each in its own event. `run_stream` runs the tools of its last
+    # response before it reports that response, and never reports their results.
     early: list[m.ToolCallPart] = field(default_factory=list)
-    # If the calls are an earlier run's: the IDs of those whose tools this run has started.
+    # The IDs of the calls that this run has started, if it resumes an earlier run's calls. Otherwise `None`.
     resumed: set[str] | None = None
-    # Whether a process has died after it had started those tools.
+    # Whether an earlier process has started the resumed calls' tools, and has died before it finished.
     has_crashed: bool = False
 
     @classmethod
@@ -52,7 +52,7 @@ class Round:
         self.open.add(call.tool_call_id)
 
     def as_piece(self, response: Json) -> Json:
-        """Marks the event of a response if some of its calls are stored already."""
+        """Marks a response's event with `CONTINUES` if earlier events already store some of the response's calls."""
         return with_own_metadata(response, {CONTINUES: True}) if self.early else response
 
     def ends_with(self, call: m.ToolCallPart) -> bool:
@@ -60,7 +60,7 @@ class Round:
         return self.calls == [call] and self.resumed is None and not self.early
 
     def output(self, call_id: str | None) -> m.ModelRequest:
-        """The result of the call that holds the run's output."""
+        """Returns a request with the fixed result for `call_id`, the output tool's call that has ended the run."""
         return m.ModelRequest([result_of(c, FINAL_RESULT, "success") for c in self.calls if c.tool_call_id == call_id])
 
     def interrupted(self) -> m.ModelRequest:
@@ -79,11 +79,11 @@ class Unsaved:
     def __init__(self, run_id: str | None, window: LastWindow) -> None:
         self._run_id = run_id
         self._window = window
-        # How many of the run's messages were taken, and those of them that are not stored yet.
+        # `taken` counts the run's messages that `take` has already seen. `messages` are the seen ones still to store.
         self.taken: int | None = None
         self.messages: list[m.ModelMessage] = []
         self.round = Round()
-        # What the run has loaded, which each event records.
+        # The metadata that records the run's loaded tools and capabilities. It is added to each event.
         self.loaded: Json = {}
         self.has_prompt = False
         self._has_response = False
@@ -106,7 +106,10 @@ class Unsaved:
         return after_last_response(new) > 0
 
     def skip_sent(self, messages: list[m.ModelMessage]) -> None:
-        """Counts all up to the last request as taken. History processors and compactions replace the run's messages."""
+        """Makes `take` skip all messages up to and including the last request.
+
+        The position must be found again, because history processors and compactions replace the run's messages.
+        """
         self.taken = max((at for at, each in enumerate(messages, 1) if isinstance(each, m.ModelRequest)), default=0)
 
     def pop(self, count: int | None = None) -> list[Json]:
@@ -116,7 +119,7 @@ class Unsaved:
         return self.events(messages)
 
     def drop_stored(self, known: set[datetime]) -> None:
-        """Keeps only the parts of requests that the log lacks. It has the prompts with these timestamps."""
+        """Drops the parts of the unsaved requests that are already stored. `known` are the stored parts' timestamps."""
         self.messages = [rest for request in self.messages if (rest := self._unstored(request, known)).parts]
 
     def events(self, messages: Sequence[m.ModelMessage], content: list[m.UserPromptPart] | None = None) -> list[Json]:
@@ -134,12 +137,12 @@ class Unsaved:
         return events
 
     def result_events(self) -> list[Json]:
-        """The events of the results before the next response, without the other input."""
+        """Returns the events for the unsaved tool results that precede the first unsaved response."""
         requests = takewhile(lambda message: isinstance(message, m.ModelRequest), self.messages)
         return [event for event in self.events(list(requests)) if event["role"] == "tool"]
 
     def tool_content(self, request: m.ModelRequest) -> list[m.UserPromptPart]:
-        """The `content` of each `ToolReturn`, which looks like a user prompt that follows the results."""
+        """Returns the request's user prompts that are really a tool's extra `content`, from a `ToolReturn`."""
         prompts = prompts_of([request])
         if not results_of([request]):
             return []

@@ -22,7 +22,7 @@ class LastWindow:
     def __init__(self, chat: Chat, conversation_id: str | None) -> None:
         self._chat = chat
         self.conversation_id = conversation_id
-        # The model call that it is read for, and its `preamble_id`.
+        # The model call that the window must fit, and that call's `preamble_id`.
         self.read_for: tuple[ModelCall, str | None] = {}, None
         self.events: list[Json] = []
         self.version = 0
@@ -31,11 +31,12 @@ class LastWindow:
         self.is_uncached = False
         self.receipt: Receipt = {}
         self.over_budget: Json | None = None
-        # The first event that the run's first write will replace. The run gets no message from there on.
+        # The first event that the run's first write will rewind. `kept` omits this event and all later ones.
         self.replaced: Json | None = None
-        # Whether the hooks have made something else of it.
+        # Whether the hooks have changed the request, so that the model does not receive exactly this window.
         self.is_rewritten = False
-        # The events that were last converted, with their messages, and each of those with the clone for this run.
+        # Two caches. `_converted` holds the last converted events and their messages. `_clones` maps the `id()` of each
+        # such message to the message and this run's copy of it.
         self._converted: tuple[list[Json], list[m.ModelMessage]] = [], []
         self._clones: dict[int, tuple[m.ModelMessage, m.ModelMessage]] = {}
 
@@ -49,7 +50,7 @@ class LastWindow:
 
     def conceal_errors(self, response: m.ModelResponse) -> None:
         """Removes the details of failed attempts from a response, because they may quote excerpts of other chats."""
-        # Older versions record none.
+        # Older versions of Pydantic AI have no `failed_attempts`.
         if self._chat.has_sent_excerpts and (attempts := getattr(response, "failed_attempts", None)):
             attempts[:] = [replace(each, error=each.error and each.error.partition(":")[0]) for each in attempts]
 
@@ -57,7 +58,7 @@ class LastWindow:
         return changed(self.receipt) if self.is_rewritten else self.receipt
 
     def added_since(self, earlier: list[Json]) -> list[Json]:
-        """The messages and summaries that are missing from an earlier window."""
+        """Returns this window's messages and summaries that the `earlier` window did not contain."""
         places = {(event["seq"], event.get("to_seq")) for event in earlier}
         return [x for x in self.events if (x["seq"], x.get("to_seq")) not in places and not shared.is_marker(x)]
 
@@ -102,7 +103,10 @@ class LastWindow:
         return merged(arranged([own for _, own in self._clones.values()], self.conversation_id))
 
     def _with_times(self, events: list[Json]) -> list[Json]:
-        """Restores the timestamps of events rewritten by the fallback, since unstored parts are placed by them."""
+        """Restores the timestamps of the events that the fallback has rewritten.
+
+        `with_unstored` needs these timestamps to position system prompts and other parts that are never stored.
+        """
         times = {event["seq"]: time_of(event).isoformat() for event in self.events if "to_seq" not in event}
         return [
             event | {"inserted_at": times[event["seq"]]}

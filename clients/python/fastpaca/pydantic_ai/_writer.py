@@ -1,4 +1,4 @@
-"""Writes the events of a run of Pydantic AI, and holds the turn while its tools run."""
+"""Writes the events of a run of Pydantic AI, and locks the conversation while the run's tools execute."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from ._messages import FRAMEWORK
 from ._turn import Turn, has_failed, is_finished, is_user, moved_on
 from ._window import LastWindow
 
-# In the conversation's metadata while approved tools run. If their process dies, nothing else shows that they began.
+# A key that is set in the conversation's metadata while approved tools run. If their process dies, this key is the only
+# evidence that the tools have started.
 STARTED = "pydantic_ai_started"
 
 
@@ -24,11 +25,11 @@ class Writer:
         self._chat = run.chat
         self.window = window
         self.turn = Turn([])
-        # The version on which the run's next decision rests.
+        # The conversation's version when the run read it. The next write or lock uses it to detect other writers.
         self.version: int | None = None
         self.has_written = False
         self.is_claimed = False
-        # Whether the conversation has `STARTED`.
+        # Whether `STARTED` is set in the conversation's metadata.
         self._is_marked = False
 
     async def read_version(self) -> None:
@@ -50,7 +51,7 @@ class Writer:
         if not self.has_written and events[0]["role"] != "tool":
             return await self.begin_turn(events)
         if not self.has_written:
-            # Of two requests with the same results, only one may go on.
+            # Lock first, so that only one of two runs that submit the same tool results can continue.
             await self.claim()
         await self._append(events)
         self._note_written()
@@ -63,16 +64,16 @@ class Writer:
             await self.write(events)
 
     async def write_last(self, events: list[Json]) -> None:
-        """Leaves the last response to the end of the reply, if the run has one."""
+        """Writes the run's last events. Inside a reply, the last response is stored when the reply ends."""
         said = max((at for at, event in enumerate(events) if event["role"] == "assistant"), default=len(events))
         await self.write(events[:said])
         if events[said:] and not self.run.end_with(events[said:]):
-            # The server has stored the text of a stopped reply.
+            # Ignore a stopped reply, because the server has already stored its text.
             with ignoring("reply_ended"):
                 await self.write(events[said:])
 
     async def begin_turn(self, events: list[Json]) -> None:
-        """The run's first write, which may replace a turn or continue one."""
+        """Makes the run's first write, which begins a new turn, replaces a turn, or continues an unfinished one."""
         if events and events[0]["role"] == "tool":
             await self.claim()
         if self.turn.message_id and events and is_user(events[-1]):
@@ -83,7 +84,7 @@ class Writer:
                     await self._save_input(events, self.version if attempt < ATTEMPTS_MAX else None)
                 break
             except Refused as rejection:
-                # An equal request may have got there first.
+                # After a conflict, read the window and try again: another run may have stored the same input first.
                 if rejection.code not in ("conflict", "moved_on") or attempt == ATTEMPTS_MAX:
                     raise
                 self.version = None
@@ -91,11 +92,14 @@ class Writer:
         self._note_written()
 
     async def claim(self) -> None:
-        """Holds the turn while tools run, unless the log has moved on since the run chose them."""
+        """Locks the conversation while tools run.
+
+        Raises `moved_on` if another writer has appended messages since the run read the conversation.
+        """
         if self.is_claimed:
             return
         if self.run.reply is None and self.version is not None:
-            # If the log has changed, the rest finds out how.
+            # Try to lock at the known version. If that fails, the code below checks whether messages were appended.
             with suppress(Refused):
                 await self.run.lock(self.version)
                 self.is_claimed = True
@@ -123,7 +127,7 @@ class Writer:
         self._is_marked = True
 
     async def release(self) -> bool:
-        """Returns whether queued messages have joined the transcript."""
+        """Clears `STARTED` and unlocks the conversation. Returns whether queued messages then joined the transcript."""
         try:
             if self._is_marked:
                 await self._chat.update(metadata={STARTED: None}, touch=False)
@@ -171,7 +175,7 @@ class Writer:
             raise moved_on(self._chat)
         if has_failed(last := window[-1]) and self.run.if_replying() != "proceed":
             self.version = (await self._chat.rewind(last["seq"] - 1, if_version=self.version))["version"]
-        # Rejects the run if that turn's tools are still running, or its reply is open.
+        # Lock briefly, which raises if the unfinished turn's tools are still running or its reply is still open.
         await self.run.lock(self.version)
         await self.run.unlock()
         return True
@@ -180,7 +184,8 @@ class Writer:
         if replaces := self.turn.replaces:
             is_same = self.turn.message_id or self.turn.is_repeated or not replaces.get("erased")
             if len(events) == 1 and is_user(events[0]) and is_user(replaces) and "id" in replaces and is_same:
-                # The server keeps an unchanged user message, and does not restore a redacted one.
+                # Use `sync`, with which the server keeps an unchanged user message, and does not restore a
+                # redacted one.
                 await self.run.sync([events[0] | {"id": replaces["id"]}], rewind=True)
             elif events:
                 await self.run.append(events, rewind_to=replaces["seq"] - 1, if_version=version)

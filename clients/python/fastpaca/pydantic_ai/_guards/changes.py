@@ -45,7 +45,7 @@ class Changes:
         # For each piece, the digests of the versions that need no edit, such as the stored one and a shortened one.
         self._known: dict[Key, set[str]] = {}
         self._stored: set[Key] = set()
-        # Whether the log has results that no request's hooks have accepted.
+        # Whether the log contains tool results that have not yet passed the hooks before a model request.
         self.has_new_results = False
         # The calls whose results the hooks have objected to.
         self.blocked: dict[str, guards.Stop] = {}
@@ -94,7 +94,7 @@ class Changes:
         }
 
     async def withhold(self) -> None:
-        """Replaces the `blocked` results of the last round by a notice. The calls stay answered."""
+        """Replaces the last round's `blocked` tool results with a notice, so that each call still has a result."""
         if not self.blocked:
             return
         log = Logged(turn := await guards.last_turn(self._chat))

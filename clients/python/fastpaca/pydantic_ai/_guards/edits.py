@@ -58,7 +58,8 @@ class Logged:
             if event["seq"] in self.foreign_seqs:
                 yield from self._of_foreign(event, olds, new)
             elif olds and (found := new.get(id(old := olds[0]))):
-                # Results and prompts are new to the hooks, even if an earlier run has stored them.
+                # Requests count as this run's own even if an earlier run stored them, because the hooks check their
+                # results and prompts only now.
                 is_own = old.run_id == run_id or isinstance(old, m.ModelRequest)
                 edit = edit_of(event, found.message)
                 yield guards.Verdict(event["seq"], edit, "ai-sdk", found.stop, is_own, found.is_certain)

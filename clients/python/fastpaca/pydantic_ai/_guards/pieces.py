@@ -1,5 +1,6 @@
-"""Splits messages into *pieces* that a hook may change (responses, prompts and tool results), and compares their
-versions.
+"""Splits messages into *pieces*, and compares each piece before and after the hooks.
+
+A piece is a unit that a hook may change: a response, a prompt or a tool result.
 """
 
 from __future__ import annotations
@@ -106,6 +107,9 @@ def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
 
 
 def skips_mask(whole: m.ModelMessage, short: Piece, masked: m.ModelMessage) -> bool:
-    """Whether the hooks have left a word in the `whole` result that they have `masked` in the `short` one."""
+    """Whether the hooks have masked a word in a shortened result, but have kept that word in the full result.
+
+    `short` and `masked` are the shortened result before and after the hooks. `whole` is the full result after them.
+    """
     before, after, left = (set(WORD.findall(words_of(*parts))) for parts in ([short], masked.parts, whole.parts))
     return bool((before - after) & left)

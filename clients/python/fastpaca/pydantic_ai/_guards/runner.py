@@ -62,7 +62,8 @@ class GuardRunner:
         # `form`.
         self._given: list[m.UserPromptPart] = []
         self._masks: dict[str, m.UserPromptPart] = {}
-        # Whether the hooks have put a new prompt among the given ones. That may be a summary, rather than a mask.
+        # Whether the hooks have returned both original and new prompts. A new prompt may then be a summary,
+        # and not a masked copy.
         self._has_added = False
 
     async def before_run(self, ctx: Context) -> None:
@@ -70,7 +71,8 @@ class GuardRunner:
         if not ((hooks := self._hooks(ctx)) and self._unpassed(turn := await self._last_turn())):
             return
         if ctx.prompt is None and self._writer.run.is_conditional:
-            # Take the turn first. Workers compete for it by the conversation's version, which an edit changes.
+            # Take the lock before the trial. Workers compete for it with `if_version`, which would fail after the trial
+            # has edited a message.
             await self._do(self._writer.run.lock())
         window = (await self._do(self._chat.guess_window()))["messages"]
         found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self._unpassed(turn))
@@ -123,8 +125,9 @@ class GuardRunner:
     async def after_hooks(
         self, ctx: Context, request: ModelRequestContext, given: Messages, own: Messages
     ) -> HookOutput:
-        """Collects the hooks' changes to the request `given` and to the run's `own` messages, and checks shortened
-        results in full.
+        """Collects the hooks' changes to the request's messages, `given`, and to the run's messages, `own`.
+
+        Also runs a trial of each shortened tool result at its full length.
         """
         window = self._window
         trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
@@ -141,7 +144,7 @@ class GuardRunner:
         self._has_added = {prompt.timestamp in times for prompt in left} == {True, False}
         self._masks = masks_of(self._given, given) | masks_of(self._given, own, is_end=not has_processors(ctx))
         self._tried |= set(whole)
-        # A processor replaces the run's messages by what it has made of the window.
+        # A history processor replaces the run's messages with its output, so `own` is then a version of the window too.
         lists, own = ([given, own], []) if has_processors(ctx) else ([given], own)
         return HookOutput(own, window.kept_events(), lists, whole, doubted)
 
@@ -215,7 +218,7 @@ class GuardRunner:
         await self._do(guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=has_input, is_whole=is_whole))
 
     async def _carry_out(self, ctx: Context, turn: list[Json], verdicts: list[guards.Verdict]) -> guards.Stop | None:
-        """Edits or removes waiting messages. Returns a stop if that removes the run's own request."""
+        """Edits or removes waiting messages. Returns a `Stop` if the message that this run replies to was blocked."""
         if not verdicts:
             return None
         await self._do(guards.carry_out(self._chat, verdicts))
@@ -278,7 +281,10 @@ class GuardRunner:
         return await WholeResults(trial, round, turn, passed, are_new=not self._has_earlier_results).check()
 
     def _follows_earlier_results(self) -> bool:
-        """Whether this is the run's first request, and follows results that it neither resumes nor replaces."""
+        """Whether this is the run's first request, and the window ends with tool results from before this run.
+
+        Returns false if the run resumes or replaces the turn of those results.
+        """
         turn = self._writer.turn
         if self._writer.has_written or self._changes.has_new_results or turn.open_calls or turn.replaces:
             return False
@@ -346,7 +352,10 @@ def with_results_of(calls: set[str], messages: Messages) -> Messages:
 def follow_verdicts(
     request: m.ModelMessage, old: list[Json], new: list[Json], verdicts: list[guards.Verdict]
 ) -> guards.Stop | None:
-    """Updates the request of a run whose prompt is one of the waiting messages. Returns a stop if that is blocked."""
+    """Copies the edited text and timestamp of a waiting message into `request`, if that message is the run's prompt.
+
+    `old` and `new` are the events before and after the edits. Returns a `Stop` if the message was blocked.
+    """
     before, after = guards.unguarded(FRAMEWORK, old), guards.unguarded(FRAMEWORK, new)
     removed = {verdict.seq: verdict.stop for verdict in verdicts if verdict.stop}
     for part in prompts_of([request])[-1:]:

@@ -1,8 +1,7 @@
-"""Runs one trial: calls an agent's capabilities on a queued or appended message, or on a failed run's last tool
-results.
+"""Runs one trial: calls an agent's capabilities on a stored text, without calling the model.
 
-In the real run, a guard that checks `ctx.prompt` or the newest message would miss these texts. A trial ends where the
-model would be called.
+The text is a queued or appended message, or a failed run's last tool results. In the real run, a guard that checks
+`ctx.prompt` or the newest message would miss these texts.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ class LastRound:
         self.history = request[:start]
         self._last = cast(m.ModelRequest, request[-1])
         self.results: dict[str, Any] = {result.tool_call_id: result for result in results_of(request[start:end])}
-        # A stored result is followed by the `content` of its tool.
+        # The extra `content` that each tool has returned, by call ID. It is stored in the parts after the result.
         self.content: dict[str, Sequence[Any]] = {call: x.parts[1:] for x in window if (call := call_of(x))}
         later = request[start:]
         calls = [result.tool_call_id for result in results_of(later)]
@@ -96,10 +95,10 @@ class LastRound:
 
 @dataclass
 class Trial:
-    """The hooks that a text has to pass."""
+    """Calls a selection of an agent's hooks on a text, without calling the model, to see if they mask or block it."""
 
     ctx: RunContext[Any]
-    # The capabilities whose `wrap_run`, whose `before_run`, and whose hooks around a request are called.
+    # The capabilities to call at each stage: for `wrap_run`, for `before_run`, and for the hooks of a model request.
     around_run: Sequence[Guard] = ()
     before_run: Sequence[Guard] = ()
     around_request: Sequence[Guard] = ()

@@ -57,9 +57,9 @@ class WholeResults:
         return {call: Replacement(x, blocked.get(call)) for call, x in (masked | short).items() if call not in cut}
 
     async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:
-        """Returns the calls whose results were cut for their size, or as duplicates.
+        """Returns the IDs of the calls whose results the hooks have cut for their size or as duplicates.
 
-        The hooks cut a harmless stand-in too in that case.
+        Such a cut does not depend on the content, so the test is whether the hooks also cut a harmless stand-in.
         """
         losses = {call: loss for call, x in masked.items() if (loss := length(self._whole[call]) - length(x)) > 0}
         if not losses:
