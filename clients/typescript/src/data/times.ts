@@ -30,7 +30,8 @@ export function timed<Message>(message: Message, zone: string | null | undefined
 /** Formats a moment with the offset that the zone has then, such as `2027-03-26T10:00:00+01:00`. */
 export function dateIn(zone: string, now = new Date()): string {
   // Some runtimes write an offset of zero as "GMT" alone.
-  const [, sign = "+", hours = "00", minutes = "00"] = /GMT([+-])(\d+):(\d+)/.exec(formatterFor(zone).format(now)) ?? [];
+  const [, sign = "+", hours = "00", minutes = "00"] =
+    /GMT([+-])(\d+):(\d+)/.exec(formatterFor(zone).format(now)) ?? [];
   const offsetMinutes = (sign === "-" ? -1 : 1) * (60 * Number(hours) + Number(minutes));
   const wallClock = new Date(now.getTime() + 60_000 * offsetMinutes).toISOString().slice(0, 19);
   return `${wallClock}${sign}${hours}:${minutes}`;

@@ -129,7 +129,11 @@ export class Http {
     method: string,
     path: string,
     body?: object | string,
-    { patience, headers: given, signal }: { patience?: RetryBudget; headers?: object; signal?: AbortSignal | null } = {},
+    {
+      patience,
+      headers: given,
+      signal,
+    }: { patience?: RetryBudget; headers?: object; signal?: AbortSignal | null } = {},
   ): Promise<T> {
     const text = typeof body === "object" ? encode(body) : body;
     const headers = { ...given, ...(text !== undefined && { "content-type": "application/json" }) };
