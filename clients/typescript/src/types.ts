@@ -400,8 +400,9 @@ export interface WindowOptions extends ReadOptions, Room {
    */
   recall?: boolean | undefined;
   /**
-   * The comma-separated names of tools whose stored outputs the model must not read, because `toModelOutput` converts
-   * them. The AI SDK adapter sets this itself. None by default.
+   * The comma-separated names of AI SDK tools that define `toModelOutput`. When the server rewrites their results as
+   * text, as in a retry, it omits any output that has no stored `toModelOutput` text. The AI SDK adapter sets this
+   * itself. None by default.
    */
   converted?: string | undefined;
   /**

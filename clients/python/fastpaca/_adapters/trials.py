@@ -97,8 +97,8 @@ async def try_messages(
         left = await hooks.ask(history, messages[0])
         if isinstance(left, Stop):
             others = [other for other in user_messages if hooks.parts(other) != given]
-            # The newest other message may be blocked too, and a guard against off-topic messages may block the
-            # greeting. So also try a message that has passed before.
+            # A block counts only if the guard accepts some other message. It may reject both the newest other
+            # message and our test greeting, as off-topic. So also try a message that it has accepted before.
             passed = [other for other in others if hooks.parts(other) not in pending]
             known = [*others[-1:], *(other for other in passed[-1:] if other is not others[-1])]
             # If the guard's service seems down, try the greeting first: earlier messages might pass only because their

@@ -71,7 +71,8 @@ class RunOptions(TypedDict, total=False):
     output_type: OutputSpec[Any]
     """The type of this run's output. Defaults to the agent's output type."""
     message_history: Sequence[m.ModelMessage]
-    """The messages to continue from. Later turns are rewound. By default, the run continues the transcript."""
+    """Marks where to continue the stored conversation. If a Pydantic AI run has finished a later turn, that turn and
+    everything after it are rewound. By default, the run continues the transcript."""
     deferred_tool_results: DeferredToolResults
     """Approvals or results for the tool calls at which the previous run has paused. None by default."""
     toolsets: Sequence[AbstractToolset[Any]]

@@ -18,8 +18,8 @@ export interface OwnerOptions {
    */
   others?: Metadata | null;
   /**
-   * Excludes the chats with this metadata from `others`, such as `{ temporary: true }`. A list excludes each of its
-   * values. By default, none are excluded.
+   * Hides chats with this metadata, such as `{ temporary: true }`, from the model's search of other chats (see
+   * `others`). A list hides chats with any of its values. By default, none are hidden.
    */
   others_except?: Metadata;
 }

@@ -6,7 +6,7 @@ import { base64 } from "../data/json.js";
 export interface TokenOptions {
   /**
    * What the browser sees. `text` (the default) shows the text and files of the user and the assistant. `messages` adds
-   * tool calls, results and reasoning. `all` shows everything, including system messages.
+   * tool calls, results, reasoning and the messages' metadata. `all` shows everything, including system messages.
    */
   see?: "text" | "messages" | "all" | undefined;
   /**
