@@ -45,7 +45,6 @@ class Clients:
         self._chats: list[Chat] = []
         self._replies: list[asyncio.Task[None]] = []
         self._numbers = count(1)
-        self.acknowledged_writes = 0
         self._last_seq_chosen: dict[Chat, int] = {}
         optional: list[Action] = [self._call_tool, self._reply, self._edit, self._rewind, self._fork, self._delete]
         self.features = [*some_of(random, optional, 0.6), *some_of(random, [self._redact, self._erase], 0.8)]
@@ -66,7 +65,7 @@ class Clients:
             await self._append_all(oldest, [self._new_message(oldest) for _ in range(50)])
 
     async def run(self) -> None:
-        self.acknowledged_writes = 0
+        self._cluster.acknowledged_writes = 0
         await self._cluster.concurrently(*(self._work() for _ in range(CLIENTS)))
         await asyncio.gather(*self._replies)
 
@@ -76,7 +75,8 @@ class Clients:
             await asyncio.sleep(random.uniform(0, pause / 2))
             is_burst = await self._timeline.await_target(random.uniform(0, pause * 1.5))
             self._chats = [chat for chat in self._chats if chat.erased == NEVER and len(chat.log) < EVENTS_MAX]
-            if len(self._chats) < CHATS:
+            # A deleted chat rejects writes, so it does not count.
+            if sum(chat.deleted == NEVER for chat in self._chats) < CHATS:
                 await self._create()
             if not self._chats:
                 continue
@@ -105,7 +105,7 @@ class Clients:
             if response.error not in NOT_APPLIED + UNKNOWN:
                 break
             await asyncio.sleep(self._random.uniform(0, 0.5))
-        self.acknowledged_writes += response.is_ok
+        self._cluster.acknowledged_writes += response.is_ok
         # An attempt with an unknown outcome may still arrive at any time.
         chat.open_requests += has_unknown_attempt
         for message in messages:

@@ -208,6 +208,7 @@ class Cluster:
                 node.settings |= {"advertise_addr": relay, "cluster_seed": ",".join(relays.values())}
                 if zone := plan.zone_of(node.number):
                     node.settings["zone"] = zone
+        self.acknowledged_writes = 0
         self.proxy: Proxy | None = None
         # Tells clients, operators and faults to begin nothing new.
         self.workload_ended = asyncio.Event()

@@ -61,12 +61,12 @@ async def _exercise(cluster: Cluster) -> None:
 
     async def end_workload() -> None:
         await asyncio.sleep(plan.seconds)
-        while clients.acknowledged_writes < WRITES_MIN or faults.untried:
+        while cluster.acknowledged_writes < WRITES_MIN or faults.untried:
             await asyncio.sleep(1)
         cluster.workload_ended.set()
 
     await cluster.concurrently(clients.run(), operators.run(), faults.run(), oracle.watch(), end_workload())
-    timeline.note("oracle", f"all faults have ended, after {clients.acknowledged_writes} acknowledged writes")
+    timeline.note("oracle", f"all faults have ended, after {cluster.acknowledged_writes} acknowledged writes")
     await oracle.check_recovery()
 
     await until("the erasures are listed", operators.list_erasures)

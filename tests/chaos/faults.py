@@ -7,6 +7,10 @@ from random import Random
 
 from cluster import Cluster, Node
 from plan import some_of
+from timeline import now
+
+# Once the planned time is over, each further fault waits for this many acknowledged writes.
+WRITES_BETWEEN_FAULTS = 50
 
 # A fault makes all its random choices before it first waits, so that they do not depend on timing.
 Fault = Callable[[], Coroutine[None, None, None]]
@@ -31,12 +35,21 @@ class Faults:
         plan, tasks = self._cluster.plan, self._cluster.tasks
         random = plan.random_for("the order of faults")
         begun = [tasks.create_task(self._shift_clock())] if plan.clock_error else []
+        planned_end = now() + plan.seconds
         while await self._cluster.goes_on_after(random.uniform(0, plan.fault_pause)):
             await self._timeline.await_target(random.uniform(0, plan.fault_pause))
             await asyncio.sleep(random.uniform(0, random.choice([0.01, 0.1, 1])))
             fault = self.untried.pop() if self.untried else random.choice(self.features)
             begun.append(tasks.create_task(fault()))
+            if now() > planned_end and not self.untried:
+                await self._await_writes()
         await asyncio.gather(*begun)
+
+    async def _await_writes(self) -> None:
+        """Delays the next fault. On a busy machine, faults would otherwise come faster than the nodes recover."""
+        goal = self._cluster.acknowledged_writes + WRITES_BETWEEN_FAULTS
+        while self._cluster.acknowledged_writes < goal and not self._cluster.workload_ended.is_set():
+            await asyncio.sleep(0.2)
 
     def _duration(self) -> float:
         """On either side of the timeouts for elections and for leadership."""
