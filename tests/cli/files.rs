@@ -625,9 +625,9 @@ fn a_large_pipe_needs_no_tmp_and_leaves_no_file() {
 #[test]
 fn an_export_of_several_megabytes_needs_no_writable_directory() {
     let desk = Desk::new();
-    let line = json!({"role": "user", "content": "a".repeat(950_000), "token_count": 1}).to_string() + "\n";
-    fed(desk.run(&["append", "long", "--create", "--ndjson"]), line.repeat(10));
+    let line = json!({"role": "user", "content": "a".repeat(95_000), "token_count": 1}).to_string() + "\n";
+    fed(desk.run(&["append", "long", "--create", "--ndjson"]), line.repeat(100));
     succeeds(&mut desk.run(&["append", "short", "--create", "Hi"]));
     let exported = succeeds(desk.run(&["export", "long", "short"]).env("TMPDIR", "/missing"));
-    assert_eq!(exported.lines().count(), 2 + 11);
+    assert_eq!(exported.lines().count(), 2 + 101);
 }
