@@ -175,7 +175,7 @@ impl User<'_> {
         self.history.push(format!("{method} {rest} {body} -> {} {:.120}", response.status, response.text));
         let seen = self.look().await;
         self.before = std::mem::replace(&mut self.after, seen);
-        check(!response.status >= 500, "the server failed")?;
+        check(response.status < 500, "the server failed")?;
         if !response.is_success() {
             return check(self.before == self.after, "a rejected request changed something").map(|()| None);
         }
@@ -300,7 +300,9 @@ impl User<'_> {
     async fn begin(&mut self) -> Checked {
         let path = format!("replies/r{}", self.history.len());
         let continues = self.chance(5).then(|| self.seq());
-        let body = self.guarded(json!({"format": "ai-sdk", "continues": continues}), false);
+        // A reply that the server abandons on a busy machine would look like the effect of a later request.
+        let body = json!({"format": "ai-sdk", "continues": continues, "idle_seconds": 600});
+        let body = self.guarded(body, false);
         let Some(begun) = self.send(Method::PUT, &path, body).await? else { return Ok(()) };
         let stopped = self.stopped();
         self.check_stay(&self.before.transcript, &stopped)?;
