@@ -198,7 +198,7 @@ def test_a_reply_goes_on_through_a_reload_until_it_is_stopped(page, server):
     shows(page, "Count", "1, 2, 3")
     send(page, "The weather in Bern")
     keeps(page, "Count", "1, 2, 3", "Bern", "good day")
-    [chat] = [chat for chat in server.conversations() if chat["metadata"]["title"] == "Count"]
+    [chat] = [chat for chat in server.conversations() if chat["id"].endswith(page.url.rpartition("/")[2])]
     assert list(server.events(chat["id"]))[1]["metadata"]["interrupted"] == "stopped"
 
     button(page, "Regenerate").first.click()
