@@ -72,7 +72,7 @@ pub const MORE_NODES: Rule = Rule {
     inputs: "topology.nodes",
     source: "new nodes join and take over their share of groups and leaders by themselves, at most 8 groups at a time",
     departs: "each message stays on three nodes: from three to five the load and the disk of each fall to three fifths. \
-              With zones, add three nodes at a time, one in each zone (scaling.zones). Keep FASTPACA_CLUSTER_SIZE above half of the nodes, as the chart does by itself.",
+              With zones, add three nodes at a time, one in each zone (scaling.zones). Keep FASTPACA_CLUSTER_SIZE above half of the nodes, as the chart does.",
 };
 
 pub const FEWER_NODES: Rule = Rule {

@@ -78,7 +78,7 @@ fn log_panics() {
     panic::set_hook(Box::new(|panic| {
         let location = panic.location().map(ToString::to_string).unwrap_or_default();
         let backtrace = Backtrace::capture().to_string();
-        let message = panic.payload_as_str().unwrap_or("a value that is no text");
+        let message = panic.payload_as_str().unwrap_or("a panic without a message");
         tracing::error!(event = "panic", location, backtrace, "{message}");
         // A panic may abort the process. The wait is short, because after most panics the node serves on.
         output::flush(output::STALLED_AFTER);
@@ -87,7 +87,31 @@ fn log_panics() {
 
 #[cfg(test)]
 mod tests {
+    use std::env;
+    use std::process::{self, Command};
+
     use super::*;
+
+    /// Logging is global, so the test runs itself again in a child process, whose standard error is a pipe.
+    #[test]
+    fn the_lines_before_a_panic_reach_a_pipe() {
+        const NAME: &str = "logging::tests::the_lines_before_a_panic_reach_a_pipe";
+        const IS_CHILD: &str = "PANIC_AFTER_LOGGING";
+        if env::var_os(IS_CHILD).is_some() {
+            let _ = panic::catch_unwind(|| {
+                let _flush = FlushOnExit;
+                init(&Config { log: "warn".into(), ..Config::for_test("unused") });
+                (0..1_000).for_each(|number| tracing::warn!(event = "numbered_line", number));
+                panic!("the last line");
+            });
+            process::exit(1);
+        }
+        let mut child = Command::new(env::current_exe().unwrap());
+        child.args(["--exact", NAME]).env(IS_CHILD, "1");
+        let log = String::from_utf8(child.env("RUST_BACKTRACE", "0").output().unwrap().stderr).unwrap();
+        assert_eq!(log.matches("numbered_line").count(), 1_000);
+        assert!(log.lines().last().unwrap().contains("the last line"));
+    }
 
     #[test]
     fn a_failure_that_goes_on_is_logged_once_and_then_rarely() {

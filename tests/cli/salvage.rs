@@ -2,17 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::group_of;
 use memchr::memmem;
 use reqwest::Method;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use support::client::{Client, text_of};
 use support::files::{files, unpacked};
 use support::process::{Node, Process, START_MAX};
-use support::{sealing, small_node, test_dir};
+use support::{sealing, small_node, test_dir, until};
 use tempfile::TempDir;
 
 use crate::run::{asking, command, fails, succeeds, text};
@@ -227,4 +231,32 @@ async fn an_erasure_that_only_the_index_knows_is_kept() {
     assert_eq!(Vec::from_iter(salvaged.restored.keys()), ["chat"]);
     let log = &salvaged.restored["chat"]["log"];
     assert!(text_of(&log[0]) == "kept" && log[1]["erased"] == true && log[1]["role"] == "user", "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_salvage_leaves_no_temporary_files() {
+    let dir = test_dir();
+    let node = small_node(&dir);
+    let mut server = node.start().unwrap();
+    write(&Client::of(&server), "chat", &["one"]).await;
+    server.stop();
+
+    // The command cannot end before the signal, because its output is full.
+    let (mut output, _unread) = UnixStream::pair().unwrap();
+    output.set_nonblocking(true).unwrap();
+    while output.write(b"-").is_ok() {}
+    output.set_nonblocking(false).unwrap();
+    let destination = test_dir();
+    let backup = destination.path().join("salvaged");
+    let temporary_dirs = || {
+        let paths = fs::read_dir(destination.path()).unwrap().map(|entry| entry.unwrap().path());
+        Vec::from_iter(paths.filter(|path| *path != backup))
+    };
+    let mut salvage = command(&[Path::new("salvage"), node.data_dir(), &backup]);
+    let mut salvage = salvage.stdout(OwnedFd::from(output)).spawn().unwrap();
+    until("a copy of the index", async || temporary_dirs().iter().any(|dir| dir.join("indexes").exists()))
+        .await;
+    kill_process(Pid::from_child(&salvage), Signal::TERM).unwrap();
+    assert_eq!(salvage.wait().unwrap().code(), Some(1));
+    assert_eq!(temporary_dirs(), Vec::<PathBuf>::new());
 }

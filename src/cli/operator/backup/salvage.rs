@@ -88,8 +88,12 @@ pub(crate) async fn run(args: &SalvageArgs, config: &Config) -> Result<String, F
 /// reading the journal blocks the command's runtime.
 fn remove_if_interrupted(scratch: PathBuf) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(text)?;
+    let stopped = {
+        let _entered = runtime.enter();
+        super::continuous::stop_signal()
+    };
     std::thread::spawn(move || {
-        if runtime.block_on(super::continuous::stop_signal()).is_ok() {
+        if runtime.block_on(stopped).is_ok() {
             // An attempt fails if the command creates another file meanwhile.
             let _ = (0..10).any(|_| std::fs::remove_dir_all(&scratch).is_ok());
             std::process::exit(crate::cli::EXIT_FAILURE.into());

@@ -132,13 +132,18 @@ pub(crate) async fn run(args: &BackupsArgs, config: &Config) -> Result<String, F
 
 /// Waits for SIGINT or SIGTERM. Without a handler, a signal would leave messages in the scratch directory,
 /// and would not stop the first process of a container at all.
-pub(super) async fn stop_signal() -> Result<(), String> {
+/// The handlers are installed by this call, before the future is polled.
+pub(super) fn stop_signal() -> impl Future<Output = Result<(), String>> {
     let listen = |kind| signal(kind).map_err(|error| format!("signals cannot be received: {error}"));
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
-    tokio::select! {
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
+    let interrupt = listen(SignalKind::interrupt());
+    let terminate = listen(SignalKind::terminate());
+    async move {
+        let mut interrupt = interrupt?;
+        let mut terminate = terminate?;
+        tokio::select! {
+            _ = interrupt.recv() => Ok(()),
+            _ = terminate.recv() => Ok(()),
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! `fastpaca restore --from`: selects a backup, downloads its chain, and restores it with all erasures.
 //!
-//! It never writes to the destination, so a drill is safe. It never falls back to an older backup by itself.
+//! It never writes to the destination, so a drill is safe. It uses an older backup only on request.
 
 use std::path::PathBuf;
 use std::str::FromStr;
