@@ -39,7 +39,7 @@ pub(super) use self::leadership::leader_node;
 pub use self::members::{Members, MembershipError};
 use self::read_barrier::ReadBarrier;
 pub use self::read_barrier::ReadFailure;
-pub(super) use self::read_index::read_indexes;
+pub(super) use self::read_index::{read_indexes, read_indexes_from};
 use super::liveness::Liveness;
 use super::log::log_store::LogStore;
 use super::replication::network::Network;

@@ -15,7 +15,9 @@
 //! So when a majority has reported that it has not, no other leader was elected before that.
 //!
 //! A listing reads all groups together. Then a node asks each other node at most once, for all groups that it
-//! leads, see [`read_indexes`].
+//! leads, see [`read_indexes`]. For the groups that it follows, it sends its own votes to the leader, see
+//! [`read_indexes_from`]. It reads them after the listing has arrived, so they count as its reports. Among
+//! three voters, the leader then has a majority without asking another node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +32,7 @@ use tokio::time::timeout;
 
 use super::leadership::{LeaderView, is_quorum};
 use super::{Group, ReadFailure};
+use crate::peer::CallError;
 use crate::raft::replication::network::Confirmation;
 use crate::raft::replication::rpc::Address;
 use crate::raft::types::{ReplicaId, Vote};
@@ -88,6 +91,23 @@ impl Group {
             return Ok(applied.max(self.log.send_delays.highest_told()));
         }
         self.reads.confirm(&self.this, Self::ask_voters).await
+    }
+
+    /// On the leader: a read index for a follower that had this vote after its read arrived. `None` if the
+    /// two are not a majority, or if one of them has voted for a later leader.
+    pub(in crate::raft) fn read_index_for(&self, follower: ReplicaId, vote: Vote) -> Option<u64> {
+        let mut round = self.begin_round().filter(|round| vote <= round.view.vote)?;
+        round.confirm(follower);
+        self.end_round(&round).ok().filter(|_| round.is_confirmed)
+    }
+
+    /// This replica's address and vote. `None` if it is silent, since it may have lost a later vote.
+    fn own_vote(&self) -> Option<(Address, Vote)> {
+        if self.log.is_silent() {
+            return None;
+        }
+        let vote = self.log.with(|log| log.vote.filter(|_| log.replica == self.replica()))?;
+        Some((Address { group: self.number(), replica: self.replica() }, vote))
     }
 
     /// Whether the state here includes all that a read index would stand for. Asks no other node, so it is
@@ -197,6 +217,18 @@ pub(in crate::raft) async fn read_indexes(groups: &[Option<Arc<Group>>]) -> Vec<
     groups.iter().zip(rounds).map(end).collect()
 }
 
+/// Read indexes of groups that another node leads, in the same order. Takes one call to that node. `None` if
+/// the votes of the replicas here do not confirm them all.
+pub(in crate::raft) async fn read_indexes_from(
+    leader: u128,
+    groups: &[Option<Arc<Group>>],
+    limit: Duration,
+) -> Result<Option<Vec<u64>>, CallError> {
+    let votes: Option<Vec<_>> = groups.iter().map(|group| group.as_ref()?.own_vote()).collect();
+    let (Some(votes), Some(first)) = (votes, groups.iter().flatten().next()) else { return Ok(None) };
+    first.node.network.read_indexes(leader, &votes, limit).await
+}
+
 /// The confirmations that one node is asked for.
 #[derive(Default)]
 struct Batch {
@@ -303,6 +335,32 @@ mod tests {
         assert!(leader.is_leader(), "as far as it knows");
         assert_eq!(read_indexes(&groups[..1]).await, [None]);
         drop((groups, leader));
+        cluster.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_follower_confirms_its_own_read_unless_it_knows_a_later_leader() {
+        let cluster = Cluster::start().await;
+        cluster.leader().write(0, put()).await;
+        cluster.agree(1).await;
+        let ask = async |node| {
+            let groups = [Some(cluster.node(2).group.clone())];
+            read_indexes_from(node, &groups, Duration::from_secs(30)).await.unwrap()
+        };
+        let leader = &cluster.leader().group;
+        assert_eq!(ask(1).await, Some(vec![leader.store.applied().unwrap().index]));
+        assert!(cluster.net.seen(method::CONFIRM_ALL, |_, _| ()).is_empty());
+        assert_eq!(ask(2).await, None, "that node does not lead");
+        let (own, vote) = leader.own_vote().unwrap();
+        for replica in [own.replica, 99] {
+            assert_eq!(leader.read_index_for(replica, vote), None, "it takes a second voter");
+        }
+
+        cluster.cut(0);
+        cluster.depose().await;
+        assert!(leader.is_leader(), "as far as it knows");
+        let (follower, vote) = cluster.node(2).group.own_vote().unwrap();
+        assert_eq!(leader.read_index_for(follower.replica, vote), None);
         cluster.stop().await;
     }
 

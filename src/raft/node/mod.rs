@@ -31,7 +31,7 @@ use super::slots::{Slot, Slots};
 use super::types::ReplicaId;
 use crate::journal::{Disk, Journal, Options};
 use crate::metrics::Metrics;
-use crate::peer::{Beats, Peers};
+use crate::peer::{Beats, CallError, Peers};
 use crate::store::{Failure, SharedStore, StoreError, WipeReport};
 
 /// How often the gauges are updated.
@@ -290,6 +290,17 @@ impl Node {
     pub async fn read_indexes(&self, groups: &[u16]) -> Vec<Option<u64>> {
         let groups: Vec<Option<Arc<Group>>> = groups.iter().map(|group| self.group(*group)).collect();
         group::read_indexes(&groups).await
+    }
+
+    /// The read indexes of groups that another node leads, if its votes and those here confirm them all.
+    pub async fn read_indexes_from(
+        &self,
+        leader: u128,
+        groups: &[u16],
+        limit: Duration,
+    ) -> Result<Option<Vec<u64>>, CallError> {
+        let groups: Vec<Option<Arc<Group>>> = groups.iter().map(|group| self.group(*group)).collect();
+        group::read_indexes_from(leader, &groups, limit).await
     }
 
     /// The group and the replica id of everything that this node holds.

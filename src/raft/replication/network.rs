@@ -148,6 +148,23 @@ impl Network {
         response.unwrap_or_default()
     }
 
+    /// Sends the votes of replicas here to their leader, and returns its read indexes in the same order.
+    /// `None` if the votes do not confirm every group, or if that node is too old to know the method.
+    pub(crate) async fn read_indexes(
+        &self,
+        leader: u128,
+        votes: &[(Address, Vote)],
+        limit: Duration,
+    ) -> Result<Option<Vec<u64>>, CallError> {
+        let body = vec![rpc::encode_confirm_all(votes)];
+        let response =
+            match self.transport.call(leader, Lane::Control, method::READ_INDEXES, body, limit).await {
+                Err(CallError::Rejected(_)) => return Ok(None),
+                response => response?,
+            };
+        Ok(rpc::decode_read_indexes(&response, votes.len()).ok())
+    }
+
     /// Asks a replica on another node where its log ends. `None` if it does not respond.
     pub(crate) async fn end_of(&self, node: u128, to: Address, vote: Vote) -> Option<LogId> {
         // A vote request that cannot succeed, since its candidate has no log. The response still says where

@@ -86,6 +86,7 @@ impl RaftService {
             method::APPEND => Box::pin(self.append(body)),
             method::COMMITS => Box::pin(async move { self.commits(&body) }),
             method::CONFIRM_ALL => Box::pin(async move { self.confirm_all(&body) }),
+            method::READ_INDEXES => Box::pin(async move { self.read_indexes(&body) }),
             method::SNAPSHOT_COMPRESSED => Box::pin(self.compressed_blocks(body)),
             method::BODIES => Box::pin(self.bodies(body)),
             method::BARRIER => Box::pin(self.barrier(body)),
@@ -195,6 +196,18 @@ impl RaftService {
         Ok(rpc::encode_confirm_all_response(
             requests.map(|(to, leader)| self.hosted(to).is_some_and(|group| confirms(&group, to, leader))),
         ))
+    }
+
+    fn read_indexes(&self, body: &[u8]) -> Result<Bytes, Rejected> {
+        let index_for = |(follower, vote): (Address, Vote)| {
+            let group = self.hosted.group(follower.group)?;
+            let index = group.read_index_for(follower.replica, vote)?;
+            group.hasten();
+            Some(index)
+        };
+        let indexes: Option<Vec<u64>> = rpc::decode_confirm_all(body)?.into_iter().map(index_for).collect();
+        let indexes = indexes.ok_or_else(|| rejected("the votes do not confirm every group"))?;
+        Ok(rpc::encode_read_indexes(&indexes))
     }
 
     async fn pre_vote(&self, group: &Group, reader: Reader<'_>) -> Result<Bytes, Rejected> {

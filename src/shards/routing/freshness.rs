@@ -170,7 +170,17 @@ impl Attached {
                 let indexes = self.local.read_indexes(groups).await;
                 indexes.into_iter().map(|index| index.map(ReadIndex::At)).collect()
             }
-            Some(leader) => self.indexes.many(leader, groups).await.into_iter().map(Some).collect(),
+            Some(leader) => self.remote_indexes(leader, groups).await.into_iter().map(Some).collect(),
+        }
+    }
+
+    /// Returns the read indexes of groups that another node leads. The votes of the replicas here usually
+    /// confirm them all. Otherwise the leader has to ask its voters.
+    async fn remote_indexes(&self, leader: u128, groups: &[u16]) -> Vec<ReadIndex> {
+        match self.local.read_indexes_from(leader, groups).await {
+            Ok(Some(indexes)) => indexes.into_iter().map(ReadIndex::At).collect(),
+            Ok(None) => self.indexes.many(leader, groups).await,
+            Err(error) => vec![ReadIndex::Failed(error.into()); groups.len()],
         }
     }
 

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::conversation::Outcome;
 use crate::metrics::Metrics;
-use crate::peer::Beats;
+use crate::peer::{Beats, CallError};
 use crate::raft::{ReadFailure, WriteFailure};
 use crate::store::{GroupStore, Lists};
 
@@ -54,6 +54,12 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     /// On the leader of these groups: as [`LocalReplica::read_index`], for all of them together. `None` for a
     /// group that has to be asked separately.
     fn read_indexes<'a>(&'a self, groups: &'a [u16]) -> BoxFuture<'a, Vec<Option<u64>>>;
+    /// On a follower of these groups: their read indexes, if its votes and the leader's confirm them all.
+    fn read_indexes_from<'a>(
+        &'a self,
+        leader: u128,
+        groups: &'a [u16],
+    ) -> BoxFuture<'a, Result<Option<Vec<u64>>, CallError>>;
 }
 
 /// One group's replica on this node.

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
+use super::links::INDEX_CALL_MAX;
 use super::local::{Local, LocalReplica};
 use crate::conversation::Outcome;
 use crate::metrics::Metrics;
-use crate::peer::Beats;
+use crate::peer::{Beats, CallError};
 use crate::raft::{Group, Node, ReadFailure, WriteFailure};
 use crate::store::{GroupStore, Lists};
 
@@ -92,6 +93,14 @@ impl Local for Node {
 
     fn read_indexes<'a>(&'a self, groups: &'a [u16]) -> BoxFuture<'a, Vec<Option<u64>>> {
         Box::pin(Node::read_indexes(self, groups))
+    }
+
+    fn read_indexes_from<'a>(
+        &'a self,
+        leader: u128,
+        groups: &'a [u16],
+    ) -> BoxFuture<'a, Result<Option<Vec<u64>>, CallError>> {
+        Box::pin(Node::read_indexes_from(self, leader, groups, INDEX_CALL_MAX))
     }
 }
 

@@ -306,6 +306,14 @@ impl Local for FakeLocal {
     fn read_indexes<'a>(&'a self, groups: &'a [u16]) -> BoxFuture<'a, Vec<Option<u64>>> {
         Box::pin(async { vec![None; groups.len()] })
     }
+
+    fn read_indexes_from<'a>(
+        &'a self,
+        _: u128,
+        _: &'a [u16],
+    ) -> BoxFuture<'a, Result<Option<Vec<u64>>, CallError>> {
+        Box::pin(async { Ok(None) })
+    }
 }
 
 /// The links between the nodes.

@@ -42,6 +42,9 @@ pub(crate) mod method {
     pub(crate) const SNAPSHOT_COMPRESSED: u16 = 12;
     /// Since protocol 16.
     pub(crate) const BARRIER: u16 = 13;
+    /// Asks a leader for read indexes. The request is encoded like that of [`CONFIRM_ALL`], but lists the
+    /// caller's own replicas and their votes. Since protocol 19.
+    pub(crate) const READ_INDEXES: u16 = 14;
 }
 
 /// Commands up to this size are copied into the buffer of their header. A part of its own would cost more
@@ -247,6 +250,17 @@ pub(crate) fn decode_confirm_all_response(body: &[u8]) -> Result<Vec<bool>, Reco
     let mut reader = Reader::new("confirm response", body);
     reader.version()?;
     Ok(reader.rest().iter().map(|confirmed| *confirmed != 0).collect())
+}
+
+pub(crate) fn encode_read_indexes(indexes: &[u64]) -> Bytes {
+    [VERSION].into_iter().chain(indexes.iter().flat_map(|index| index.to_le_bytes())).collect()
+}
+
+/// Returns the indexes of the `count` groups of a request, in their order.
+pub(crate) fn decode_read_indexes(body: &[u8], count: usize) -> Result<Vec<u64>, RecordError> {
+    let mut reader = Reader::new("read indexes", body);
+    reader.version()?;
+    (0..count).map(|_| reader.u64()).collect()
 }
 
 /// Encodes the commits for all replicas of one node.

@@ -78,10 +78,19 @@ proptest! {
         let _ = decode_vote_response(&body);
         let _ = decode_commits(&body);
         let _ = (decode_confirm_all(&body), decode_confirm_all_response(&body));
+        let _ = decode_read_indexes(&body, 2);
         let _ = decode_transfer_response(&body);
         let _ = Wanted::decode(&body);
         let _ = decode_vote_only(&body);
     }
+}
+
+#[test]
+fn read_indexes_keep_their_encoding() {
+    let golden = [VERSION, 5, 1, 0, 0, 0, 0, 0, 0];
+    assert_eq!(encode_read_indexes(&[261])[..], golden);
+    assert_eq!(decode_read_indexes(&golden, 1).unwrap(), [261]);
+    assert!(decode_read_indexes(&golden, 2).is_err());
 }
 
 #[test]
