@@ -1,6 +1,7 @@
 //! Decides which files to delete once a backup is stored. It is a pure function of the files' names.
 //!
-//! - A recent or an incomplete backup replaces older ones of the same kind and cluster.
+//! - A recent or an incomplete backup replaces older ones of the same kind and cluster. The largest
+//!   incomplete one stays until a complete backup follows it, since a later one may lack far more.
 //! - Only a complete full backup deletes chains: those that would exceed the retention before the next full
 //!   backup. It deletes at most two, oldest first, and never the newest two. That limits what a wrong clock
 //!   can destroy.
@@ -24,7 +25,7 @@ pub(super) fn obsolete(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Nam
     match new.kind {
         Kind::Full => expired(catalog, new, keep),
         Kind::Recent => replaced(catalog, new, RECENT_KEPT),
-        Kind::Incomplete => replaced(catalog, new, 1),
+        Kind::Incomplete => replaced_incomplete(catalog, new),
         Kind::Hourly | Kind::Erasures => Vec::new(),
     }
 }
@@ -33,6 +34,20 @@ pub(super) fn obsolete(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Nam
 fn replaced(catalog: &Catalog, new: &Name, kept: usize) -> Vec<Name> {
     let is_alike = |name: &Name| name.cluster == new.cluster && name.parent.is_some() == new.parent.is_some();
     catalog.of_kind(new.kind).filter(is_alike).rev().skip(kept).collect()
+}
+
+/// The older incomplete backups like `new`, except for the largest since the last complete backup.
+///
+/// While one conversation is damaged, every backup is incomplete. An outage of many groups must not then
+/// delete the only copy of their conversations.
+fn replaced_incomplete(catalog: &Catalog, new: &Name) -> Vec<Name> {
+    let mut older = replaced(catalog, new, 1);
+    let last_complete = catalog.newest_restorable().map_or(0, |name| name.number);
+    let rivals = older.iter().copied().filter(|name| name.number > last_complete);
+    // Of equal sizes, the last one wins.
+    let largest = rivals.chain([*new]).max_by_key(|name| catalog.size(name));
+    older.retain(|name| Some(*name) != largest);
+    older
 }
 
 fn expired(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Name> {
@@ -115,6 +130,27 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn the_largest_incomplete_backup_stays_until_a_complete_one_follows() {
+        let mut catalog = Catalog::default();
+        let mut store = |kind: Kind, size: u64| -> Vec<u64> {
+            let number = catalog.next_number();
+            let new =
+                Name { number, time: Timestamp::UNIX_EPOCH, cluster: 1, kind, id: number, parent: None };
+            catalog.insert(new, size);
+            for name in obsolete(&catalog, &new, 7 * DAY) {
+                catalog.remove(&name);
+            }
+            catalog.backups().map(|name| name.number).collect()
+        };
+        assert_eq!(store(Kind::Incomplete, 100), [1]);
+        assert_eq!(store(Kind::Incomplete, 60), [1, 2]);
+        assert_eq!(store(Kind::Incomplete, 10), [1, 3]);
+        assert_eq!(store(Kind::Incomplete, 100), [4]);
+        assert_eq!(store(Kind::Full, 101), [4, 5]);
+        assert_eq!(store(Kind::Incomplete, 10), [5, 6]);
     }
 
     #[test]
