@@ -201,10 +201,14 @@ impl Runner {
         Client::at(started["address"].as_str().unwrap().parse::<SocketAddr>().unwrap(), START_MAX)
     }
 
-    /// Checks that SIGTERM ends it with success, and that it leaves no messages behind.
+    /// Checks that SIGTERM ends it with success, that it leaves no messages behind, and that it has logged
+    /// its pauses.
     fn stop(mut self) {
         kill_process(Pid::from_child(&self.process.0), Signal::TERM).unwrap();
         assert!(self.process.0.wait().unwrap().success(), "{}", self.log());
         assert_eq!(fs::read_dir(self.dir.path()).unwrap().count(), 1, "only the log is left");
+        for line in self.log().lines().filter(|line| line.contains("backup_stored")) {
+            assert!(json_of(line)["next_round_in_seconds"].is_u64(), "{line}");
+        }
     }
 }

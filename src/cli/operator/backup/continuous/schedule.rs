@@ -46,14 +46,15 @@ async fn repeat(mut runner: Runner, client: &Client, args: &RunArgs) -> ! {
         let (problems, pause) = match runner.round(client, Mode::Regular { keep: args.keep }).await {
             Ok(stored) => {
                 let took = begun.elapsed();
-                log(&stored, took);
                 retry = FIRST_RETRY;
                 let rest = if stored.name.kind == Kind::Full {
                     Duration::ZERO
                 } else {
                     stored.read_for * REST_FACTOR
                 };
-                (stored.problems, args.every.saturating_sub(took).max(rest.min(HOUR)))
+                let pause = args.every.saturating_sub(took).max(rest.min(HOUR));
+                log(&stored, took, pause);
+                (stored.problems, pause)
             }
             Err(why) => {
                 let pause = retry.min(args.every);
@@ -69,13 +70,14 @@ async fn repeat(mut runner: Runner, client: &Client, args: &RunArgs) -> ! {
     }
 }
 
-fn log(stored: &Stored, took: Duration) {
+fn log(stored: &Stored, took: Duration, pause: Duration) {
     tracing::info!(
         event = "backup_stored",
         number = stored.name.number,
         kind = stored.name.kind.as_str(),
         bytes = stored.bytes,
         took_ms = took.as_millis() as u64,
+        next_round_in_seconds = pause.as_secs(),
         "stored a backup"
     );
     if let Some(warning) = &stored.lost_erasures {
