@@ -71,7 +71,9 @@ impl Input {
             Encoding::Utf8 { mark } => begin + mark as u64,
             Encoding::Utf16 { mark, big_endian } => {
                 source.seek(SeekFrom::Start(begin + mark as u64))?;
-                let mut in_utf8 = spool_dir.spool(MEMORY_BYTES_MAX);
+                // Reading a file must not depend on a writable directory.
+                let memory_bytes_max = if spool_dir.is_writable() { MEMORY_BYTES_MAX } else { usize::MAX };
+                let mut in_utf8 = spool_dir.spool(memory_bytes_max);
                 text::copy_utf16(source, big_endian, &mut in_utf8)?;
                 source = Box::new(in_utf8);
                 0

@@ -22,6 +22,11 @@ impl SpoolDir {
         SpoolDir(if is_usable { env::temp_dir() } else { config.data_dir.clone() })
     }
 
+    /// Whether a temporary file can be created there.
+    pub(super) fn is_writable(&self) -> bool {
+        tempfile::tempfile_in(&self.0).is_ok()
+    }
+
     /// Returns an empty spool, which moves to a file when it exceeds `memory_bytes_max`.
     pub(super) fn spool(&self, memory_bytes_max: usize) -> Spool {
         Spool { data: SpooledTempFile::new_in(memory_bytes_max, &self.0), dir: self.0.clone() }

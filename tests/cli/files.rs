@@ -594,6 +594,14 @@ fn a_long_text_in_utf_16_keeps_the_characters_that_take_two_units() {
 }
 
 #[test]
+fn a_large_file_in_utf_16_needs_no_writable_directory() {
+    let desk = Desk::new();
+    let path = desk.file(utf16(&format!("{}\n{}\n", event("Hi"), " ".repeat(9 << 20))));
+    succeeds(desk.run(&APPEND).arg(&path).env("TMPDIR", "/missing"));
+    assert_eq!(desk.texts("bulk"), ["Hi"]);
+}
+
+#[test]
 fn a_large_pipe_needs_no_tmp_and_leaves_no_file() {
     let desk = Desk::new();
     let input =
