@@ -248,8 +248,9 @@ impl Server {
         if let Some(acceptor) = config.tls_acceptor()? {
             app.set_tls(acceptor);
         }
-        if let Some(expiry) = config.tls_cert.as_deref().and_then(tls::expiry) {
-            metrics.certificate_expiry.set(expiry.as_secs() as f64);
+        if let Some(valid) = config.tls_cert.as_deref().and_then(tls::validity) {
+            metrics.certificate_expiry.set(valid.end as f64);
+            metrics.certificate_lifetime.set(valid.end.saturating_sub(valid.start) as f64);
         }
         app.watch_keys(&stop)?;
         let edge = tokio::spawn(api::serve(listener, app.clone(), stop.clone()));

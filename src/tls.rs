@@ -6,6 +6,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,17 +52,26 @@ pub(crate) fn acceptor(cert: &Path, key: &Path) -> Result<TlsAcceptor, TlsError>
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-/// Returns when the first certificate in the file `cert` expires, or `None` if it cannot be read.
-pub(crate) fn expiry(cert: &Path) -> Option<UnixTime> {
+/// Returns when the first certificate in the file `cert` is valid, in Unix seconds, or `None` if it cannot be
+/// read.
+pub(crate) fn validity(cert: &Path) -> Option<Range<u64>> {
     let chain = certificates(cert).ok()?;
     let leaf = ParsedCertificate::try_from(chain.first()?).ok()?;
-    // rustls reveals the date only in the error for an expired certificate, which it checks before the
-    // issuer. Verifying at a time when every certificate has expired saves a second X.509 parser.
-    let end_of_time = UnixTime::since_unix_epoch(Duration::MAX);
-    match verify_server_cert_signed_by_trust_anchor(&leaf, &RootCertStore::empty(), &[], end_of_time, &[]) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => Some(not_after),
-        _ => None,
-    }
+    // rustls reveals the dates only in its errors for a wrong time, which it checks before the issuer.
+    // Verifying at the first and the last possible time saves a second X.509 parser.
+    let violated_limit = |since_1970: Duration| {
+        let time = UnixTime::since_unix_epoch(since_1970);
+        match verify_server_cert_signed_by_trust_anchor(&leaf, &RootCertStore::empty(), &[], time, &[]) {
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidYetContext { not_before: limit, .. }
+                | CertificateError::ExpiredContext { not_after: limit, .. },
+            )) => Some(limit.as_secs()),
+            _ => None,
+        }
+    };
+    let start = violated_limit(Duration::ZERO).unwrap_or(0);
+    let end = violated_limit(Duration::MAX)?;
+    Some(start..end)
 }
 
 /// Opens TLS connections to other nodes.

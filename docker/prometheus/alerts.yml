@@ -393,7 +393,7 @@ groups:
           description: "Is {{ $value | humanize }}. `fastpaca cluster status` says why: every node needs a zone, and there must be at least three zones."
           runbook_url: "docs/operations.md#zone_risk"
       - alert: FastpacaCertificateExpiry
-        expr: "(clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400) < 14"
+        expr: "(clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400 unless fastpaca_certificate_expiry_timestamp_seconds - time() > (fastpaca_certificate_lifetime_seconds < 30 * 86400) / 4) < 14"
         labels:
           severity: warning
         annotations:
@@ -401,7 +401,7 @@ groups:
           description: "Is {{ $value | humanize }} days. renew the certificate, and restart the nodes one at a time: a node reads it only when it starts."
           runbook_url: "docs/operations.md#certificate_expiry"
       - alert: FastpacaCertificateExpiryCritical
-        expr: "(clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400) < 2"
+        expr: "(clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400 unless fastpaca_certificate_expiry_timestamp_seconds - time() > (fastpaca_certificate_lifetime_seconds < 30 * 86400) / 4) < 2"
         labels:
           severity: critical
         annotations:

@@ -215,6 +215,8 @@ metrics! {
     connections_refused_total: Counter() = "fastpaca_connections_refused_total",
     /// When the TLS certificate that this node has loaded expires, as a Unix time; 0 without TLS.
     certificate_expiry: Float() = "fastpaca_certificate_expiry_timestamp_seconds",
+    /// The whole period of validity of the TLS certificate that this node has loaded; 0 without TLS.
+    certificate_lifetime: Float() = "fastpaca_certificate_lifetime_seconds",
     /// Limit of open streams, exports and long polls.
     stream_limit: Gauge() = "fastpaca_stream_limit",
     /// Open streams (WebSocket and SSE), exports and long polls.

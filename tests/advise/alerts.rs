@@ -57,6 +57,7 @@ const FINE: &[(&str, &str)] = &[
     ("fastpaca_peer_links_up", "2x60"),
     ("fastpaca_groups_at_zone_risk", "0x60"),
     ("fastpaca_certificate_expiry_timestamp_seconds", "0x60"),
+    ("fastpaca_certificate_lifetime_seconds", "7776000x60"),
     ("fastpaca_log_lines_dropped_total", "5x60"),
 ];
 
@@ -208,6 +209,13 @@ fn prometheus_takes_the_rules_and_every_alert_fires_when_it_should() {
     units.push_str(&unit(None, ["200x60", "40x60", "17x60"], &["LeaderBalance"]));
     let at_risk = unit(Some(("fastpaca_groups_at_zone_risk", "64x60")), LEADERS, &["ZoneRisk"]);
     units.push_str(&at_risk.replace("eval_time: 40m", "eval_time: 60m"));
+    // A certificate that lives for a week instead of 90 days is fine with three days left.
+    for (expiry, fire) in
+        [("260000x60", &[][..]), ("90000x60", &["CertificateExpiry", "CertificateExpiryCritical"][..])]
+    {
+        let expiring = unit(Some(("fastpaca_certificate_expiry_timestamp_seconds", expiry)), LEADERS, fire);
+        units.push_str(&expiring.replace("7776000x60", "604800x60"));
+    }
     // Two clusters in one job hide none of each other's faults, and are a fault only if labels do not tell
     // them apart.
     for labels in [

@@ -344,9 +344,12 @@ fn prometheus_knows_what_lasts() {
 fn a_certificate_is_judged_by_its_expiry() {
     let key = rcgen::KeyPair::generate().unwrap();
     // From 2050 on, certificates encode their dates differently.
-    for (days, list) in [(1, "findings"), (20_000, "headroom")] {
+    for (age_days, days, list) in
+        [(89, 1, Some("findings")), (1, 20_000, Some("headroom")), (6, 1, Some("findings")), (1, 6, None)]
+    {
         let dir = test_dir();
         let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.not_before = (SystemTime::now() - Duration::from_secs(age_days * 86_400)).into();
         params.not_after = (SystemTime::now() + Duration::from_secs(days * 86_400)).into();
         let cert_file = dir.path().join("cert.pem").display().to_string();
         let key_file = dir.path().join("key.pem").display().to_string();
@@ -366,6 +369,10 @@ fn a_certificate_is_judged_by_its_expiry() {
         ];
         let output = advise_with(&["check", "--interval", "1", "--format", "json"], &settings);
         let seen = serde_json::from_slice::<Value>(&output.stdout).unwrap()["verdict"].clone();
+        let Some(list) = list else {
+            assert!(seen.is_object() && !seen.to_string().contains("certificate_expiry"), "{seen}");
+            continue;
+        };
         let row = seen[list].as_array().unwrap().iter().find(|row| row["threshold"] == "certificate_expiry");
         let days_left = row.unwrap_or_else(|| panic!("{seen}"))["value"].as_f64().unwrap();
         assert!((days_left - days as f64).abs() < 0.01, "{days_left}");

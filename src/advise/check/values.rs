@@ -8,6 +8,8 @@ const OWN_SECONDS: &str = "process_cpu_seconds_total";
 /// Time in which other guests of the host had this machine's cores.
 const STOLEN_SECONDS: &str = "fastpaca_host_stolen_cpu_seconds_total";
 const HOST_CORES: &str = "fastpaca_host_cores";
+/// A certificate with a shorter life would be near its expiry most of the time. The alert has the same limit.
+const SHORT_LIFETIME_SECONDS: f64 = 30.0 * 86_400.0;
 
 /// Every value of a node that two samples yield.
 pub fn node_values(node: &NodeSamples) -> Vec<Seen> {
@@ -18,6 +20,15 @@ pub fn node_values(node: &NodeSamples) -> Vec<Seen> {
         Some(Seen::new(signal, &node.name, value(node, signal)?))
     };
     THRESHOLDS.iter().filter_map(|threshold| seen(threshold.signal)).collect()
+}
+
+/// Returns the days until the node's certificate expires. `None` without TLS, or if a short-lived certificate
+/// has more than a quarter of its life left, since tools usually renew it when a third is left.
+fn certificate_days(node: &NodeSamples) -> Option<f64> {
+    let left = node.after.known("fastpaca_certificate_expiry_timestamp_seconds").ok()? - node.at;
+    let lifetime = node.after.known("fastpaca_certificate_lifetime_seconds");
+    let is_fresh = lifetime.is_ok_and(|lifetime| lifetime < SHORT_LIFETIME_SECONDS && left > lifetime / 4.0);
+    (!is_fresh).then_some(left.max(0.0) / 86_400.0)
 }
 
 /// `None` if the signal describes the cluster or its backups, or a feature that the node does not use.
@@ -57,10 +68,7 @@ fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
         Signal::Errors => errors(node),
         Signal::Overload => overload(node),
         Signal::LogLinesDropped => node.grown("fastpaca_log_lines_dropped_total"),
-        Signal::CertificateDays => {
-            let expiry = after.known("fastpaca_certificate_expiry_timestamp_seconds").ok()?;
-            Ok((expiry - node.at).max(0.0) / 86_400.0)
-        }
+        Signal::CertificateDays => Ok(certificate_days(node)?),
         Signal::DiskDays
         | Signal::ZoneRisk
         | Signal::BackupLate

@@ -454,7 +454,12 @@ pub static THRESHOLDS: &[Threshold] = &[
         title: "time until the TLS certificate expires",
         worse: Worse::Lower,
         unit: Unit::Days,
-        expr: Some("clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400"),
+        // A certificate that lives less than 30 days counts only in the last quarter of its life.
+        expr: Some(
+            "clamp_min((fastpaca_certificate_expiry_timestamp_seconds > 0) - time(), 0) / 86400 \
+             unless fastpaca_certificate_expiry_timestamp_seconds - time() \
+             > (fastpaca_certificate_lifetime_seconds < 30 * 86400) / 4",
+        ),
         soon: Some(14.0),
         now: Some(2.0),
         minutes: 0,
