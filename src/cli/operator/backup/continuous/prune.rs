@@ -1,4 +1,4 @@
-//! Decides which files to delete once a backup is stored. It is a pure function of the files' names.
+//! Decides which files to delete once a backup is stored. It is a pure function of their names and sizes.
 //!
 //! - A recent or an incomplete backup replaces older ones of the same kind and cluster. The largest
 //!   incomplete one stays until a complete backup follows it, since a later one may lack far more.
