@@ -390,6 +390,22 @@ timed("behind a proxy that buffers, every tab is busy until the reply ends", asy
   assert.deepEqual(aborts, [false]);
 });
 
+for (const [moment, die] of Object.entries({
+  "its headers": () => new Promise(() => {}),
+  "its first byte": (response) => new Response(new ReadableStream(), response),
+})) {
+  timed(`a reply appears while it runs, although its response has died before ${moment}`, async () => {
+    const site = new Site([slowReply(30)]);
+    behind(site, ({ method }, forward) => (method === "POST" ? forward().then(die) : forward()));
+    const tab = await site.open();
+    void tab.chat.sendMessage({ text: "Write" });
+    await soon(() => tab.isBusy);
+    assert.equal(await within(13_000, () => !tab.isBusy || tab.chat.error), false);
+    assert.match(String(texts(tab.chat.messages)), /^Write,\.{12,}$/);
+    await shows(tab, ["Write", ".".repeat(30)], 20_000);
+  });
+}
+
 timed("data that the route writes long after the reply reaches the page", async () => {
   const site = new Site([]);
   const event = (data) => Buffer.from(`data: ${JSON.stringify({ type: "data-title", data })}\n\n`);
@@ -518,6 +534,15 @@ for (const send of ["sendMessage", "queueMessage"]) {
     assert.deepEqual(texts(tab.chat.unsent), ["Edit"]);
   });
 }
+
+timed("the next message does not take a lost edit along, which would rewind its reply without storing it", async () => {
+  const [site, tab] = await openModerated(400, { rewind: true });
+  tab.fates.write.push("unreachable");
+  await tab.chat.sendMessage({ text: "Edit", messageId: "m0" });
+  await tab.chat.sendMessage({ text: "Good" });
+  await shows(tab, ["Text 0", "Text 1", "Good", "Fine."]);
+  assert.deepEqual([texts(await site.stored()), texts(tab.chat.unsent)], [texts(tab.chat.messages), ["Edit"]]);
+});
 
 timed("a rejected request does not withdraw an earlier message that no poll has confirmed yet", async () => {
   const [site, tab] = await openModerated(400, { rewind: true });

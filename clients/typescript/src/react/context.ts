@@ -5,10 +5,10 @@ import type { UIMessage } from "ai";
 import type { StoredChat } from "./chat.js";
 import { Ledger } from "./ledger.js";
 import { Log } from "./log.js";
-import { isSame, lastOf, lastUserMessage } from "./messages.js";
+import { isSame, lastOf, lastUserMessage, without } from "./messages.js";
 import type { StoredChatOptions } from "./options.js";
 import { Outbox } from "./outbox.js";
-import { FOR_QUEUE, Post } from "./post.js";
+import { FOR_QUEUE, Post, wasDeclined } from "./post.js";
 import { Routes } from "./routes.js";
 import type { StreamRequest } from "./stream-request.js";
 import { Posted, tailOf } from "./tail.js";
@@ -76,19 +76,38 @@ export class Context<Message extends UIMessage> {
     return this.outbox.shown.some(({ id }) => id === message?.id) ? message : undefined;
   }
 
+  /**
+   * The page's messages that the next request must not take along, because the newest request has failed with them. If
+   * the route has declined that request, any of its messages may be the cause. If it was lost, only an edit is withheld:
+   * `turn` would rewind the messages after the edit, but stores an edit only as a request's last message.
+   */
+  get withheld(): Message[] {
+    const { post, outbox, log, tab } = this;
+    if (post === undefined) return [];
+    const isIn = (list: UIMessage[]) => (message: Message) => list.some(({ id }) => id === message.id);
+    const unstored = outbox.shown.filter(isIn(post.carried)).filter(isIn(tab.chat.messages));
+    if (wasDeclined(post)) return unstored;
+    return post.outcome === "lost" ? unstored.filter(isIn(log.transcript)) : [];
+  }
+
   /** Moves unstored messages from the page to `unsent`. For an edit, the page shows the stored messages again. */
   moveToUnsent(messages: Message[]): void {
     const { chat } = this.tab;
     for (const message of messages) {
       const position = chat.messages.findIndex(({ id }) => id === message.id);
-      if (position < 0) continue;
       const { transcript } = this.log;
       const editedAt = transcript.findIndex(({ id }) => id === message.id);
       const restored = editedAt < 0 ? [] : transcript.slice(editedAt);
-      const later = chat.messages.slice(position + 1).filter(({ id }) => !restored.some((other) => other.id === id));
+      const later = without(chat.messages.slice(position + 1), restored);
       chat.messages = [...chat.messages.slice(0, position), ...restored, ...later];
       this.outbox.displace(message);
     }
+  }
+
+  /** Requests a stream that replays the open reply from its start. */
+  requestReplay(init: RequestInit): Promise<Response> {
+    const last = lastOf(this.tab.chat.messages.filter(({ id }) => id));
+    return this.routes.request({ requester: "", version: this.log.stored.version, last: last?.id ?? "" }, init);
   }
 
   /** Returns the fields `messages` and `seen` of a request's body. With `post: "new"`, stored messages are left out. */

@@ -89,13 +89,13 @@ export class Ledger {
   options: ChatRequestOptions = {};
   /** The ledger that took over when the page learned its `user`. Requests and tools that finish later write there. */
   successor?: Ledger;
-  private state: PendingWork;
 
   /** Returns the ledger for a chat and a user. If another component is using it, returns a separate, unsaved ledger. */
   static of(api: string, chatId: string, user?: string): Ledger {
     const key = keyOf(api, chatId, user);
-    const ledger = ledgers.get(key) ?? new Ledger(key, Boolean(user));
-    if (ledger.holder) return new Ledger();
+    const persist = (state: PendingWork) => save(key, user ? state : withoutUserInput(state));
+    const ledger = ledgers.get(key) ?? new Ledger(restore(key), persist);
+    if (ledger.holder) return new Ledger(NO_WORK, () => {});
     if (user) {
       ledger.takeOver(keyOf(api, chatId));
     } else {
@@ -109,12 +109,10 @@ export class Ledger {
   }
 
   private constructor(
-    private readonly key?: string,
-    private readonly hasUser = false,
+    private state: PendingWork,
+    private readonly persist: (state: PendingWork) => void,
   ) {
-    const copy = key === undefined ? undefined : restore(key);
-    this.state = { ...NO_WORK, ...copy };
-    this.ranBeforeReload = this.state.ran;
+    this.ranBeforeReload = state.ran;
   }
 
   get pending(): Readonly<PendingWork> {
@@ -125,7 +123,7 @@ export class Ledger {
     const entries = Object.entries(changes) as [keyof PendingWork, unknown][];
     if (entries.every(([name, value]) => isShallowEqual(value, this.state[name]))) return;
     this.state = { ...this.state, ...changes };
-    if (this.key) save(this.key, this.hasUser ? this.state : withoutUserInput(this.state));
+    this.persist(this.state);
     this.holder?.publish();
   }
 
@@ -182,11 +180,11 @@ export function isShallowEqual(one: unknown, other: unknown): boolean {
   return one.length === other.length && one.every((item, at) => item === other[at]);
 }
 
-function restore(key: string): Partial<PendingWork> | undefined {
+function restore(key: string): PendingWork {
   try {
-    return JSON.parse(sessionStorage.getItem(key) ?? "null") ?? undefined;
+    return { ...NO_WORK, ...JSON.parse(sessionStorage.getItem(key) ?? "{}") };
   } catch {
-    return undefined;
+    return NO_WORK;
   }
 }
 

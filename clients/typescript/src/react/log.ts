@@ -5,6 +5,7 @@ import type { UIMessage } from "ai";
 
 import type { History } from "../ai-sdk/page.js";
 import { join, offer } from "./delta.js";
+import { idsOf, without } from "./messages.js";
 import { cursorOf, Loaded, messagesOf, numbersOf, Queued, transcriptOf, Update } from "./protocol.js";
 import { hedged, isRejection, jsonWithin, Query, Routes } from "./routes.js";
 
@@ -26,15 +27,13 @@ export interface PollResult<Message> {
 /** The result of a failed poll. `rejection` is set for a lasting error such as a 401, but not for a network outage. */
 export interface Failure {
   rejection?: Error;
-  /** Whether the tab aborted the poll itself, in which case the network may be fine. */
-  wasInterrupted?: boolean;
 }
 
-interface Poll {
-  /** Makes this a long poll: the route responds only once the chat changes, or its wait ends. */
-  waits?: boolean;
-  /** Lets the route skip loading the chat while a reply is open, and report only the reply's progress. */
-  isStreaming?: boolean;
+interface Timing {
+  /** How long the route may hold the poll. */
+  waitMs: number;
+  /** The time from which `interrupt` may discard the poll. */
+  givesWayAt: number;
 }
 
 export class Log<Message extends UIMessage> {
@@ -47,11 +46,11 @@ export class Log<Message extends UIMessage> {
   waitSeconds?: number;
   /** Makes the next poll load the chat, even if its version is the same. */
   needsLoad = false;
-  /** Counts the tab's own changes to the chat. If it grows during a poll, that poll's result is outdated. */
-  changes = 0;
+  /** Counts the calls of `outdate`. If it grows during a poll, that poll's result must be ignored. */
+  generation = 0;
   /** Identifies the server's history. It changes with a restore from backup, after which version numbers are reused. */
   private history?: string;
-  private polling?: { connection: AbortController; givesWayAt: number };
+  private newestPoll = { connection: new AbortController(), givesWayAt: 0 };
 
   /** @param page Returns the page's messages, and the IDs of any others that it has sent. */
   constructor(
@@ -74,38 +73,45 @@ export class Log<Message extends UIMessage> {
   }
 
   see(messages: { id?: string }[]): void {
-    for (const { id } of messages) if (id) this.seen.add(id);
+    for (const id of idsOf(messages)) this.seen.add(id);
   }
 
-  async poll({ waits, isStreaming }: Poll): Promise<PollResult<Message> | Failure> {
+  /** @param flags With `streaming`, the route skips the load while a reply is open, and reports only its progress. */
+  poll(flags: { streaming?: "" } = {}): Promise<PollResult<Message> | Failure> {
+    return this.request(flags, { waitMs: 0, givesWayAt: Date.now() + SLOW_MS });
+  }
+
+  /** Makes a poll to which the route responds only once the chat changes, or its wait ends. */
+  longPoll(): Promise<PollResult<Message> | Failure> {
+    return this.request({ wait: "" }, { waitMs: 1000 * this.waitSeconds!, givesWayAt: 0 });
+  }
+
+  private async request(flags: Query, { waitMs, givesWayAt }: Timing): Promise<PollResult<Message> | Failure> {
     const { stored, queued } = this;
-    const query = { wait: waits ? "" : undefined, streaming: isStreaming ? "" : undefined, ...this.position() };
+    const query = { ...flags, ...this.position() };
     const connection = new AbortController();
-    this.polling = { connection, givesWayAt: waits ? 0 : Date.now() + SLOW_MS };
+    this.newestPoll = { connection, givesWayAt };
     try {
-      const waitMs = waits ? 1000 * this.waitSeconds! : 0;
       const send = hedged(waitMs + SLOW_MS, (signal) => this.routes.request(query, { signal }));
       const update = await jsonWithin<Update<Message, Loaded<Message>>>(waitMs + REQUEST_MAX_MS, send, connection);
-      const loaded = update.stored && join(update.stored, update.kept ?? [], stored);
-      return { update, stored: loaded ?? stored, queued: update.queued ?? queued };
+      const loaded = update.stored ? join(update.stored, update.kept ?? [], stored) : stored;
+      return { update, stored: loaded, queued: update.queued ?? queued };
     } catch (error) {
       // Invalid JSON counts as a rejection, because it usually means that the poll was redirected to a login page.
       const isRejected = isRejection(Object(error).statusCode) || error instanceof SyntaxError;
-      return isRejected ? { rejection: error as Error } : { wasInterrupted: Object(error).name === "AbortError" };
-    } finally {
-      this.polling = undefined;
+      return isRejected ? { rejection: error as Error } : {};
     }
   }
 
-  /** Aborts the current poll if it is a long poll or has been slow, so that a new one can begin. */
+  /** Discards the current poll if it is a long poll or has been slow, so that a new one can begin. */
   interrupt(): void {
-    if (this.polling && Date.now() >= this.polling.givesWayAt) this.polling.connection.abort();
+    if (Date.now() >= this.newestPoll.givesWayAt) this.outdate();
   }
 
-  /** Discards the current poll, because the tab is changing the chat and the result would be outdated. */
+  /** Discards the current poll. The tab does so whenever it changes the chat, since the result would be outdated. */
   outdate(): void {
-    this.changes++;
-    this.polling?.connection.abort();
+    this.generation++;
+    this.newestPoll.connection.abort();
   }
 
   adopt({ update, stored, queued }: PollResult<Message>): void {
@@ -131,7 +137,7 @@ export class Log<Message extends UIMessage> {
     if (cursorOf(this.stored) !== before) return [];
 
     const { cursor, ...newer } = this.stored as History<Message>;
-    const messages = older.messages.filter(({ id }) => !id || !newer.messages.some((other) => other.id === id));
+    const messages = without(older.messages, newer.messages);
     // If a poll replaced the load meanwhile, load everything again: one of the older messages may have been redacted.
     this.needsLoad ||= this.stored !== asked;
     this.stored = {
@@ -150,7 +156,7 @@ export class Log<Message extends UIMessage> {
     const { stored } = this;
     const { messages, sent } = this.page();
     const loaded = messagesOf(stored).map(({ id }) => id);
-    const shown = messages.flatMap(({ id }) => id || []);
+    const shown = idsOf(messages);
     return {
       unloaded: [...new Set([...shown.slice(commonEnd(shown, loaded)), ...sent])].slice(-LOOKUPS_MAX),
       have: offer(stored, commonEnd(loaded, shown)),

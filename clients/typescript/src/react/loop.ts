@@ -51,7 +51,7 @@ export class Loop<Message extends UIMessage> {
 
   async run(closed: AbortSignal): Promise<void> {
     await pause(0);
-    if (!closed.aborted) this.scheduler.listen(closed);
+    this.scheduler.listen(closed);
     while (!closed.aborted) {
       await (this.phase === "idle" ? this.catchUp(closed) : this.stallDetector.check()).catch((error) =>
         console.error(error),
@@ -72,16 +72,16 @@ export class Loop<Message extends UIMessage> {
 
   private async catchUp(closed: AbortSignal): Promise<void> {
     const { context } = this;
-    const { changes } = context.log;
+    const { generation } = context.log;
     const result = await this.poll();
-    if (closed.aborted || changes !== context.log.changes || this.phase !== "idle") {
+    if (closed.aborted || generation !== context.log.generation || this.phase !== "idle") {
       this.lastStep = undefined;
     } else if ("update" in result) {
       await this.actOn(result);
     } else {
-      this.lastStep = result.wasInterrupted ? undefined : "outage";
+      this.lastStep = "outage";
       if (result.rejection) context.isReplyRunning = false;
-      if (!result.wasInterrupted) this.report(this.mayBeNew(result) ? undefined : result.rejection);
+      this.report(this.mayBeNew(result) ? undefined : result.rejection);
     }
   }
 
@@ -98,11 +98,11 @@ export class Loop<Message extends UIMessage> {
 
   private async poll(): Promise<PollResult<Message> | Failure> {
     const { log, isBehind, tab } = this.context;
-    const isAtRest = this.lastStep === "rest" && !this.scheduler.hasWoken && !isBehind && !log.needsLoad;
+    const isAtRest = this.lastStep === "rest" && !this.scheduler.hasWoken && !isBehind;
     const isAllowed = log.waitSeconds !== undefined && tab.options.poll_ms !== Infinity;
-    if (!isAtRest || !isAllowed || isWaiting || globalThis.document?.hasFocus?.() === false) return log.poll({});
+    if (!isAtRest || !isAllowed || isWaiting || globalThis.document?.hasFocus?.() === false) return log.poll();
     isWaiting = true;
-    return log.poll({ waits: true }).finally(() => (isWaiting = false));
+    return log.longPoll().finally(() => (isWaiting = false));
   }
 
   private async actOn(result: PollResult<Message>): Promise<void> {

@@ -7,6 +7,17 @@ export type Call = Extract<UIMessage["parts"][number], { toolCallId: string }>;
 /** The states of a tool call that has no result yet, in the order in which a call goes through them. */
 const OPEN = ["input-available", "approval-requested", "approval-responded"];
 
+/** Returns the messages' IDs. A message that another client wrote may have none. */
+export function idsOf(messages: { id?: string }[]): string[] {
+  return messages.flatMap(({ id }) => id || []);
+}
+
+/** Returns the messages whose IDs do not occur in `others`. */
+export function without<Message extends UIMessage>(messages: Message[], others: UIMessage[]): Message[] {
+  const ids = new Set(idsOf(others));
+  return messages.filter(({ id }) => !ids.has(id));
+}
+
 /** Returns the last message that is not a system message. */
 export function lastOf<Message extends UIMessage>(messages: Message[]): Message | undefined {
   return messages.filter(({ role }) => role !== "system").at(-1);
@@ -31,7 +42,7 @@ export function countSteps(message?: UIMessage): number {
 }
 
 /** Whether the message is a reply that was neither stopped nor has failed. */
-export function isWholeReply(message?: UIMessage): boolean {
+export function isWholeReply(message?: UIMessage): message is UIMessage & { role: "assistant" } {
   return message?.role === "assistant" && !Object(message.metadata).interrupted;
 }
 

@@ -7,11 +7,11 @@ import type { UIMessage } from "ai";
 import type { Ledger, Outgoing } from "./ledger.js";
 import { isSame } from "./messages.js";
 
+type Place = "page" | "queue";
+
 export class Outbox<Message extends UIMessage> {
   /** The place of each message, by its ID. A message without a place is in `unsent`, as all are after a reload. */
-  private readonly places = new Map<string, "page" | "queue">();
-  /** The IDs of the messages whose last request the route rejected. */
-  private readonly rejectedIds = new Set<string>();
+  private readonly places = new Map<string, Place>();
 
   constructor(private readonly ledger: () => Ledger) {}
 
@@ -20,32 +20,26 @@ export class Outbox<Message extends UIMessage> {
   }
 
   get unsent(): Message[] {
-    return this.all.flatMap(({ message }) => (this.places.has(message.id) ? [] : (message as Message)));
+    return this.at(undefined);
   }
 
   find(id?: string): Outgoing | undefined {
     return this.all.find(({ message }) => message.id === id);
   }
 
-  add(message: Message, place: "page" | "queue", isEdit = false): void {
+  add(message: Message, place: Place, isEdit = false): void {
     this.places.set(message.id, place);
-    this.rejectedIds.delete(message.id);
     this.ledger().addMessage(message, isEdit);
   }
 
-  /** Marks every unstored message of a rejected request, because any of them may have caused the rejection. */
-  reject(posted: Message[]): void {
-    for (const message of posted) if (isSame(this.find(message.id)?.message, message)) this.rejectedIds.add(message.id);
-  }
-
-  /** The rejected messages that the page still shows. No request may include them unless the user resends them. */
-  get rejected(): Message[] {
-    return this.shown.filter(({ id }) => this.rejectedIds.has(id));
-  }
-
-  /** Moves a message to `unsent`. */
-  displace(message: Message): void {
+  /** Takes a message out of its place. It then appears in `unsent`, unless a poll has found it stored. */
+  release(message: Message): void {
     this.places.delete(message.id);
+  }
+
+  /** Moves a message to `unsent`, even if it was not tracked. */
+  displace(message: Message): void {
+    this.release(message);
     this.ledger().addMessage(message, this.find(message.id)?.isEdit);
   }
 
@@ -68,12 +62,15 @@ export class Outbox<Message extends UIMessage> {
       if (isEdit) return stored.some((other) => isSame(other, message));
       return arrived.includes(message.id) || stored.some(({ id }) => id === message.id);
     });
-    for (const id of this.places.keys()) if (this.find(id) === undefined) this.places.delete(id);
   }
 
   /** The messages that the page shows, although they are not stored. */
   get shown(): Message[] {
-    return this.all.flatMap(({ message }) => (this.places.get(message.id) === "page" ? (message as Message) : []));
+    return this.at("page");
+  }
+
+  private at(place: Place | undefined): Message[] {
+    return this.all.map(({ message }) => message as Message).filter(({ id }) => this.places.get(id) === place);
   }
 
   private get all(): Outgoing[] {

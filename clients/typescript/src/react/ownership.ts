@@ -16,7 +16,7 @@ export function ownershipOfLastReply<Message extends UIMessage>(context: Context
   const { transcript, requester, stored } = context.log;
   const { tokens, proof, postedSteps = 0 } = context.ledger.pending;
   const reply = lastOf(transcript);
-  if (reply === undefined || !isWholeReply(reply)) return "other";
+  if (!isWholeReply(reply)) return "other";
   if (requester !== undefined) return tokens.includes(requester) ? "own" : "other";
   if (!followsOwnRequest(context, transcript, reply.id)) return "other";
 

@@ -24,6 +24,8 @@ export interface Post {
   messageId?: string;
   /** The last message in the request's body. */
   message: UIMessage;
+  /** The messages that the request asks `turn` to store. They include those of earlier requests that were lost. */
+  carried: UIMessage[];
   /** The chat's version, as the tab knew it when it sent the request. */
   version: number;
   /** The number of this attempt to post the same message, starting at 1. */

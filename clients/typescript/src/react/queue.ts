@@ -22,13 +22,13 @@ export async function enqueue<Message extends UIMessage>(context: Context<Messag
   const { routes, log, outbox, ledger, tab } = context;
   // Send a chat's first message normally, because `enqueue` on the route cannot create a chat.
   const userMessages = tab.chat.messages.filter(({ role }) => role === "user");
-  const hasNotBegun = log.stored.version === 0 && userMessages.length === outbox.rejected.length;
+  const hasNotBegun = log.stored.version === 0 && userMessages.length === context.withheld.length;
   if (tab.chat.messages.length === 0 || hasNotBegun) return void tab.chat.sendMessage(message as never);
   outbox.add(message, "queue");
   try {
     // Wait for earlier uploads, so that the messages are stored in order.
     while (context.isUploading) await pause(UPLOAD_POLL_MS);
-    context.moveToUnsent(outbox.rejected);
+    context.moveToUnsent(context.withheld);
     const { messages } = context.posted([...tab.chat.messages, message]);
     const body = JSON.stringify(await routes.body({ messages, trigger: "queue-message" }));
     const send = (signal: AbortSignal) => routes.post({ body, signal });
@@ -40,8 +40,7 @@ export async function enqueue<Message extends UIMessage>(context: Context<Messag
     }
     outbox.remove(message);
   } catch (error) {
-    // If the message has left the outbox, a poll found it stored, and only the response was lost.
-    if (outbox.find(message.id)) outbox.displace(message);
+    outbox.release(message);
     throw error;
   } finally {
     log.outdate();

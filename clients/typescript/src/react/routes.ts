@@ -60,17 +60,17 @@ export class Routes {
   }
 }
 
-/**
- * Sends a request and parses its JSON. Rejects after `limitMs`, or when `connection` is aborted, even if the
- * application's `fetch` ignores the signal. An error response throws an error whose message is the body, as in
- * `useChat`.
- */
-export async function jsonWithin<T>(limitMs: number, send: Send, connection = new AbortController()): Promise<T> {
-  const read = async (): Promise<T> => {
+/** Sends a request and parses its JSON. An error response throws an error whose message is the body, as in `useChat`. */
+export function jsonWithin<T>(limitMs: number, send: Send, connection = new AbortController()): Promise<T> {
+  return within(limitMs, connection, async () => {
     const response = await send(connection.signal);
     if (response.ok) return response.json();
     throw Object.assign(new Error(await response.text()), { statusCode: response.status });
-  };
+  });
+}
+
+/** Aborts `connection` after `limitMs`. Rejects on any abort, even if the application's `fetch` ignores the signal. */
+export function within<T>(limitMs: number, connection: AbortController, read: () => Promise<T>): Promise<T> {
   const timer = setTimeout(() => connection.abort(lostConnection()), limitMs);
   return Promise.race([read(), whenAborted(connection.signal)]).finally(() => clearTimeout(timer));
 }
@@ -81,26 +81,24 @@ export async function jsonWithin<T>(limitMs: number, send: Send, connection = ne
  */
 export function hedged(delayMs: number, send: Send): Send {
   return async (signal) => {
-    const attempts: AbortController[] = [];
-    let winner: AbortController | undefined;
+    const unused = new Set<AbortController>();
     let timer: ReturnType<typeof setTimeout> | undefined;
-    const attempt = (waitedMs: number): Promise<Response> =>
+    const attempt = (waitedMs: number): Promise<{ response: Response; connection: AbortController }> =>
       new Promise((resolve, reject) => {
         const connection = new AbortController();
-        attempts.push(connection);
+        unused.add(connection);
         signal.addEventListener("abort", () => connection.abort(signal.reason));
-        send(connection.signal).then((response) => {
-          winner ??= connection;
-          if (winner === connection) resolve(response);
-        }, reject);
+        send(connection.signal).then((response) => resolve({ response, connection }), reject);
         const pauseMs = Math.max(delayMs, waitedMs);
         timer = setTimeout(() => attempt(waitedMs + pauseMs).then(resolve, reject), pauseMs);
       });
     try {
-      return await Promise.race([whenAborted(signal), attempt(0)]);
+      const { response, connection } = await Promise.race([whenAborted(signal), attempt(0)]);
+      unused.delete(connection);
+      return response;
     } finally {
       clearTimeout(timer);
-      for (const connection of attempts) if (connection !== winner) connection.abort();
+      for (const connection of unused) connection.abort();
     }
   };
 }

@@ -22,42 +22,44 @@ export function show<Message extends UIMessage>(context: Context<Message>, resul
 
   const page = chat.messages;
   const isOverruled = post?.outcome === "overruled";
+  if (!update.stored && !isOverruled) return showWithResponses(context, page);
+
   // If the chat has not changed, as after a 413, the application's notice about the error still belongs at its end.
-  const notices = isOverruled && !update.stored ? noticesAfter(context.unstoredMessage, page) : [];
+  const notices = update.stored ? [] : noticesAfter(context.unstoredMessage, page);
   if (isOverruled) {
     post.outcome = "withdrawn";
     toolResponses.keep(({ wasPosted }) => !wasPosted);
   }
   const shownGone = gone.filter((id) => page.some((message) => message.id === id));
-  const merged = (update.stored || isOverruled) && merge(page, { previous, stored, gone: shownGone, isOverruled });
-  const messages = toolResponses.shownIn(merged ? [...merged.messages, ...notices] : page);
-  if (messages !== page) chat.messages = messages;
-  if (!merged) return;
+  const merged = merge(page, { previous, stored, gone: shownGone, isOverruled });
+  showWithResponses(context, [...merged.messages, ...notices]);
 
   const displaced = merged.displaced.filter(({ id }) => !arrived.includes(id));
   const unsent = merged.isChanged ? [...outbox.shown, ...displaced] : [];
   for (const message of unsent) outbox.displace(message);
   const isAllStored = unsent.length === 0 && skipped.length === 0;
   const last = lastOf(log.transcript);
-  if (update.stored && isAllStored && isWholeReply(last) && isSame(last, lastOf(messages))) chat.clearError();
+  if (update.stored && isAllStored && isWholeReply(last) && isSame(last, lastOf(chat.messages))) chat.clearError();
   options.onLoad?.(stored, { isChanged: merged.isChanged });
 }
 
 /** Shows the pending work that was left by a previous component for this chat, or from before a reload. */
-export function showPendingWork<Message extends UIMessage>({
-  log,
-  outbox,
-  toolResponses,
-  ledger,
-  tab,
-}: Context<Message>): void {
+export function showPendingWork<Message extends UIMessage>(context: Context<Message>): void {
+  const { log, outbox, ledger, tab } = context;
   const { chat } = tab;
   outbox.settle(chat.messages, log.allMessages);
-  if (toolResponses.all.length > 0) chat.messages = toolResponses.shownIn(chat.messages);
+  showWithResponses(context, chat.messages);
   // Make the next poll load the chat if the tab must learn who requested the last reply, or whether an unsent message
   // is stored outside the loaded range. The route reports these facts only together with a load.
   const mayOwnCalls = ledger.pending.tokens.length > 0 && callsOf(lastOf(log.transcript)).length > 0;
   log.needsLoad = mayOwnCalls || outbox.unsent.length > 0;
+}
+
+/** Shows these messages, with the tool responses that are not stored yet. */
+function showWithResponses<Message extends UIMessage>(context: Context<Message>, messages: Message[]): void {
+  const { chat } = context.tab;
+  const shown = context.toolResponses.shownIn(messages);
+  if (shown !== chat.messages) chat.messages = shown;
 }
 
 /**

@@ -9,7 +9,8 @@ import type { Failure, PollResult } from "./log.js";
 import { isSame, lastOf, withResponses } from "./messages.js";
 import { pause } from "./poll-scheduler.js";
 import { endOf, transcriptOf } from "./protocol.js";
-import type { StreamRequest } from "./stream-request.js";
+import { within } from "./routes.js";
+import type { PostedMessage, StreamRequest } from "./stream-request.js";
 
 /** How long a request may be silent before the tab polls. It is also the shortest interval between those polls. */
 const SILENCE_MS = 4_000;
@@ -26,17 +27,37 @@ export class StallDetector<Message extends UIMessage> {
 
   /** Polls the log if a request has been silent for a while, and ends each request that the result shows to be dead. */
   async check(): Promise<void> {
-    const { openRequests, log } = this.context;
+    const { openRequests, log, tab } = this.context;
     const now = Date.now();
-    const isSilent = (request: StreamRequest) =>
-      openRequests.has(request) && !request.isStopped && now - request.lastByteAt > SILENCE_MS;
-    const silent = [...openRequests].filter(isSilent);
-    if (!silent.some((request) => now >= this.nextPollAt(request))) return;
+    const silent = () =>
+      [...openRequests].filter(({ isStopped, lastByteAt }) => !isStopped && now - lastByteAt > SILENCE_MS);
+    if (!silent().some((request) => now >= this.nextPollAt(request))) return;
 
     this.polledAt = now;
-    const result = await log.poll({ isStreaming: silent.every(({ hasArrived }) => hasArrived) });
+    // Test for buffering before the poll. If the reply is still open then, its end cannot have released the bytes.
+    const isBuffered = silent().some(mayBeBuffered) && !(await this.doesReplayArrive());
+    const result = await log.poll(silent().every(({ hasArrived }) => hasArrived) ? { streaming: "" } : {});
     await pause(GRACE_MS);
-    for (const request of silent.filter(isSilent)) this.endIfDead(request, result);
+    for (const request of silent()) {
+      if (!this.isDead(request, result, isBuffered)) continue;
+      // The loop resumes an open reply on a new connection, and the page stays busy meanwhile.
+      this.context.isReplyRunning ||= "update" in result && result.update.replying;
+      tab.publish();
+      request.abandon();
+    }
+  }
+
+  /** Whether a new stream of the reply begins promptly. A proxy that buffers responses would hold it back too. */
+  private doesReplayArrive(): Promise<boolean> {
+    const connection = new AbortController();
+    const readFirstBytes = async () => {
+      const { ok, body } = await this.context.requestReplay({ signal: connection.signal });
+      await body?.getReader().read();
+      return ok;
+    };
+    return within(SILENCE_MS, connection, readFirstBytes)
+      .catch(() => false)
+      .finally(() => connection.abort());
   }
 
   /** Spaces the polls further apart as the silence goes on, and adds one at the request's deadline. */
@@ -46,39 +67,26 @@ export class StallDetector<Message extends UIMessage> {
     return Math.min(this.polledAt + intervalMs, deadline > this.polledAt ? deadline : Infinity);
   }
 
-  private endIfDead(request: StreamRequest, result: PollResult<Message> | Failure): void {
+  private isDead(request: StreamRequest, result: PollResult<Message> | Failure, isBuffered: boolean): boolean {
     const isOverdue = this.polledAt >= deadlineOf(request);
-    if (!("update" in result)) {
-      // Keep the request open after a failed poll, unless the poll was rejected and the upload is overdue. Some routes
-      // reject all polls until a chat's first message has arrived, so a lost first message would otherwise hang.
-      if (isOverdue && result.rejection && !request.hasArrived) request.lose();
-      return;
-    }
-    request.hasArrived ||= this.hasStored(request, transcriptOf(result.stored));
-    if (result.update.replying) this.replaceIfBehind(request, result.update.progress);
-    // No reply is open, so close a resumed stream, which carries only the reply. Give the response of `turn` more time,
-    // because the route may send more data after the reply.
-    else if (!request.posted) request.close();
-    else if (request.hasArrived && (isOverdue || this.hasMissed(request, endOf(result.stored)))) request.close();
-    else if (isOverdue) request.lose();
-  }
+    // Keep the request open after a failed poll, unless the poll was rejected and the upload is overdue. Some routes
+    // reject all polls until a chat's first message has arrived, so a lost first message would otherwise hang.
+    if (!("update" in result)) return isOverdue && result.rejection !== undefined && !request.hasArrived;
 
-  /** Closes a stream that stayed silent while its reply grew. The loop then resumes the reply on a new connection. */
-  private replaceIfBehind(request: StreamRequest, progress?: string): void {
-    // Keep a request to `turn` that has received no bytes yet. A proxy may be buffering the whole response, and would
-    // buffer a resumed stream too.
-    if (request.posted && !request.hasBytes) return;
+    const { replying, progress } = result.update;
+    request.hasArrived ||= this.hasStored(request.posted!, transcriptOf(result.stored));
+    if (!request.hasArrived) return isOverdue && !replying;
+    // A resumed stream carries only the reply, whereas the route of `turn` may send more data after it.
+    if (!replying) return isOverdue || !request.posted || this.hasMissed(request, endOf(result.stored));
+    // The stream is dead if it has stayed silent while its reply grew.
     request.progress ??= progress;
-    if (request.progress === progress) return;
-    this.context.isReplyRunning = true;
-    this.context.tab.publish();
-    request.close();
+    return request.progress !== progress && !isBuffered;
   }
 
   /** Whether the transcript reflects the request's message, edit or tool responses, which proves that it arrived. */
-  private hasStored({ posted }: StreamRequest, transcript: Message[]): boolean {
-    const at = transcript.findIndex(({ id }) => id === posted?.message.id);
-    if (posted === undefined || at < 0) return false;
+  private hasStored(posted: PostedMessage, transcript: Message[]): boolean {
+    const at = transcript.findIndex(({ id }) => id === posted.message.id);
+    if (at < 0) return false;
     const stored = transcript[at];
     if (stored.role === "assistant") return isSame(withResponses(stored, posted.message), stored);
     const hasOldReply = transcript.slice(at + 1).some(({ id }) => this.context.log.seen.has(id));
@@ -91,6 +99,11 @@ export class StallDetector<Message extends UIMessage> {
     const shown = lastOf(this.context.tab.chat.messages);
     return !isSame(withResponses(last, shown), shown);
   }
+}
+
+/** Whether a poll has found the request's reply open, although not a single byte of it has arrived. */
+function mayBeBuffered({ progress, hasBytes }: StreamRequest): boolean {
+  return progress !== undefined && !hasBytes;
 }
 
 /** Returns the time at which a silent request ends, unless a reply is open. */

@@ -10,6 +10,8 @@ const UPLOAD_CHARACTERS_PER_MS = 10;
 const STOP_MAX_MS = 5_000;
 const STOP_MIN_MS = 1_500;
 
+export type PostedMessage = { message: UIMessage; isEdit?: boolean };
+
 export class StreamRequest {
   state: "connecting" | "streaming" | "ended" = "connecting";
   /** When the last byte arrived, or else when the request began. */
@@ -22,25 +24,25 @@ export class StreamRequest {
   progress?: string;
   /** Whether the request is known to have reached the route. */
   hasArrived: boolean;
-  hasStreamed = false;
   /** Whether any bytes of the response's body have arrived. */
   hasBytes = false;
   /** Whether the whole reply has arrived. The route may still write more, such as a title. */
   hasFinished = false;
-  /** The message ID in the stream's first `start` chunk. */
-  replyId?: string;
+  /** Whether a `start` chunk in the response of `turn` has named the reply. */
+  hasStarted = false;
+  /** The token of the request that began the reply, if this is a resumed stream that has named one. */
+  requester?: string;
   /** How long the upload of the body may take. */
   uploadMs = 0;
   private readonly connection = new AbortController();
   private readonly aborted = whenAborted(this.connection.signal);
   // Why the request was aborted. It is kept here because React Native's `abort` takes no reason.
   private reason?: Error;
-  private stopTimer?: ReturnType<typeof setTimeout>;
 
   /** @param posted The last message of a request to `turn`, or `undefined` for a request that resumes a reply. */
   constructor(
-    readonly posted: { message: UIMessage; isEdit: boolean } | undefined,
-    private readonly onChange: () => void,
+    readonly posted: PostedMessage | undefined,
+    private readonly listener: { onStream(): void; onEnd(): void },
   ) {
     this.hasArrived = posted === undefined;
     this.aborted.catch(() => {});
@@ -55,16 +57,16 @@ export class StreamRequest {
     this.abort(abortError());
   }
 
-  /** Ends the request as a lost connection, which the page shows as an error. */
-  lose(): void {
-    this.abort(lostConnection());
+  /** Stops waiting for the response. The page shows a lost connection unless the request is known to have arrived. */
+  abandon(): void {
+    this.abort(this.hasArrived ? abortError() : lostConnection());
   }
 
   /** Gives the stream a moment to deliver the end of a stopped reply, and then ends it, even if the page is offline. */
   stop(): void {
     this.isStopped = true;
     const waitMs = Math.max(STOP_MIN_MS, this.lastByteAt + STOP_MAX_MS - Date.now());
-    this.stopTimer ??= setTimeout(() => (this.isUploading ? this.lose() : this.close()), waitMs);
+    setTimeout(() => this.abandon(), waitMs);
   }
 
   async open(init: RequestInit, send: (init: RequestInit) => Promise<Response>): Promise<Response> {
@@ -91,17 +93,15 @@ export class StreamRequest {
 
   end(): void {
     this.state = "ended";
-    clearTimeout(this.stopTimer);
-    this.onChange();
+    this.listener.onEnd();
   }
 
   /** Copies the response to `stream` without backpressure, so that a slow `onToolCall` does not look like silence. */
   private async pump(reader: ReadableStreamDefaultReader, stream: ReadableStreamDefaultController): Promise<void> {
     this.state = "streaming";
     this.hasArrived = true;
-    this.hasStreamed = true;
     this.recordActivity();
-    this.onChange();
+    this.listener.onStream();
     // On an abort, cancel the reader, so that a pending read returns.
     this.aborted.catch(() => reader.cancel()).catch(() => {});
     try {

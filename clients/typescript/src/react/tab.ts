@@ -12,6 +12,7 @@ import { StoredChat } from "./chat.js";
 import { Context } from "./context.js";
 import { isShallowEqual } from "./ledger.js";
 import { Loop } from "./loop.js";
+import { without } from "./messages.js";
 import type { NewMessage, StoredChatOptions, TabState } from "./options.js";
 import { pause } from "./poll-scheduler.js";
 import { cursorOf, Loaded, numbersOf } from "./protocol.js";
@@ -100,8 +101,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       const { log } = this.context;
       try {
         const older = await log.loadOlder();
-        const shown = new Set(this.chat.messages.map(({ id }) => id));
-        this.chat.messages = [...older.filter(({ id }) => !id || !shown.has(id)), ...this.chat.messages];
+        this.chat.messages = [...without(older, this.chat.messages), ...this.chat.messages];
         this.options.onLoad?.(log.stored as Stored, { isChanged: false });
         this.wake();
       } catch (error) {

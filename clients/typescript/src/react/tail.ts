@@ -4,7 +4,7 @@
 import type { UIMessage } from "ai";
 
 import { STORED_PART } from "./markers.js";
-import { isSame } from "./messages.js";
+import { idsOf, isSame } from "./messages.js";
 import { Loaded, messagesOf, transcriptOf } from "./protocol.js";
 
 /** How many of the newest message IDs are sent in `seen`, so that `turn` can tell that the page is not stale. */
@@ -31,7 +31,7 @@ export function tailOf<Message extends UIMessage>(whole: Posted<Message>, stored
   // Omit the IDs before the placeholder. If its message was redacted, `turn` of an earlier release then rejects the
   // request, instead of rewinding the omitted messages.
   const firstInLog = log.findIndex(({ id }) => posted.has(id));
-  const later = log.slice(firstInLog < 0 ? -1 : firstInLog).flatMap(({ id }) => id || []);
+  const later = idsOf(log.slice(firstInLog));
   // Include the IDs between the posted messages, to show that the page removed them on purpose. Also include the IDs
   // just after them, by which `turn` tells an edit from a repeated request.
   const next = later.map((id) => posted.has(id)).lastIndexOf(true) + 1;

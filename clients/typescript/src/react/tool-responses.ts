@@ -6,6 +6,8 @@ import type { UIMessage } from "ai";
 import type { ToolResponse, CallName, Ledger } from "./ledger.js";
 import { Call, callsOf, lacks, lastOf } from "./messages.js";
 
+type ShownCall = { message: UIMessage; call: Call; name: CallName };
+
 export class ToolResponses {
   constructor(private readonly ledger: () => Ledger) {}
 
@@ -38,9 +40,9 @@ export class ToolResponses {
 
   /** Returns `messages` with the pending responses applied to the calls of the last message. */
   shownIn<Message extends UIMessage>(messages: Message[]): Message[] {
-    const last = lastOf(messages);
+    const last = lastOf(messages)!;
     const missing = this.all.filter((response) => isMissingIn(last, response));
-    if (last === undefined || missing.length === 0) return messages;
+    if (missing.length === 0) return messages;
     const parts = last.parts.map((part) => {
       const response = missing.find((each) => callIn(last, each) === part);
       return response ? { ...part, ...response.fields } : part;
@@ -91,10 +93,10 @@ export function callIn(message: UIMessage | undefined, { messageId, toolCallId, 
 }
 
 /** Returns the page's newest tool call that satisfies `fits`. */
-export function findCall(page: UIMessage[], fits: (call: Call) => boolean): { call: Call; name: CallName } | undefined {
+export function findCall(page: UIMessage[], fits: (call: Call) => boolean): ShownCall | undefined {
   for (const message of [...page].reverse()) {
     const call = callsOf(message).filter(fits).at(-1);
-    if (call) return { call, name: nameOf(message, call) };
+    if (call) return { message, call, name: nameOf(message, call) };
   }
   return undefined;
 }

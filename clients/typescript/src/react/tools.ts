@@ -5,18 +5,19 @@
 // could repeat a side effect, and failing it could discard a form that the user is still filling in. So the hook
 // reports the call as `pending`, and the user decides.
 
-import type { ChatInit, UIMessage } from "ai";
+import { type ChatInit, getToolName, type UIMessage } from "ai";
 
 import type { Context } from "./context.js";
 import type { CallName } from "./ledger.js";
 import { Call, callsOf, isWholeReply, lastOf } from "./messages.js";
 import { Ownership, ownershipOfLastReply, ownsOpenReply } from "./ownership.js";
+import type { StreamRequest } from "./stream-request.js";
 import { callIn, findCall, isSameCall, nameOf } from "./tool-responses.js";
 
 type ToolCallEvent<Message extends UIMessage> = Parameters<NonNullable<ChatInit<Message>["onToolCall"]>>[0];
 
-/** The kind of stream that delivered a tool call. A resumed stream may name the token of the reply's request. */
-export type Source = { isResumed: false } | { isResumed: true; requester?: string };
+/** What a stream had revealed about its reply's owner when it delivered a tool call. */
+type Source = Pick<StreamRequest, "posted" | "requester">;
 
 export class Tools<Message extends UIMessage> {
   /** The source of each tool call that the SDK is about to process, by call ID. */
@@ -58,28 +59,27 @@ export class Tools<Message extends UIMessage> {
     if (calls.some((name) => this.isNew(name))) this.context.tab.wake();
   }
 
-  expect(toolCallId: string, source: Source): void {
-    this.sources.set(toolCallId, source);
+  expect(toolCallId: string, { posted, requester }: Source): void {
+    this.sources.set(toolCallId, { posted, requester });
   }
 
   /** Handles the SDK's `onToolCall`. A resumed stream replays earlier calls, which must not run again. */
   onCall(event: ToolCallEvent<Message>): void | PromiseLike<void> {
     const { toolCallId, toolName } = event.toolCall;
     const { chat, options } = this.context.tab;
-    const { messages } = chat;
-    const source = this.sources.get(toolCallId) ?? { isResumed: true };
-    const { call, name } = findCall(messages, (each) => each.toolCallId === toolCallId) ?? {};
+    const source = this.sources.get(toolCallId);
+    const shown = findCall(chat.messages, (call) => call.toolCallId === toolCallId);
     // If a call ID is reused, early SDK releases overwrite the earlier call. Leave the new one to `runMissed`, which
     // reads both from the log.
-    if (call && isInEarlierStep(messages.at(-1)!, call)) return;
-    if (!source.isResumed) return this.run(event, name);
-    if (name === undefined) return;
+    if (shown === undefined || isInEarlierStep(shown.message, shown.call)) return;
+    const { name } = shown;
+    if (source?.posted) return this.run(event, name);
 
     const response = this.context.toolResponses.to(name);
     if (response?.fields.state.startsWith("output-"))
       void chat.addToolOutput({ ...response.fields, tool: toolName, toolCallId } as never);
     const isStored = this.context.log.transcript.some((message) => callIn(message, name));
-    if (isStored || !ownsOpenReply(this.context, name.messageId, source.requester)) return;
+    if (isStored || !ownsOpenReply(this.context, name.messageId, source?.requester)) return;
     // Without `post`, restart a tool that a reload aborted. Such a page may have been written before `resend` existed.
     if (options.post === undefined) this.forgetInterrupted(name);
     if (this.isNew(name)) return this.run(event, name);
@@ -91,7 +91,7 @@ export class Tools<Message extends UIMessage> {
     const runs = this.openCalls.map(async (call) => {
       const name = nameOf(last, call);
       const dynamic = call.type === "dynamic-tool";
-      const toolName = dynamic ? call.toolName : call.type.slice("tool-".length);
+      const toolName = getToolName(call);
       const toolCall = { toolCallId: call.toolCallId, toolName, input: call.input, ...(dynamic && { dynamic }) };
       if (this.isNew(name) && !this.isHeld(name)) await this.run({ toolCall } as ToolCallEvent<Message>, name);
     });
@@ -111,9 +111,9 @@ export class Tools<Message extends UIMessage> {
     return isInDoubt && this.isNew(name) && tab.options.onToolCall !== undefined;
   }
 
-  private run(event: ToolCallEvent<Message>, name?: CallName): void | PromiseLike<void> {
+  private run(event: ToolCallEvent<Message>, name: CallName): void | PromiseLike<void> {
     const { ledger, tab } = this.context;
-    if (name && tab.options.onToolCall) ledger.addRun(name);
+    if (tab.options.onToolCall) ledger.addRun(name);
     return tab.options.onToolCall?.(event);
   }
 
@@ -137,5 +137,5 @@ function includes(names: CallName[], name: CallName): boolean {
 }
 
 function isInEarlierStep({ parts }: UIMessage, call: Call): boolean {
-  return parts.includes(call) && parts.slice(parts.indexOf(call)).some(({ type }) => type === "step-start");
+  return parts.slice(parts.indexOf(call)).some(({ type }) => type === "step-start");
 }

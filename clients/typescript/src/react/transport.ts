@@ -5,12 +5,12 @@ import { type ChatTransport, DefaultChatTransport, generateId, type UIMessage, t
 
 import type { Context } from "./context.js";
 import { REQUESTER_CHUNK } from "./markers.js";
-import { afterLastReply, countSteps, isSame } from "./messages.js";
-import { FOR_QUEUE, outcomeOf, Post, wasDeclined } from "./post.js";
+import { afterLastReply, countSteps, isSame, without } from "./messages.js";
+import { FOR_QUEUE, outcomeOf, Post } from "./post.js";
 import type { Stop } from "./stop.js";
-import { StreamRequest, abortError } from "./stream-request.js";
+import { abortError, PostedMessage, StreamRequest } from "./stream-request.js";
 import { ResponseTap } from "./tap.js";
-import type { Source, Tools } from "./tools.js";
+import type { Tools } from "./tools.js";
 
 type Sent<Message extends UIMessage> = Parameters<ChatTransport<Message>["sendMessages"]>[0];
 type Chunks = ReadableStream<UIMessageChunk>;
@@ -25,12 +25,12 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     private readonly context: Context<Message>,
     private readonly tools: Tools<Message>,
     private readonly stop: Stop<Message>,
-    private readonly onRequestChange: () => void,
+    private readonly onStream: () => void,
   ) {}
 
   /** Whether the response to the newest request has begun to stream. */
   get hasStreamed(): boolean {
-    return this.newest?.hasStreamed ?? false;
+    return this.newest?.hasBytes ?? false;
   }
 
   /** Whether the newest request resumes a reply. Also true before the first request. */
@@ -46,20 +46,18 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
 
   async sendMessages(sent: Sent<Message>): Promise<Chunks> {
     const { context } = this;
-    const { routes, log, ledger, outbox, toolResponses } = context;
-    this.rejectEditBeforeNotice(sent.messages);
+    const { routes, log, ledger, outbox, toolResponses, withheld } = context;
     const post = this.record(sent);
     const { trigger, messageId, message } = post;
-    // Leave rejected messages out of a new request. A retry includes them, because the user has asked for it.
-    if (post.attempt === 1) context.moveToUnsent(outbox.rejected.filter(({ id }) => id !== message.id));
+    // A retry includes the withheld messages, because the user has asked for it.
+    if (post.attempt === 1) context.moveToUnsent(without(withheld, [message]));
     const { messages } = context.tab.chat;
     const requester = generateId();
     // Send the token only with `post`, because a route with a strict schema would reject the unknown field.
     const token = context.tab.options.post && { fastpaca_requester: requester };
     const fields = { ...context.posted(messages), trigger, messageId, ...token };
     const confirmResponses = toolResponses.post(message);
-    const wasInTurn = ledger.pending.turn.includes(message.id);
-    const { postedSteps, proof } = ledger.pending;
+    const { turn, postedSteps, proof } = ledger.pending;
     ledger.addRequest(requester, message.id);
     const outgoing = outbox.find(message.id);
     ledger.record({ postedSteps: countSteps(message), proof: outgoing?.isEdit === false ? message.id : undefined });
@@ -68,7 +66,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const earlierStop = ledger.pending.stop;
     // Cancel any resume that is still connecting, because its reply would appear after this request's message.
     for (const request of context.openRequests) if (!request.posted && request.state === "connecting") request.close();
-    const request = this.addRequest({ message, isEdit: outgoing?.isEdit ?? false });
+    const request = this.addRequest({ message, isEdit: outgoing?.isEdit });
     log.outdate();
     context.tab.wake();
 
@@ -86,15 +84,13 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       if (ledger.pending.stop === earlierStop) ledger.record({ stop: undefined });
       if (trigger === FOR_QUEUE) ledger.record({ unanswered: undefined });
       else outbox.remove(message);
-      return this.observed(chunks, request, { isResumed: false });
+      return this.observed(chunks, request);
     } catch (error) {
       // The application's `body` may throw before there is a request.
       if (post.outcome === "sending") post.outcome = "rejected";
-      if (wasDeclined(post)) outbox.reject(afterLastReply(messages));
       // After an error response, stop expecting a reply. If one appears, another tab has probably requested it.
-      const mayGetReply = post.outcome === "accepted" || (post.outcome === "lost" && post.status === undefined);
-      if (!mayGetReply && !wasInTurn) ledger.record({ turn: ledger.pending.turn.filter((id) => id !== message.id) });
-      if (!mayGetReply && post === context.post) ledger.record({ postedSteps, proof });
+      const expectsNoReply = post.status !== undefined || post.outcome === "rejected";
+      if (expectsNoReply && post === context.post) ledger.record({ turn, postedSteps, proof });
       post.endedAt = Date.now();
       request.end();
       throw error;
@@ -102,27 +98,11 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
   }
 
   async reconnectToStream(options: { chatId: string }): Promise<Chunks | null> {
-    const { routes, log, tab } = this.context;
     const request = this.addRequest();
-    const send = (init: RequestInit) => {
-      const last = tab.chat.messages.filter(({ id, role }) => id && role !== "system").at(-1);
-      return routes.request({ requester: "", version: log.stored.version, last: last?.id ?? "" }, init);
-    };
+    const send = (init: RequestInit) => this.context.requestReplay(init);
     const transport = new DefaultChatTransport<Message>({ fetch: (_, init = {}) => request.open(init, send) });
     const chunks = await transport.reconnectToStream(options);
-    return chunks && this.observed(chunks, request, { isResumed: true });
-  }
-
-  /**
-   * Treats a lost edit as rejected if the application has added a notice after it. Otherwise `turn` would rewind the
-   * messages that the edit has removed from the page, but would not store the edit.
-   */
-  private rejectEditBeforeNotice(messages: Message[]): void {
-    const { post, outbox } = this.context;
-    if (post?.outcome !== "lost") return;
-    const end = messages.findIndex(({ id }) => id === post.message.id) + 1;
-    const hasNotice = messages.slice(end).some(({ role }) => role === "assistant");
-    if (hasNotice) outbox.reject(afterLastReply(messages.slice(0, end)).filter(({ id }) => outbox.find(id)?.isEdit));
+    return chunks && this.observed(chunks, request);
   }
 
   /** Makes this the newest request, and puts a user's message into the outbox. */
@@ -146,7 +126,9 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     if (replaced) ledger.record({ replaced: replaced.id });
     if (trigger !== FOR_QUEUE) ledger.options = { body, headers };
     const attempt = isRepeated ? previous!.attempt + 1 : 1;
-    this.context.post = { trigger, messageId, message, version: log.stored.version, attempt, outcome: "sending" };
+    const carried = afterLastReply(messages);
+    const { version } = log.stored;
+    this.context.post = { trigger, messageId, message, carried, version, attempt, outcome: "sending" };
     return this.context.post;
   }
 
@@ -181,11 +163,11 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     return this.tap;
   }
 
-  private addRequest(posted?: StreamRequest["posted"]): StreamRequest {
+  private addRequest(posted?: PostedMessage): StreamRequest {
     const { context } = this;
-    const request: StreamRequest = new StreamRequest(posted, () => {
-      if (request.state === "ended") context.openRequests.delete(request);
-      this.onRequestChange();
+    const request: StreamRequest = new StreamRequest(posted, {
+      onStream: this.onStream,
+      onEnd: () => context.openRequests.delete(request),
     });
     context.openRequests.add(request);
     context.isBehind = true;
@@ -193,24 +175,23 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
   }
 
   /** Records the reply's ID, tool calls and end as the chunks pass, before the SDK reads them. */
-  private observed(chunks: Chunks, request: StreamRequest, source: Source): Chunks {
+  private observed(chunks: Chunks, request: StreamRequest): Chunks {
     const transform = (chunk: UIMessageChunk, stream: TransformStreamDefaultController<UIMessageChunk>) => {
       if (chunk.type === "start" && chunk.messageId) this.onStart(request, chunk.messageId);
-      if (chunk.type === "tool-input-available") this.tools.expect(chunk.toolCallId, source);
+      if (chunk.type === "tool-input-available") this.tools.expect(chunk.toolCallId, request);
       if (chunk.type === "start-step" || chunk.type === "finish") request.hasFinished = chunk.type === "finish";
       if (chunk.type === "finish" && request === this.newest && request.posted) this.context.isBehind = false;
       if (chunk.type !== REQUESTER_CHUNK) stream.enqueue(chunk);
-      else source = { isResumed: true, requester: (chunk.data as string | null) ?? undefined };
+      else request.requester = (chunk.data as string | null) ?? undefined;
     };
     return chunks.pipeThrough(new TransformStream({ transform }));
   }
 
   private onStart(request: StreamRequest, messageId: string): void {
     const { log, ledger } = this.context;
-    const isFirst = request.replyId === undefined;
-    request.replyId ??= messageId;
     log.see([{ id: messageId }]);
-    if (request.posted === undefined || !isFirst) return;
+    if (request.posted === undefined || request.hasStarted) return;
+    request.hasStarted = true;
     const { role, id } = request.posted.message;
     // Track the reply's ID instead of the posted message's, so that another tab's regenerate does not count as this
     // tab's turn. If this tab has made a newer request, keep both IDs.
