@@ -73,9 +73,10 @@ test("a server that cannot wait is polled slowly, without a warning", async (t) 
     if (polledAt.push(performance.now()) === 3) await create("c", "Rome");
     return new Response((await fetch(url, init)).body, { headers: { "fastpaca-ignored": "wait" } });
   });
+  const beganAt = performance.now();
   const pages = collect(t, (signal) => fp.watchConversations({ metadata: { user: "c" }, signal }));
   await until(() => pages.length === 2);
   assert.deepEqual(titlesIn(pages), [[], ["Rome"]]);
-  assert.ok(polledAt[2] - polledAt[0] > 9_000);
+  assert.ok(polledAt[2] - beganAt > 9_900);
   assert.equal(warned(), "");
 });

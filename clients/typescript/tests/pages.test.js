@@ -10,8 +10,9 @@ import { all, assistant, collect, fp, model, textOf, until, user } from "./suppo
 const GIF = "data:image/gif;base64,R0lGODlhAQABAAAAACw=";
 const photo = (url) => user([{ type: "image_url", image_url: { url } }]);
 const urlOf = (event) => event.parts[0].image_url.url;
-const download = async (url) =>
-  `data:image/gif;base64,${Buffer.from(await (await fetch(url)).arrayBuffer()).toString("base64")}`;
+const asDataUrl = async (response) =>
+  `data:image/gif;base64,${Buffer.from(await response.arrayBuffer()).toString("base64")}`;
+const download = (url) => fetch(url).then(asDataUrl);
 const open = (id) => fp.conversation(id, { format: "openai-chat" });
 const inBrowser = (chat, claims) => new Fastpaca(fp.url, () => chat.token("42", claims)).conversation(chat.id);
 
@@ -63,8 +64,11 @@ test("replies side by side are versions of each other until one is chosen", asyn
   await chat.append(user("Rome?"));
   const shows = page(t, chat);
   const models = [model("Forum"), model("Pantheon")];
-  for (const { stream } of models) await chat.reply(stream, { format: "text", if_replying: "proceed" });
+  const replies = [];
+  for (const { stream } of models) replies.push(await chat.reply(stream, { format: "text", if_replying: "proceed" }));
   models[0].end();
+  // The order of the ends decides the seqs, and the page shows the same texts while both replies are still open.
+  await replies[0].wait();
   await shows("Rome?", "Forum", "Pantheon");
   models[1].end();
   await shows("Rome?", "Forum 1/2", "Pantheon 2/2");
@@ -116,7 +120,13 @@ test("links load without a header, outlast the page's token, and may come back",
   const quoted = link.slice(fp.url.length);
   await chat.append(photo(link), user(quoted));
   await until(() => views.at(-1).events.length === 3);
-  assert.equal(await download(urlOf(views.at(-1).events[1])), GIF);
+  // Each link expires with its token, which may be at any moment. The page then gets a new link.
+  let response;
+  await until(async () => {
+    response = await fetch(urlOf(views.at(-1).events[1]));
+    return response.ok || !(await response.clone().text()).includes("expired");
+  });
+  assert.equal(await asDataUrl(response), GIF);
   assert.deepEqual(await chat.messages(), [photo(GIF), photo(GIF), user(quoted)]);
   await until(() => urlOf(views.at(-1).events[0]) !== link);
   assert.equal(textOf(views.at(-1).events[2]), quoted);

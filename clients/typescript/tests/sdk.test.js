@@ -73,7 +73,7 @@ test("after a stop, the page shows exactly what is stored", async () => {
 
 test("a stop that overtakes its request still stops the reply", async () => {
   const { app, page } = await open([[new Pause(), ...says("Too late")]]);
-  await Promise.all([app.stop(), sleep(50).then(() => page.ask("Hello"))]);
+  await Promise.all([app.chat.stop({ wait_seconds: 10 }), sleep(50).then(() => page.ask("Hello"))]);
   assert.deepEqual(texts(await app.stored()), ["Hello"]);
 });
 
