@@ -78,8 +78,8 @@ export class Context<Message extends UIMessage> {
 
   /**
    * The page's messages that the next request must not take along, because the newest request has failed with them. If
-   * the route has declined that request, any of its messages may be the cause. If it was lost, only an edit is withheld:
-   * `turn` would rewind the messages after the edit, but stores an edit only as a request's last message.
+   * the route has declined that request, any of its messages may be the cause. If it was lost, only an edit is
+   * withheld: `turn` would rewind the messages after the edit, but stores an edit only as a request's last message.
    */
   get withheld(): Message[] {
     const { post, outbox, log, tab } = this;

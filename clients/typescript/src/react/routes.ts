@@ -60,7 +60,7 @@ export class Routes {
   }
 }
 
-/** Sends a request and parses its JSON. An error response throws an error whose message is the body, as in `useChat`. */
+/** Sends a request and parses its JSON. An error response throws with its body as the message, as in `useChat`. */
 export function jsonWithin<T>(limitMs: number, send: Send, connection = new AbortController()): Promise<T> {
   return within(limitMs, connection, async () => {
     const response = await send(connection.signal);
