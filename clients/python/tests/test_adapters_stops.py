@@ -19,7 +19,7 @@ from support import until, user
 @pytest.mark.parametrize(
     "kind", [apps.LangChain, apps.LangChainWithSaver, apps.OwnGraph, apps.PydanticAI, apps.AgentsSdk]
 )
-def test_the_model_knows_of_a_running_tool_and_later_of_its_result(fastpaca, kind):
+def test_the_model_knows_of_a_running_tool_and_later_of_its_result(fastpaca, caplog, kind):
     started, released = threading.Event(), threading.Event()
 
     class Slow(kind):
@@ -47,6 +47,7 @@ def test_the_model_knows_of_a_running_tool_and_later_of_its_result(fastpaca, kin
         app.ask("And now?")
     assert len(model.calls) == 3
     assert all(text in str(model.calls[-1].request) for text in ("Are you there?", "Booked."))
+    assert "has dropped" not in caplog.text
 
 
 @pytest.mark.parametrize("kind", [LangChain, OpenAIAgents, PydanticAI])

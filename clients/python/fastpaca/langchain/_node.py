@@ -19,6 +19,7 @@ from langchain_core.messages import AIMessage, BaseMessage, convert_to_messages
 from langchain_core.runnables import Runnable, RunnableBinding, RunnableConfig
 from langchain_core.runnables.config import var_child_runnable_config
 
+from .._adapters.events import kept_by
 from .._adapters.langchain_messages import FRAMEWORK, MARK, call_ids, is_user
 from .._http.errors import ignoring
 from .._runtime import setting
@@ -221,14 +222,21 @@ def warn_of_dropped(step: Step, window: list[Json]) -> None:
     known = step.graph.by_id()
     missing = (event for event in window if "id" in event and event["id"] not in known)
     # Ignore other writers' messages, which were never in the state. Also ignore tool calls and results, which the state
-    # may omit after a failed run.
-    if any(FRAMEWORK in event["metadata"] and not is_tool_use(event) for event in missing):
+    # may omit after a failed or stopped run.
+    own = (event for event in missing if FRAMEWORK in event["metadata"])
+    if any(not (is_tool_use(event) or was_tool_message(event)) for event in own):
         step.chat.warn_once(
             "dropped",
             f"The model still receives messages of {step.chat.id!r} that the graph's state has dropped. To forget "
             "them, call the conversation's `remove` or `rewind`. To change the messages of one call only, pass the "
             "whole state to `invoke`, and the changed list as `send`.",
         )
+
+
+def was_tool_message(event: Json) -> bool:
+    """Whether the event was stored as a tool's result. The window shows a late result as a user message."""
+    original = kept_by(FRAMEWORK, event).get("original")
+    return isinstance(original, dict) and original.get("type") == "tool"
 
 
 def tool_caller(conversation: str, task: _framework.Task) -> AIMessage | None:
