@@ -124,7 +124,7 @@ def test_a_missing_id_or_prefix_is_rejected(fastpaca):
         lambda: FastpacaSaver(fastpaca).delete_thread(None),
         *(lambda a=a: a(fastpaca, prefix=None) for a in (FastpacaHistory, FastpacaMiddleware, FastpacaSaver)),
     ):
-        with pytest.raises(TypeError, match="must be a text"):
+        with pytest.raises(TypeError, match="must be a string"):
             call()
     for has_middleware in (False, True):
         with pytest.raises((TypeError, ValueError)):

@@ -32,12 +32,12 @@ def adapters_id(value: object, prefix: str) -> str:
 
 
 def invalid(value: object) -> TypeError:
-    return TypeError(f"a conversation ID must be a text, a number or a UUID, not {value!r:.80}")
+    return TypeError(f"a conversation ID must be a string, a number or a UUID, not {value!r:.80}")
 
 
 def id_prefix(value: object) -> str:
     if is_missing(value):
-        raise TypeError(f"`prefix` must be a text, not {value!r:.80}")
+        raise TypeError(f"`prefix` must be a string, not {value!r:.80}")
     return f"{value}"
 
 
