@@ -1,6 +1,7 @@
 """One outage costs a run one wait, and only results are retried after that."""
 
 import asyncio
+import re
 import time
 from contextlib import suppress
 from typing import TypedDict
@@ -8,6 +9,7 @@ from typing import TypedDict
 import pytest
 import test_guards
 from fastpaca import ATTEMPTS_MAX, Refused
+from fastpaca._http.outage import Retries
 from fastpaca.langgraph import FastpacaSaver
 from guarded_apps import APPS, LangChainWithSaver, PydanticAI
 from langgraph.graph import START, StateGraph
@@ -51,15 +53,44 @@ class Away:
             self.times.append(time.monotonic())
             return UNAVAILABLE
 
-    def attempts_after(self, seconds):
-        return sum(at > self.times[0] + seconds for at in self.times)
+    def attempts_after(self, moment):
+        return sum(at > moment for at in self.times)
+
+
+@pytest.fixture
+def result_failures(monkeypatch):
+    """The times at which storing a result has failed, since the last successful write.
+
+    The wait ends at most `PATIENCE` after the first of them. The proxy cannot tell when that is: LangGraph writes in
+    the background, so the outage may first hit the checkpoint of the run's input, which does not begin the wait.
+    """
+
+    def record_failure(retries, rounds):
+        if retries._is_result:
+            times.append(time.monotonic())
+        return gives_up(retries, rounds)
+
+    def forget_failures(retries):
+        times.clear()
+        note_written(retries)
+
+    times = []
+    gives_up, note_written = Retries.gives_up, Retries.note_written
+    monkeypatch.setattr(Retries, "gives_up", record_failure)
+    monkeypatch.setattr(Retries, "note_written", forget_failures)
+    return times
+
+
+def is_saving(loop):
+    """Whether LangGraph still has a background task that writes to its checkpointer."""
+    return any(re.search("put_writes|after_previous", repr(task.get_coro())) for task in asyncio.all_tasks(loop))
 
 
 def paying(world):
     world.turn = Turn("Pay.", [("Wait.", {"k0": "Card secret1"})], "Done.", [], "run", None, 0)
 
 
-async def test_the_saver_waits_once_for_all_steps_and_the_next_run_waits_again(client, proxy):
+async def test_the_saver_waits_once_for_all_steps_and_the_next_run_waits_again(client, proxy, result_failures):
     class State(TypedDict):
         count: int
 
@@ -72,26 +103,35 @@ async def test_the_saver_waits_once_for_all_steps_and_the_next_run_waits_again(c
     graph = builder.compile(FastpacaSaver(client))
     for _ in range(2):
         away = proxy.fault = Away()
+        result_failures.clear()
         began = time.monotonic()
         with pytest.raises(Refused):
             await graph.ainvoke({"count": 0}, {"configurable": {"thread_id": "chat"}})
+        assert time.monotonic() - began >= PATIENCE
+        # Only the ordinary attempts of the input's checkpoint may precede the first attempt of a result.
+        assert sum(at <= result_failures[0] for at in away.times) <= ATTEMPTS_MAX + 1
         # Each of six steps has a checkpoint and its task's writes.
-        assert time.monotonic() - began >= PATIENCE and away.attempts_after(PATIENCE) <= 14
+        assert away.attempts_after(result_failures[0] + PATIENCE) <= 14
 
 
 @pytest.mark.parametrize("kind", APPS)
-async def test_the_writes_after_a_result_that_has_given_up_get_one_attempt(client, proxy, world, kind):
+async def test_the_writes_after_a_result_that_has_given_up_get_one_attempt(client, proxy, world, result_failures, kind):
     away = proxy.fault = Away()
     paying(world)
     world.on_payment = away.begin
     began = time.monotonic()
     with pytest.raises(Refused):
         await kind(world, kind.GUARDS[0], client).run("Pay.")
-    assert time.monotonic() - began >= PATIENCE and away.attempts_after(PATIENCE) <= ATTEMPTS_MAX
+    assert time.monotonic() - began >= PATIENCE
+    assert away.attempts_after(result_failures[0] + PATIENCE) <= ATTEMPTS_MAX
 
 
 @pytest.mark.parametrize("kind", APPS)
-async def test_a_cancelled_run_still_waits_for_the_server_with_its_result(client, proxy, chat, world, kind):
+async def test_a_cancelled_run_still_waits_for_the_server_with_its_result(
+    client, proxy, chat, world, monkeypatch, kind
+):
+    # The server returns after a number of attempts, which may take longer than `PATIENCE` on a busy machine.
+    monkeypatch.setattr("fastpaca._reply.RESTART_SECONDS", 0)
     away = proxy.fault = Away()
     paying(world)
     world.on_payment = away.begin
@@ -111,8 +151,9 @@ async def test_a_cancelled_run_still_waits_for_the_server_with_its_result(client
 async def test_a_cancelled_run_without_a_result_does_not_wait(client, proxy, world, kind):
     async def pay(key: str) -> str:
         """Pays."""
-        # The saver has stored the finished tasks by then.
-        await asyncio.sleep(0.3)
+        # The finished tasks are results, so the saver must have stored them before the outage begins.
+        if kind is LangChainWithSaver:
+            await asyncio.to_thread(until, lambda: not is_saving(loop))
         away.begin()
         running.cancel()
         await asyncio.Event().wait()
@@ -120,6 +161,7 @@ async def test_a_cancelled_run_without_a_result_does_not_wait(client, proxy, wor
     away = proxy.fault = Away()
     paying(world)
     world.pay = pay
+    loop = asyncio.get_running_loop()
     running = asyncio.create_task(kind(world, kind.GUARDS[0], client).run("Pay."))
     with pytest.raises((asyncio.CancelledError, Refused)):
         await running
