@@ -14,13 +14,19 @@ import OpenAI from "openai";
 // The SDK warns of each piece of reasoning that it leaves out after a change of provider.
 globalThis.AI_SDK_LOG_WARNINGS = false;
 
-const [name, url, key, baseURL] = process.argv.slice(2);
-const fp = new Fastpaca(url, key);
-const connection = { baseURL, apiKey: "none" };
-const anthropic = new Anthropic(connection);
-const openai = new OpenAI(connection);
 const SCHEMA = { type: "object", properties: { crate: { type: "string" } }, required: ["crate"] };
 const STATELESS = { store: false, include: ["reasoning.encrypted_content"] };
+
+let fp, connection, anthropic, openai, run;
+
+/** Begins an application with new clients. The process serves one application after another. */
+function begin({ name, url, key, baseURL }) {
+  fp = new Fastpaca(url, key);
+  connection = { baseURL, apiKey: "none" };
+  anthropic = new Anthropic(connection);
+  openai = new OpenAI(connection);
+  run = name === "ai-sdk" ? withAISDK : withPackage;
+}
 
 async function summarise(content) {
   const response = await anthropic.messages.create({
@@ -179,11 +185,11 @@ async function withAISDK(turn) {
 }
 
 const isSummarising = () => [...fp.jobs.keys()].some((job) => job.startsWith("summary"));
-const run = name === "ai-sdk" ? withAISDK : withPackage;
 const server = createServer(async (request, response) => {
-  const turn = await json(request);
+  const { application, turn } = await json(request);
+  if (application) begin(application);
   const error = turn && (await run(turn).catch((error) => error.stack ?? String(error)));
-  response.end(JSON.stringify({ error, ran: turn?.ran, isSummarising: isSummarising() }));
+  response.end(JSON.stringify({ error, ran: turn?.ran, isSummarising: isSummarising(), hasJobs: fp.jobs.size > 0 }));
 });
 server.listen(0, "127.0.0.1", () => console.log(`http://127.0.0.1:${server.address().port}`));
 process.stdin.on("end", () => process.exit()).resume();

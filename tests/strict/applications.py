@@ -1,6 +1,7 @@
 """An application for each package and adapter, written as the manual shows, on the providers' real SDKs."""
 
 import asyncio
+import atexit
 import base64
 import json
 import os
@@ -292,18 +293,12 @@ class OpenAIAgents(InPython):
         self.runner.run(stream() if turn.streams else session.run(agent, input, max_turns=50))
 
 
-class TypeScript:
-    """Calls `applications.js`, in a directory in which Node finds the package and the SDKs."""
+class NodeProcess:
+    """Runs `applications.js`, in a directory in which Node finds the package and the SDKs."""
 
-    name = "typescript"
-    can_stream = True
-    models: tuple[str, ...] = Python.models
-    directory: Path
-
-    def __init__(self, fp: Fastpaca, url: str) -> None:
-        command = ["node", "applications.js", self.name, fp.url, str(fp.key), url]
+    def __init__(self, directory: Path) -> None:
         self.process = subprocess.Popen(
-            command, cwd=self.directory, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+            ["node", "applications.js"], cwd=directory, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
         assert self.process.stdout
         self.url = self.process.stdout.readline().strip()
@@ -312,20 +307,48 @@ class TypeScript:
     def close(self) -> None:
         self.process.communicate()
 
-    def ask(self, body: Json | None) -> Json:
+    def ask(self, **body: Json) -> Json:
         with self.opener.open(self.url, json.dumps(body).encode(), timeout=120) as response:
             return dict(json.load(response))
+
+
+# Loading the SDKs takes longer than most chats, so the next application reuses the process of a closed one.
+idle_processes: list[NodeProcess] = []
+
+
+@atexit.register
+def close_idle_processes() -> None:
+    for node in idle_processes:
+        node.close()
+
+
+class TypeScript:
+    name = "typescript"
+    can_stream = True
+    models: tuple[str, ...] = Python.models
+    directory: Path
+
+    def __init__(self, fp: Fastpaca, url: str) -> None:
+        self.node = idle_processes.pop() if idle_processes else NodeProcess(self.directory)
+        self.node.ask(application={"name": self.name, "url": fp.url, "key": fp.key, "baseURL": url})
+
+    def close(self) -> None:
+        # A background job, such as a summary, must not reach the next application's provider.
+        if self.node.ask()["hasJobs"]:
+            self.node.close()
+        else:
+            idle_processes.append(self.node)
 
     def run(self, turn: Turn) -> None:
         model = turn.setup.model
         more = {"format": format_of(model), "thinking": thinking(model), "output_tokens": OUTPUT_TOKENS}
-        outcome = self.ask(asdict(turn) | asdict(turn.setup) | more)
+        outcome = self.node.ask(turn=asdict(turn) | asdict(turn.setup) | more)
         turn.ran.extend(outcome["ran"])
         if error := outcome.get("error"):
             raise RuntimeError(error)
 
     def is_summarising(self) -> bool:
-        return bool(self.ask(None)["isSummarising"])
+        return bool(self.node.ask()["isSummarising"])
 
 
 class AISDK(TypeScript):

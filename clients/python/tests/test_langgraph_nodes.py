@@ -1,5 +1,7 @@
 """The middleware's `invoke` and `save` in hand-built graphs, compared with the same graphs without Fastpaca."""
 
+import functools
+import inspect
 import operator
 import os
 import random
@@ -24,6 +26,8 @@ from support import user
 
 SYSTEM = SystemMessage("Be brief.")
 SEEDS = [int(os.environ["FASTPACA_SEED"])] if "FASTPACA_SEED" in os.environ else range(int(os.environ.get("SEEDS", 4)))
+# Each conversion of a method builds several Pydantic classes, and the nodes bind their tools for every call.
+schema_of = functools.cache(convert_to_openai_tool)
 
 
 class Model(BaseChatModel):
@@ -33,7 +37,9 @@ class Model(BaseChatModel):
     _llm_type = "scripted"
 
     def bind_tools(self, tools):
-        return self.bind(tools=list(map(convert_to_openai_tool, tools)))
+        return self.bind(
+            tools=[schema_of(tool) if inspect.ismethod(tool) else convert_to_openai_tool(tool) for tool in tools]
+        )
 
     def _generate(self, messages, stop=None, run_manager=None, tools=()):
         offered = [tool["function"]["name"] for tool in tools]
