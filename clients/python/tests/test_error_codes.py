@@ -21,10 +21,11 @@ DECIDED = {
         organization_spend_limit_exceeded organization_usage_limit_exceeded project_spend_limit_exceeded
         rate_limit_error rate_limit_exceeded session_budget_exceeded usage_limit_exceeded""",
     "other": """
-        active_turn_not_steerable api_error conflict_error connection_failed executor_version_incompatible
-        flex_unavailable internal_error max_output_tokens memory_path_conflict_error memory_precondition_failed_error
-        not_found_error overloaded_error permission_error request_timeout resource_not_found sandbox_error server_error
-        server_overloaded timeout_error vector_store_timeout""",
+        active_turn_not_steerable api_error api_key_spend_limit_exceeded audio_input_unavailable conflict_error
+        connection_failed executor_version_incompatible flex_unavailable internal_error max_output_tokens
+        memory_path_conflict_error memory_precondition_failed_error not_found_error overloaded_error permission_error
+        request_timeout resource_not_found sandbox_error server_error server_overloaded timeout_error
+        vector_store_timeout""",
 }
 REASONS = {code: reason for reason, codes in DECIDED.items() for code in codes.split()}
 
