@@ -15,7 +15,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::{Client, Response, message};
 use support::messages::tool_result;
-use support::process::{self, Node, program};
+use support::process::{self, Node, Process, program};
 use support::rich::fill;
 
 use crate::{chats, folder, has_sealed_files};
@@ -97,6 +97,25 @@ async fn branch(client: &Client) -> Vec<String> {
     ids
 }
 
+/// Creates a conversation whose requests show when its message was sent. Returns its ID.
+async fn timed(client: &Client) -> String {
+    let mut event = message("What about tomorrow?");
+    event["created_at"] = json!("2026-03-27T10:00:00+01:00");
+    event["metadata"] = json!({"window": {"timed": true}});
+    let path = "/v1/conversations/kept-timed";
+    client.post(&format!("{path}/events"), &json!({"create": {}, "event": event})).await.expect(201);
+    assert!(client.get(&format!("{path}/window?format=openai-chat")).await.text.contains("[Sent Friday"));
+    "kept-timed".to_owned()
+}
+
+/// Runs one round of continuous backups.
+fn back_up_to(destination: &Path, server: &Process) {
+    fs::create_dir_all(destination).unwrap();
+    let mut runner = program(&process::server());
+    runner.args(["backups", "run", "--once", "--url", &server.url("")]).arg(destination);
+    assert!(runner.status().unwrap().success());
+}
+
 /// The commit that is checked out. Ends with `-dirty` if files were changed since.
 fn commit() -> String {
     let mut git = Command::new("git");
@@ -151,6 +170,8 @@ async fn keep_this_version() {
     let mut server = node.start().unwrap();
     with_ids.extend(chats::finished(&Client::of(&server), "kept-saved").await);
     chats::leave_open(&Client::of(&server), "open-saved").await;
+    let destination = dir.path().join("destination");
+    back_up_to(&destination, &server);
     // This makes the last checkpoint. A later release has to apply all that follows from the log.
     server.stop();
     let mut server = node.start().unwrap();
@@ -159,6 +180,7 @@ async fn keep_this_version() {
     with_ids.extend(chats::finished(&client, "kept-logged").await);
     chats::leave_open(&client, "open-logged").await;
     let mut ids = [branch(&client).await, with_ids.clone(), sealed].concat();
+    ids.push(timed(&client).await);
     for (n, policy) in policies().into_iter().enumerate() {
         let filled = fill(&client, &format!("kept-{n}")).await;
         client.put(&format!("/v1/conversations/{}", filled[0]), &json!({"policy": policy})).await.expect(200);
@@ -195,6 +217,8 @@ async fn keep_this_version() {
     let mut backup = program(&process::server());
     backup.args(["backup", "--url", &server.url("")]).arg(kept.join("backup.fastpaca"));
     assert!(backup.status().unwrap().success());
+    back_up_to(&destination, &server);
+    pack(dir.path(), "destination", &kept.join("destination.tar.zst"));
     // This fork has more than 1,000 rewound ranges in force. 36387b45 commits it, and then stops for good.
     let fork = json!({"fork_of": {"id": "kept-crowd-fork", "at_seq": 2_008}});
     let _ = client.request(Method::PUT, "/v1/conversations/uncovered", Some(&fork)).await;

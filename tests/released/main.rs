@@ -2,6 +2,7 @@
 //!
 //! Each version has a folder, named after its commit. `node.tar.zst` is the data of a node that was killed,
 //! `backup.fastpaca` is a backup of it, and `answers.jsonl.zst` has the responses of that version to reads.
+//! From 0.8.0 on, `destination.tar.zst` has a chain of continuous backups with its lists of erasures.
 //! Later responses may have more fields, but must have the same ones with the same values. `corrected.rs`
 //! has the exceptions.
 //!
@@ -107,6 +108,7 @@ async fn check_responses(server: &Process, version: &Path, adjust: fn(&mut Value
     let responses = File::open(version.join("answers.jsonl.zst")).unwrap();
     let responses = BufReader::new(zstd::Decoder::new(responses).unwrap());
     let corrected = corrected::after(version.file_name().unwrap().to_str().unwrap());
+    let http = support::client::http_client().build().unwrap();
     let mut held = 0;
     let mut differing = Vec::new();
     for line in responses.lines() {
@@ -116,8 +118,8 @@ async fn check_responses(server: &Process, version: &Path, adjust: fn(&mut Value
             continue;
         }
         let request = match asked.get("body") {
-            Some(body) => support::client::http_client().build().unwrap().post(server.url(&path)).json(body),
-            None => support::client::http_client().build().unwrap().get(server.url(&path)),
+            Some(body) => http.post(server.url(&path)).json(body),
+            None => http.get(server.url(&path)),
         };
         let response = request.send().await.unwrap();
         assert_eq!(u64::from(response.status().as_u16()), asked["status"].as_u64().unwrap_or(200), "{path}");
@@ -236,17 +238,31 @@ async fn the_fork_that_stopped_36387b45_is_completed() {
     assert!(rewound.count() > 1_000);
 }
 
+/// Restores a new node from `source`, and compares its responses with the version's.
+async fn check_restore(version: &Path, flag: &str, source: &Path) {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Node::in_dir(dir.path()).start().unwrap();
+    let mut restore = program(env!("CARGO_BIN_EXE_fastpaca"));
+    let restored = restore.args(["restore", "--url", &server.url(""), flag]).arg(source).output().unwrap();
+    assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
+    check_responses(&server, version, remove_unrestored).await;
+}
+
 #[tokio::test]
 async fn a_backup_is_restored() {
     for version in versions() {
+        check_restore(&version, "--from-backup", &version.join("backup.fastpaca")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_destination_is_restored() {
+    let mut versions = versions();
+    versions.retain(|version| version.join("destination.tar.zst").exists());
+    assert!(!versions.is_empty());
+    for version in versions {
         let dir = tempfile::tempdir().unwrap();
-        let server = Node::in_dir(dir.path()).start().unwrap();
-        let restored = program(env!("CARGO_BIN_EXE_fastpaca"))
-            .args(["restore", "--url", &server.url(""), "--from-backup"])
-            .arg(version.join("backup.fastpaca"))
-            .output()
-            .unwrap();
-        assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-        check_responses(&server, &version, remove_unrestored).await;
+        unpack(&version.join("destination.tar.zst"), dir.path());
+        check_restore(&version, "--from", &dir.path().join("destination")).await;
     }
 }
