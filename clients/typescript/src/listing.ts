@@ -32,7 +32,7 @@ export function listingPath({
   not_metadata = {},
   ...query
 }: Omit<ListOptions, "max_results"> & { wait?: number }): string {
-  if (query.prefix === null) throw new TypeError("`prefix` must be a text, not null");
+  if (query.prefix === null) throw new TypeError("`prefix` must be a string, not null");
   const filters = [
     prefixed("metadata.", metadata),
     prefixed("metadata.", metadata_contains),

@@ -8,7 +8,7 @@ export type Id = string | number | bigint;
 
 export function conversationId(id: unknown): string {
   if (isMissing(id))
-    throw new TypeError(`a conversation ID must be a text or a number, not ${String(id).slice(0, 80)}`);
+    throw new TypeError(`a conversation ID must be a string or a number, not ${String(id).slice(0, 80)}`);
   return String(id);
 }
 
