@@ -104,6 +104,7 @@ impl Table {
              FROM generate_series(1, {USERS} * {CHATS_PER_USER}) n"
         ));
         postgres.sql("CREATE INDEX ON chats (owner, updated_at DESC)");
+        postgres.sql("GRANT SELECT ON chats TO PUBLIC");
         postgres.sql("VACUUM ANALYZE chats");
         let mut connections = Vec::new();
         for _ in 0..CLIENTS_MAX {
