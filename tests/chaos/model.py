@@ -126,7 +126,8 @@ class Chat:
 
     def inherit(self, source: "Chat", at_seq: int) -> None:
         """Takes over the facts about the first events of the source, as they were when the fork began."""
-        self.sent = dict(source.sent)
+        # A message that was sent while the fork was being created belongs only to the source.
+        self.sent = {word: message for word, message in source.sent.items() if message.is_forked}
         self.log = {seq: Stored(stored.message, now()) for seq, stored in source.log.items() if seq <= at_seq}
         self.redacted = {word: since for word, since in source.redacted.items() if since <= self.creation_began}
         self.rewinds_from = source.rewinds_from
