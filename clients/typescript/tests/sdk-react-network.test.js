@@ -936,3 +936,19 @@ timed("after a restore, a page whose version has recurred is not current", async
   await sleep(10_000);
   assert.ok(tab.requests.every(({ received }) => received < 50));
 });
+
+timed("an edit whose request could not be built does not rewind the reply with the next message", async () => {
+  const site = new Site([], { options: { rewind: true } });
+  await site.fill(2);
+  let hasToken = true;
+  const tab = await site.open("tab", { body: () => (hasToken ? {} : assert.fail("no token")) });
+  await sleep(1_000);
+  hasToken = false;
+  await tab.chat.sendMessage({ text: "Edit", messageId: "m0" });
+  hasToken = true;
+  await sleep(1_000);
+  await tab.chat.sendMessage({ text: "Good" });
+  await shows(tab, ["Text 0", "Text 1", "Good", "Fine."], 8_000);
+  assert.deepEqual(texts(await site.stored()), ["Text 0", "Text 1", "Good", "Fine."]);
+  assert.deepEqual(texts(tab.chat.unsent), ["Edit"]);
+});

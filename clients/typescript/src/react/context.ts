@@ -78,7 +78,7 @@ export class Context<Message extends UIMessage> {
 
   /**
    * The page's messages that the next request must not take along, because the newest request has failed with them. If
-   * the route has declined that request, any of its messages may be the cause. If it was lost, only an edit is
+   * the route has declined that request, any of its messages may be the cause. Otherwise, only an edit is
    * withheld: `turn` would rewind the messages after the edit, but stores an edit only as a request's last message.
    */
   get withheld(): Message[] {
@@ -87,7 +87,8 @@ export class Context<Message extends UIMessage> {
     const isIn = (list: UIMessage[]) => (message: Message) => list.some(({ id }) => id === message.id);
     const unstored = outbox.shown.filter(isIn(post.carried)).filter(isIn(tab.chat.messages));
     if (wasDeclined(post)) return unstored;
-    return post.outcome === "lost" ? unstored.filter(isIn(log.transcript)) : [];
+    const hasFailed = post.outcome === "lost" || post.outcome === "rejected";
+    return hasFailed ? unstored.filter(isIn(log.transcript)) : [];
   }
 
   /** Moves unstored messages from the page to `unsent`. For an edit, the page shows the stored messages again. */
