@@ -598,7 +598,7 @@ class AsyncConversation(Generic[Request]):
             cursor: The `version` of the last frame that you have processed. `0` replays everything. By default, only
                 future changes are yielded.
             pings: Whether an idle or broken stream yields `ping` frames. They let a route that relays the stream notice
-                that its browser has gone.
+                that its browser has gone. Defaults to `True`.
         """
         async with aclosing(self._client.follow(self.id, cursor, pings=pings, **query)) as frames:
             async for frame in frames:

@@ -443,7 +443,7 @@ class Endpoints(Client):
             cursor: The `version` of the last frame that you have processed. `0` replays everything. By default, only
                 future changes are yielded.
             pings: Whether an idle or broken stream yields `ping` frames. They let a route that relays the stream notice
-                that its browser has gone.
+                that its browser has gone. Defaults to `False`.
         """
         failures = 0
         history = query.pop("history", None)

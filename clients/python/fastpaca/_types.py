@@ -374,7 +374,7 @@ class PageQuery(Freshness, MediaOption, total=False):
 
     branch: int | None
     """Reads the branch of the conversation that contains the event with this seq, without switching to it. By default,
-    no branch is selected."""
+    the current branch is the transcript, and events of other branches count as rewound."""
 
 
 class EventsQuery(PageQuery, total=False):

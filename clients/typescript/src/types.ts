@@ -453,7 +453,7 @@ export interface ShowOptions {
   versions?: boolean | undefined;
   /**
    * Reads the branch that contains the event with this seq. Its events outside the current transcript are marked
-   * `taken_back`. By default, no branch is selected.
+   * `taken_back`. By default, the current branch is the transcript, and events of other branches count as rewound.
    */
   branch?: number | undefined;
   /**
@@ -481,7 +481,10 @@ export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
   include_taken_back?: boolean | undefined;
   /** With `cursor`: waits up to this many seconds for an event if there is none yet, at most 60. The default is 0. */
   wait?: number | undefined;
-  /** Returns each event's `message` as it was appended in this format. By default, events have their stored form. */
+  /**
+   * Name the format in which you appended the messages, to get each one back unchanged in its event's `message`.
+   * Messages of other formats are not translated. By default, events have their stored form.
+   */
   format?: Format | undefined;
 }
 

@@ -349,7 +349,8 @@ async def probe_tools() -> None:
 async def probe_errors() -> None:
     async def stream(*_: object) -> AsyncIterator[str]:
         yield "Half"
-        # Raise the error from another package, as a provider's SDK would.
+        # Simulate a failing provider. `source_of` classifies an error by where it was raised, so it must come from
+        # another library, as an SDK's error would.
         json.loads("")
 
     try:

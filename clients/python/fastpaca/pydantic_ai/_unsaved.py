@@ -151,7 +151,8 @@ class Unsaved:
             return prompts[:-1]
         if request.run_id != self._run_id or self._has_response:
             return prompts
-        # The run's first request contains the caller's own input, unless the run resumes deferred calls.
+        # In the run's first request, tools add content only if the run resumes deferred calls. If the caller has also
+        # passed a prompt, that one comes last, and is not a tool's content.
         return [] if self.round.resumed is None else prompts[:-1] if self.has_prompt else prompts
 
     def _response_events(self, response: m.ModelResponse) -> list[Json]:
