@@ -195,7 +195,7 @@ export class Reply<T> implements AsyncIterable<T> {
     this.outcome = this.write().finally(() => {
       this.isOver = true;
       unwatch();
-      // Give the long poll a moment to return by itself, as it does when the reply ends. Aborting the poll would close
+      // Give the long poll a moment to complete, as it does when the reply ends. Aborting the poll would close
       // a reusable connection.
       const timer = setTimeout(() => writing.abort(), POLL_MS);
       void watched.then(() => clearTimeout(timer));

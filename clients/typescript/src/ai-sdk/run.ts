@@ -86,7 +86,7 @@ export class Run {
   private liftedLimit?: number;
   /**
    * The query parameters with which a retry read its window. Later reads repeat these parameters, because the server
-   * does not apply them by itself until the reply is stored.
+   * does not apply them until the reply is stored.
    */
   private retry: Recovery["query"] = {};
   /** The retry state of the newest step. */
