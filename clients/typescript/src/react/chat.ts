@@ -5,12 +5,14 @@ import { Chat } from "@ai-sdk/react";
 import type { ChatInit, UIMessage } from "ai";
 
 export class StoredChat<Message extends UIMessage> extends Chat<Message> {
-  /** @param isResumed Returns whether the newest stream resumes a reply. */
+  /** @param isResumed Returns whether the newest stream is a reconnection to a reply that was already running. */
   constructor(init: ChatInit<Message>, isResumed: () => boolean) {
-    // `@ai-sdk/react` may depend on another copy of `ai`, whose types TypeScript treats as different.
+    // Cast the options, because `@ai-sdk/react` may depend on another copy of `ai`, whose types TypeScript treats as
+    // different.
     super(init as never);
-    // A resumed stream begins with all earlier chunks. Older SDKs render each chunk synchronously, and React fails with
-    // "Maximum update depth exceeded" after 50 such renders. So chunks that arrive together cause only one render.
+    // Render only once for all chunks of a resumed stream that arrive together. Such a stream begins by replaying all
+    // earlier chunks. Older SDKs render each chunk synchronously, and React fails with "Maximum update depth exceeded"
+    // after 50 such renders.
     const subscribe = this["~registerMessagesCallback"];
     const mustBatch = () => this.status === "streaming" && isResumed();
     this["~registerMessagesCallback"] = (render, throttleMs) => subscribe(batched(render, mustBatch), throttleMs);

@@ -17,7 +17,7 @@ import { ToolResponses } from "./tool-responses.js";
 interface Owner<Message extends UIMessage> {
   readonly options: StoredChatOptions<Message, any>;
   readonly chat: StoredChat<Message>;
-  /** Makes the tab poll soon. */
+  /** Makes the tab poll the route for changes as soon as possible. */
   wake(): void;
   /** Renders any change of the tab's state. */
   publish(): void;
@@ -29,14 +29,17 @@ export class Context<Message extends UIMessage> {
   readonly outbox = new Outbox<Message>(() => this.ledger);
   readonly toolResponses = new ToolResponses(() => this.ledger);
   readonly openRequests = new Set<StreamRequest>();
-  /** The newest request to `turn`. */
+  /** The tab's newest `POST` request to the route that calls `turn`, and the outcome of that request. */
   post?: Post;
   /**
-   * Whether the page's copy of the last reply may be incomplete, or came from a resumed stream. While this is set, tool
-   * responses are not sent automatically. They wait until a poll has confirmed the page's state.
+   * Whether the page's copy of the last reply may be incomplete, or came from a resumed stream. While this flag is set,
+   * approvals and tool results are not sent automatically, but wait until a poll has updated the page.
    */
   isBehind = false;
-  /** Whether the log shows an open reply that the tab is following. It keeps the page busy between two streams. */
+  /**
+   * Whether a poll has found a running reply that the tab is resuming. This flag keeps the hook's `status` from
+   * becoming `ready` between the end of one stream and the start of the next.
+   */
   isReplyRunning = false;
   private takenLedger?: Ledger;
 
@@ -47,8 +50,9 @@ export class Context<Message extends UIMessage> {
   }
 
   /**
-   * The record of pending work. It is acquired on first use, so that a server render never touches it, and so that the
-   * previous component for this chat has released it.
+   * The record of the messages, tool responses and stop that the server has not confirmed. The record is looked up on
+   * first use, not in the constructor, which also runs during server rendering and before the previous component for
+   * this chat has unmounted.
    */
   get ledger(): Ledger {
     const { id, user } = this.tab.options;
@@ -60,7 +64,10 @@ export class Context<Message extends UIMessage> {
     return [...this.openRequests].some((request) => request.isUploading);
   }
 
-  /** The newest request to `turn`, if it failed and its message is still the page's last, so that it can be retried. */
+  /**
+   * The request that `resend()` can retry: the newest request to `turn`, if that request failed and the page still ends
+   * with the message that it posted.
+   */
   get failedPost(): Post | undefined {
     const { post } = this;
     // Do not count a rejected request for the reply to queued messages as a failure. Usually another tab has requested
@@ -77,9 +84,11 @@ export class Context<Message extends UIMessage> {
   }
 
   /**
-   * The page's messages that the next request must not take along, because the newest request has failed with them. If
-   * the route has declined that request, any of its messages may be the cause. Otherwise, only an edit is
-   * withheld: `turn` would rewind the messages after the edit, but stores an edit only as a request's last message.
+   * The page's unstored messages that were part of a failed request, and must be left out of the next request.
+   *
+   * If the route rejected or rate-limited the request, all its unstored messages are left out, because any of them may
+   * be the cause. After any other failure, only an edited message is left out. `turn` stores an edit only if it is the
+   * request's last message, so the next request would rewind the later messages without storing the edit.
    */
   get withheld(): Message[] {
     const { post, outbox, log, tab } = this;
@@ -91,7 +100,10 @@ export class Context<Message extends UIMessage> {
     return hasFailed ? unstored.filter(isIn(log.transcript)) : [];
   }
 
-  /** Moves unstored messages from the page to `unsent`. For an edit, the page shows the stored messages again. */
+  /**
+   * Moves unstored messages from the page's `messages` to the hook's `unsent` list. If a moved message is an edit, the
+   * page shows the stored original and the messages after the original again.
+   */
   moveToUnsent(messages: Message[]): void {
     const { chat } = this.tab;
     for (const message of messages) {

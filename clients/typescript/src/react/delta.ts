@@ -1,5 +1,6 @@
-// Avoids downloading messages that the page already has. The page divides its last load into blocks, and sends a digest
-// of each. The route omits every block that also occurs in the new load, and the page reinserts its own copy.
+// Avoids downloading messages that the page has already loaded. A *load* is one result of `history` or `branches`. The
+// page divides its last load into blocks of messages, and sends a digest of each block. The route omits every block
+// that also occurs in the new load, and the page reinserts its own copy.
 //
 // Only results of the application's `load` are compared. So rewinds, redactions and restores need no special handling,
 // and the page always ends up with exactly what `load` returned.
@@ -11,13 +12,19 @@ interface Load {
   cursor?: number;
 }
 
-/** An omitted block: `count` messages from position `from` of the old load belong at position `at` of the new one. */
+/**
+ * A block of unchanged messages that the route omitted from a response. The page copies `count` messages from position
+ * `from` of its previously loaded list to position `at` of the new list.
+ */
 export type Kept = [at: number, from: number, count: number];
 
-/** How many characters of its first message's digest a block carries, so that the route can find its start quickly. */
+/**
+ * How many characters of the digest of a block's first message the page sends with each block of messages. The route
+ * uses these characters to find where the block may start, without hashing a whole block at every position.
+ */
 const HEAD_LENGTH = 3;
 
-/** The digests of messages. Hashing a large message is slow, and the page reuses its message objects between loads. */
+/** Caches each message's digest. Hashing a large message is slow, and the page reuses message objects between polls. */
 const cache = new WeakMap<object, string>();
 
 /**
@@ -38,7 +45,10 @@ export function offer(load: Load, shown: number): string {
   return blocks.map((block) => [block.length, block[0].slice(-HEAD_LENGTH), digestOf(block)].join("-")).join(".");
 }
 
-/** Removes the blocks that the page has offered from a new load. Runs on the route. */
+/**
+ * Removes from a freshly loaded chat the blocks of messages that the page has already downloaded. `offered` lists the
+ * digests of the page's blocks. Runs on the route.
+ */
 export function omitOffered<Stored extends Load>(load: Stored, offered: string): { stored: Stored; kept?: Kept[] } {
   if (!offered) return { stored: load };
   const digests = digestsOf(load);
@@ -61,7 +71,10 @@ export function omitOffered<Stored extends Load>(load: Stored, offered: string):
   return { stored: { ...load, messages, ...(load.details && { details }) }, kept };
 }
 
-/** Rebuilds the whole load from the result of `omitOffered` and the page's old load. Runs on the page. */
+/**
+ * Rebuilds the complete chat on the page. Takes the route's response, `rest`, and reinserts the omitted blocks of
+ * messages, `kept`, from the page's previous copy of the chat, `offered`.
+ */
 export function join<Stored extends Load>(rest: Stored, kept: Kept[], offered: Load): Stored {
   let { messages } = rest;
   const details = { ...rest.details };

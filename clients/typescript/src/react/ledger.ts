@@ -10,13 +10,22 @@ import type { ChatRequestOptions, UIMessage } from "ai";
 
 import type { Call } from "./messages.js";
 
-/** The longest data URL that is saved. The session storage is small, and the application needs it too. */
+/**
+ * The maximum length, in characters, of a file's data URL that is saved in the session storage with an unsent message.
+ * The storage is small, and is shared with the application.
+ */
 const SAVED_URL_MAX = 100_000;
-/** How many ledgers stay in memory. An older one is read from the session storage again. */
+/**
+ * How many ledgers (records of unconfirmed work, one for each chat and user) stay in memory. The least recently opened
+ * ledger is evicted, and is restored from the session storage when it is needed again.
+ */
 const LEDGERS_MAX = 20;
-/** For how many recent requests a tab keeps the requester token and the message ID. */
+/** How many of its most recent requests a tab remembers, by token and message ID, to recognise the replies to them. */
 const RECENT_MAX = 16;
-/** How many tool calls a tab remembers having run. Only the calls of the model's last response matter. */
+/**
+ * How many tool calls a tab remembers having run, so that no call runs twice. Older calls can be forgotten, because
+ * only the calls in the model's last response can still run.
+ */
 const RAN_MAX = 200;
 
 export interface Outgoing {
@@ -38,15 +47,19 @@ export interface ToolResponse extends CallName {
   wasPosted?: boolean;
 }
 
-/** The ledger's content. It is saved in the session storage, so its field names must not change between releases. */
+/**
+ * A tab's unconfirmed work for one chat. This object is saved in the session storage, so its field names must not
+ * change between releases.
+ */
 export interface PendingWork {
   messages: Outgoing[];
   answers: ToolResponse[];
   /** The ID of the user message whose reply the user has stopped. */
   stop?: string;
   /**
-   * The ID of a message from `queueMessage` that may have skipped the queue, because no reply was running. The server
-   * never reports such a message as `due`, so this tab must request the reply.
+   * The ID of a message from `queueMessage` that may have been appended directly to the transcript, because no reply
+   * was running. The server reports that a reply is needed (`due`) only for messages that waited in the queue, so this
+   * tab must remember to request the reply.
    */
   unanswered?: string;
   /** The random tokens that identify the tab's recent requests to `turn`. See `ownership.ts`. */
@@ -56,16 +69,25 @@ export interface PendingWork {
    * replaced by the reply's ID once the reply begins.
    */
   turn: string[];
-  /** The ID of the reply that the last edit or regenerate should replace. That reply remains if the request is lost. */
+  /**
+   * The ID of the old reply that the last edit or regenerate should replace. If the request is lost, the old reply
+   * stays in the transcript, and must not be mistaken for the reply that this tab requested.
+   */
   replaced?: string;
-  /** How many model calls the posted message already contained when the tab made its newest request. */
+  /**
+   * How many model calls the assistant message contained when the tab last asked to continue it, or 0 for a new reply.
+   * The tab compares this count with the stored message to detect that another tab may have continued the reply.
+   */
   postedSteps?: number;
   /**
    * A message ID that only the tab's newest request can have stored: the ID of its new user message, or the reply's ID
    * from its response. Without a requester token, this ID is the evidence that a reply belongs to this tab.
    */
   proof?: string;
-  /** The ID of the failed reply that the last poll reported. That failure does not belong to any later request. */
+  /**
+   * The ID of the failed reply that the last poll reported. The tab remembers the ID so that it does not report the
+   * same failure again as the result of a later request.
+   */
   knownFailure?: string;
   /** The calls for which `onToolCall` has run. */
   ran: CallName[];
@@ -76,7 +98,10 @@ const NO_WORK: PendingWork = { messages: [], answers: [], tokens: [], turn: [], 
 const ledgers = new Map<string, Ledger>();
 
 export class Ledger {
-  /** The mounted `Tab` that uses this ledger. It renders every change, including those made by an unmounted `Tab`. */
+  /**
+   * The mounted `Tab` that uses this ledger of pending work. That `Tab` renders every change to the ledger, including
+   * changes made by an earlier `Tab` that has since unmounted.
+   */
   holder?: { publish(): void; wake(): void };
   /**
    * The calls whose tools started before the last reload. If such a call has no result, the reload aborted its tool.
@@ -87,10 +112,16 @@ export class Ledger {
    * saved.
    */
   options: ChatRequestOptions = {};
-  /** The ledger that took over when the page learned its `user`. Requests and tools that finish later write there. */
+  /**
+   * The signed-in user's ledger of pending work, which replaced this anonymous ledger when the option `user` was set.
+   * Requests and tools that finish after the replacement record their results in the user's ledger.
+   */
   successor?: Ledger;
 
-  /** Returns the ledger for a chat and a user. If another component is using it, returns a separate, unsaved ledger. */
+  /**
+   * Returns the ledger of pending work for a chat and a user. If another mounted component is using that ledger,
+   * returns an empty ledger that is not saved in the session storage.
+   */
   static of(api: string, chatId: string, user?: string): Ledger {
     const key = keyOf(api, chatId, user);
     const persist = (state: PendingWork) => save(key, user ? state : withoutUserInput(state));
@@ -151,7 +182,10 @@ export class Ledger {
     this.record({ messages: this.state.messages.filter((outgoing) => !isRemoved(outgoing)) });
   }
 
-  /** Takes over a turn that began before the page knew its `user`, so that its tools still run, and only once. */
+  /**
+   * Moves the state of a turn that began before the option `user` was set from the anonymous ledger into this user's
+   * ledger, so that each of the turn's tools still runs exactly once.
+   */
   private takeOver(anonymousKey: string): void {
     const anonymous = ledgers.get(anonymousKey);
     if (anonymous === undefined || anonymous.holder || anonymous.state.tokens.length === 0) return;
@@ -195,13 +229,15 @@ function save(key: string, pending: PendingWork): void {
     sessionStorage.removeItem(key);
     sessionStorage.setItem(key, JSON.stringify({ ...pending, messages }));
   } catch {
-    // A sandboxed frame and React Native have no session storage.
+    // Keep the pending work only in memory if the session storage is full or unavailable, as in a sandboxed frame or
+    // React Native.
   }
 }
 
 /**
- * Removes what a person entered: messages and approvals. Tool results stay, because their turn would otherwise hang.
- * That is safe, since a result appears only inside its stored message, which the next user must be allowed to load.
+ * Returns the pending work without what a person entered (messages and approvals), which the tab's next user must not
+ * see. Tool results are kept, because the turn cannot continue without them. Keeping a result is safe: it is shown only
+ * inside its stored message, and so only to a user who is allowed to load that message.
  */
 function withoutUserInput(pending: PendingWork): PendingWork {
   return { ...pending, messages: [], answers: pending.answers.filter(({ fields }) => fields.approval === undefined) };

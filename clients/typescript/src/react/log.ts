@@ -10,7 +10,10 @@ import { cursorOf, Loaded, messagesOf, numbersOf, Queued, transcriptOf, Update }
 import { hedged, isRejection, jsonWithin, Query, Routes } from "./routes.js";
 
 const REQUEST_MAX_MS = 60_000;
-/** After this time, a poll may be hanging. It is then sent again, and `interrupt` may abort it. */
+/**
+ * How long a poll may take before its connection is suspected of hanging. After this time, the poll is sent again in
+ * parallel, and `interrupt` may abort the poll.
+ */
 const SLOW_MS = 4_000;
 /** How many message IDs one poll asks the route to look up. The IDs must fit into a URL. */
 const LOOKUPS_MAX = 50;
@@ -30,29 +33,38 @@ export interface Failure {
 }
 
 interface Timing {
-  /** How long the route may hold the poll. */
+  /** How long the route may wait for a change before it responds to the poll. */
   waitMs: number;
-  /** The time from which `interrupt` may discard the poll. */
+  /** The timestamp from which `interrupt` may abort this poll, so that a new poll can begin. */
   givesWayAt: number;
 }
 
 export class Log<Message extends UIMessage> {
   queued: Queued<Message>[];
-  /** The IDs of all messages that the page has ever shown. `turn` lets the page rewind only these. */
+  /**
+   * The IDs of all messages that the page has ever shown. They are sent to `turn`, which uses them to prevent a stale
+   * page from rewinding messages that its user never saw.
+   */
   readonly seen = new Set<string>();
   /** The token of the request that produced the last message, if the route has reported one. */
   requester?: string;
-  /** How long the route holds a long poll. It is absent if the route does not offer long polls. */
+  /** How long the route waits for a change during a long poll. Absent if the route does not offer long polls. */
   waitSeconds?: number;
-  /** Makes the next poll load the chat, even if its version is the same. */
+  /** Makes the next poll load the chat's messages, even if the chat's version has not changed. */
   needsLoad = false;
-  /** Counts the calls of `outdate`. If it grows during a poll, that poll's result must be ignored. */
+  /**
+   * A counter that `outdate` increments to invalidate the poll in flight. If the counter changes during a poll, that
+   * poll's result must be ignored.
+   */
   generation = 0;
-  /** Identifies the server's history. It changes with a restore from backup, after which version numbers are reused. */
+  /**
+   * An ID that changes when the server is restored from a backup. A restored server reuses version numbers, so two
+   * versions are comparable only if this ID is the same.
+   */
   private history?: string;
   private newestPoll = { connection: new AbortController(), givesWayAt: 0 };
 
-  /** @param page Returns the page's messages, and the IDs of any others that it has sent. */
+  /** @param page Returns the messages that the page shows, and the IDs of sent messages not yet known to be stored. */
   constructor(
     public stored: Loaded<Message>,
     private readonly routes: Routes,
@@ -76,12 +88,17 @@ export class Log<Message extends UIMessage> {
     for (const id of idsOf(messages)) this.seen.add(id);
   }
 
-  /** @param flags With `streaming`, the route skips the load while a reply is open, and reports only its progress. */
+  /**
+   * Asks the route for changes to the chat.
+   *
+   * @param flags With `streaming`, the route does not load the messages while a reply is running, and reports only that
+   *   reply's progress.
+   */
   poll(flags: { streaming?: "" } = {}): Promise<PollResult<Message> | Failure> {
     return this.request(flags, { waitMs: 0, givesWayAt: Date.now() + SLOW_MS });
   }
 
-  /** Makes a poll to which the route responds only once the chat changes, or its wait ends. */
+  /** Sends a long poll: the route responds only once the chat changes or `waitSeconds` have passed. */
   longPoll(): Promise<PollResult<Message> | Failure> {
     return this.request({ wait: "" }, { waitMs: 1000 * this.waitSeconds!, givesWayAt: 0 });
   }
@@ -108,7 +125,10 @@ export class Log<Message extends UIMessage> {
     if (Date.now() >= this.newestPoll.givesWayAt) this.outdate();
   }
 
-  /** Discards the current poll. The tab does so whenever it changes the chat, since the result would be outdated. */
+  /**
+   * Aborts the poll in flight, and invalidates its result. The tab calls this method whenever it changes the chat,
+   * because a poll that began earlier may not reflect the change.
+   */
   outdate(): void {
     this.generation++;
     this.newestPoll.connection.abort();
@@ -138,7 +158,8 @@ export class Log<Message extends UIMessage> {
 
     const { cursor, ...newer } = this.stored as History<Message>;
     const messages = without(older.messages, newer.messages);
-    // If a poll replaced the load meanwhile, load everything again: one of the older messages may have been redacted.
+    // If a poll updated the chat while the older messages were being fetched, make the next poll reload all messages.
+    // One of the older messages may have been redacted in the meantime.
     this.needsLoad ||= this.stored !== asked;
     this.stored = {
       ...newer,
@@ -151,7 +172,7 @@ export class Log<Message extends UIMessage> {
     return messages;
   }
 
-  /** Returns the query parameters that tell the route what the page already has. See `protocol.ts`. */
+  /** Returns the query parameters of a poll, which describe what the page has already loaded. See `protocol.ts`. */
   private position(): Query {
     const { stored } = this;
     const { messages, sent } = this.page();

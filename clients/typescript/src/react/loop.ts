@@ -19,7 +19,8 @@ import type { Tools } from "./tools.js";
 export type Phase = "connected" | "idle";
 
 /**
- * Whether any chat in this window has a long poll open. Only one may, since browsers allow six connections per host.
+ * Whether any chat in this browser window has a long poll open. Only one long poll is allowed at a time, because
+ * browsers limit the connections to a host to six.
  */
 let isWaiting = false;
 
@@ -32,7 +33,10 @@ export class Loop<Message extends UIMessage> {
   private readonly stallDetector: StallDetector<Message>;
   private readonly requests: Requests<Message>;
 
-  /** @param report Is called after each poll of an idle tab, and if a missed tool throws. */
+  /**
+   * @param report Called after each poll of an idle tab, with the error if the route rejected the poll. Also called
+   *   with any error that `onToolCall` throws for a tool call that a poll has found.
+   */
   constructor(
     private readonly context: Context<Message>,
     private readonly tools: Tools<Message>,
@@ -66,7 +70,8 @@ export class Loop<Message extends UIMessage> {
     if (this.phase === "connected") return scheduler.wait(GRACE_MS, true);
     const hasPendingWork = context.isBehind || this.stop.isPending || this.lastStep === "retry-later";
     if (hasPendingWork) return scheduler.wait(Math.min(poll_ms, scheduler.pollMs), true);
-    // The interval counts from the previous poll's start. So a long poll repeats immediately, unless it returned early.
+    // Wait for the poll interval, which is measured from the start of the previous poll. After a long poll that lasted
+    // longer than the interval, the next poll therefore starts immediately.
     return scheduler.wait(poll_ms, context.log.queued.length > 0);
   }
 
@@ -86,8 +91,8 @@ export class Loop<Message extends UIMessage> {
   }
 
   /**
-   * Whether a 403 or 404 may only mean that the chat does not exist yet. Some routes respond so until its first
-   * message.
+   * Whether a poll's 403 or 404 may only mean that the chat does not exist yet. Some routes reject all polls until the
+   * chat's first message is stored.
    */
   private mayBeNew({ rejection }: Failure): boolean {
     const { log, post } = this.context;
@@ -148,15 +153,17 @@ export class Loop<Message extends UIMessage> {
     tab.options.onError?.(error);
   }
 
-  /** Removes the ledger's entries that the poll has made obsolete. */
+  /** Clears the pending work that the poll shows to be finished: a stop, the tab's turn, or a wait for a reply. */
   private forgetWhatIsOver(step: Step, replying: boolean): void {
     const { ledger, log, failedPost } = this.context;
     const { transcript } = log;
     const last = lastOf(transcript);
     const { unanswered } = ledger.pending;
-    // Keep a stop while a lost request may still arrive and begin the reply that the user wanted to stop.
+    // Clear the pending stop, unless it is about to be sent again, or a lost request may still reach the route and
+    // begin the reply that the user wanted to stop.
     if (step !== "stop" && failedPost?.outcome !== "lost") ledger.record({ stop: undefined });
-    // The reply has ended, so the turn is over unless tool calls are open. Any later reply belongs to another tab.
+    // Once the reply has ended, mark this tab's turn as finished, unless tool calls still await results. A later reply
+    // is then attributed to another tab.
     if (!replying && !failedPost && last?.role === "assistant")
       ledger.record({ turn: this.tools.openCalls.length > 0 ? [last.id] : [] });
     if (transcript.some(({ id }) => id === unanswered) && (replying || last?.id !== unanswered))

@@ -1,4 +1,4 @@
-// The two data parts that only the hook and the routes see. Neither is ever stored or shown.
+// The types of two internal data parts that the hook and the routes exchange. Neither part is ever stored or shown.
 
 /** The part type that marks a posted message as a placeholder for the stored message with its ID. See `tail.ts`. */
 export const STORED_PART = "data-fastpaca-stored";

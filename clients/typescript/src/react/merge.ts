@@ -10,9 +10,12 @@ import { cursorOf, Loaded, messagesOf, transcriptOf } from "./protocol.js";
 export interface Change<Message> {
   previous: Loaded<Message>;
   stored: Loaded<Message>;
-  /** The IDs of the page's messages that were stored, but were redacted or rewound before any load contained them. */
+  /** The IDs of the page's messages that were stored, but were redacted or rewound before any poll returned them. */
   gone: string[];
-  /** Whether the page's last change can never be stored, so that the transcript must replace it. */
+  /**
+   * Whether the route rejected the page's last request with 409 or 413, so that the stored transcript must replace the
+   * page's messages.
+   */
   isOverruled: boolean;
 }
 
@@ -20,7 +23,9 @@ export interface Merged<Message> {
   messages: Message[];
   /** Whether the transcript has replaced the page's own list. */
   isChanged: boolean;
-  /** The page's last user messages that were never stored, and that the replacement has removed from the list. */
+  /**
+   * The unstored user messages at the end of the page's list that were removed when the transcript replaced the list.
+   */
   displaced: Message[];
 }
 
@@ -45,7 +50,8 @@ export function merge<Message extends UIMessage>(page: Message[], change: Change
   const open = isOverruled ? undefined : lastOf(transcript);
   if (!(isOverruled || hasNew || hasLost || isDisordered)) {
     const closed = new Set(transcript.filter((message) => message !== open));
-    // Prefer the stored copy of an equal message, because only that copy has `metadata.interrupted`.
+    // Replace each of the page's messages with its stored copy if their content is equal, because only the stored copy
+    // contains `metadata.interrupted`.
     const messages = page.map((message) => {
       const copy = now.get(message.id);
       return copy && isSame(closed.has(copy) ? withResponses(copy, message) : copy, message) ? copy : message;
@@ -53,17 +59,19 @@ export function merge<Message extends UIMessage>(page: Message[], change: Change
     return { messages, isChanged: false, displaced: [] };
   }
   const messages = transcript.map((message) => (message === open ? withResponses(open, shown.get(open.id)) : message));
-  // Every message before a stored one was stored too, even if it is outside the `limit` or was redacted since.
+  // Count the page's messages up to the last one that is known to be stored. All earlier messages count as stored too,
+  // even if they are outside the loaded range or have been redacted since.
   const storedCount = page.map(({ id }) => now.has(id) || before.has(id) || gone.includes(id)).lastIndexOf(true) + 1;
   const displaced = page.slice(storedCount).filter(({ id, role }) => role === "user" && id);
   return { messages: [...older, ...messages], isChanged: true, displaced };
 }
 
-/** Counts the messages at the start of `list` that are older than the range of the new load. */
+/** Counts the messages at the start of `list` that are older than the range of messages that was just loaded. */
 function startIn(list: UIMessage[], { previous, stored }: Change<UIMessage>): number {
   const firstOf = (load: Loaded<UIMessage>) => list.findIndex(({ id }) => id === messagesOf(load)[0]?.id);
   if (cursorOf(stored) === undefined || firstOf(stored) < 0) return 0;
-  // Two loads with the same cursor have the same range, even if its first message was redacted in between.
+  // If the cursor is unchanged, locate the start of the range by the previously loaded first message. The range is
+  // still the same, but that message may have been redacted, and so be missing from the new result.
   return Math.max(0, firstOf(cursorOf(stored) === cursorOf(previous) ? previous : stored));
 }
 

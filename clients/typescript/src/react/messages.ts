@@ -7,7 +7,7 @@ export type Call = Extract<UIMessage["parts"][number], { toolCallId: string }>;
 /** The states of a tool call that has no result yet, in the order in which a call goes through them. */
 const OPEN = ["input-available", "approval-requested", "approval-responded"];
 
-/** Returns the messages' IDs. A message that another client wrote may have none. */
+/** Returns the messages' IDs. Skips messages without an ID, which other clients may have written. */
 export function idsOf(messages: { id?: string }[]): string[] {
   return messages.flatMap(({ id }) => id || []);
 }
@@ -27,7 +27,7 @@ export function lastUserMessage<Message extends UIMessage>(messages: Message[]):
   return messages.filter(({ role }) => role === "user").at(-1);
 }
 
-/** Returns the messages after the last assistant message. Of a posted list, `turn` stores only these. */
+/** Returns the messages after the last assistant message. `turn` stores new messages only from this part of a list. */
 export function afterLastReply<Message extends UIMessage>(messages: Message[]): Message[] {
   return messages.slice(messages.map(({ role }) => role).lastIndexOf("assistant") + 1);
 }
@@ -36,7 +36,10 @@ export function callsOf(message?: UIMessage): Call[] {
   return message?.parts.filter((part): part is Call => "toolCallId" in part && part.state !== "input-streaming") ?? [];
 }
 
-/** Counts the model calls in a message. If the route's stream marks no steps, assumes one for each tool call. */
+/**
+ * Counts the model calls in a message by its `step-start` parts. If the message contains no such parts, assumes one
+ * model call for each tool call.
+ */
 export function countSteps(message?: UIMessage): number {
   return message?.parts.filter(({ type }) => type === "step-start").length || callsOf(message).length;
 }
@@ -47,7 +50,8 @@ export function isWholeReply(message?: UIMessage): message is UIMessage & { role
 }
 
 /**
- * Whether a tool call is still open and has not reached `state`, so that a response with that state would advance it.
+ * Whether a tool call has no result yet and has not reached `state`. If so, an approval or a result with that state
+ * still needs to be applied to the call.
  */
 export function lacks(call: Call, state: string): boolean {
   return OPEN.includes(call.state) && (!OPEN.includes(state) || OPEN.indexOf(state) > OPEN.indexOf(call.state));
@@ -58,7 +62,7 @@ export function withResponses<Message extends UIMessage>(stored: Message, shown?
   const [calls, responses] = [callsOf(stored), callsOf(shown)];
   const parts = stored.parts.map((part) => {
     const call = part as Call;
-    // Some providers repeat IDs, so calls are paired by their position.
+    // Find the page's copy of this tool call by its position, because some providers reuse call IDs.
     const own = responses[calls.indexOf(call)];
     return own !== undefined && own.toolCallId === call.toolCallId && lacks(call, own.state) ? own : part;
   });

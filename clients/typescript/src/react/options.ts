@@ -17,8 +17,9 @@ export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored
    */
   stored?: (Stored & Loaded<Message>) | undefined;
   /**
-   * The ID of the signed-in user. With it, the tab keeps that user's unsent messages and approvals through a reload or
-   * a switch to another chat. By default, they are discarded, so that the tab's next user cannot see them.
+   * The ID of the signed-in user. If set, the browser tab keeps that user's unsent messages and approvals across a
+   * reload or a switch to another chat. If omitted, a reload or a switch discards them, so that the next person who
+   * signs in to the tab cannot see them.
    */
   user?: string | undefined;
   /**
@@ -29,17 +30,22 @@ export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored
    */
   post?: "all" | "new" | undefined;
   /**
-   * How often a visible, idle page checks for changes from other tabs, in milliseconds. By default, every 2 seconds,
-   * slowing to every 15 seconds without activity. With `Infinity`, it checks only on focus and after its own requests.
+   * How often a visible, idle page checks for changes from other tabs, in milliseconds. By default, the interval is
+   * 2,000, and grows to 15,000 while nothing happens. `Infinity` turns off the regular checks. The page then still
+   * checks when it mounts, when the user returns to it, when it comes back online, and after its own requests.
    */
   poll_ms?: number | undefined;
   /** The minimum time between two renders of a streaming reply, in milliseconds. By default, there is no limit. */
   throttle?: number | undefined;
-  /** The name of `throttle` in AI SDK 6. If both are given, `throttle` applies. */
+  /**
+   * AI SDK 6's name for `throttle`: the minimum time between two renders of a streaming reply, in milliseconds. If both
+   * options are set, `throttle` applies. By default, there is no limit.
+   */
   experimental_throttle?: number | undefined;
   /**
-   * Called whenever the hook has loaded the chat from the route, but not for the initial `stored`. `isChanged` is true
-   * if the stored transcript has replaced the page's `messages`, for example because another tab wrote to the chat.
+   * Called with the loaded chat whenever the hook has loaded messages from the route, but not for the initial `stored`.
+   * `isChanged` is true if the stored transcript has replaced the page's `messages`, for example because another tab
+   * wrote to the chat. By default, no callback runs.
    */
   onLoad?: ((stored: Stored, load: { isChanged: boolean }) => void) | undefined;
 }
@@ -70,7 +76,9 @@ export interface TabState<Message> {
    */
   pending: "message" | "answer" | "stop" | "tool" | undefined;
   /**
-   * Becomes true after the first poll. If that poll finds a reply in progress, becomes true once the reply has ended.
+   * Whether the hook has finished its initial check for changes on the server. Starts as `false`, and becomes `true`
+   * after the first poll, even a failed one. If that poll finds a reply to resume, becomes `true` once the reply has
+   * ended.
    */
   hasCaughtUp: boolean;
   /** Whether the chat has older messages, which `loadOlder` can fetch. */

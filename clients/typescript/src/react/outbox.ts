@@ -10,7 +10,10 @@ import { isSame } from "./messages.js";
 type Place = "page" | "queue";
 
 export class Outbox<Message extends UIMessage> {
-  /** The place of each message, by its ID. A message without a place is in `unsent`, as all are after a reload. */
+  /**
+   * Where each unstored message currently is, by message ID: shown on the page, or being posted to the queue. A message
+   * without an entry is listed in `unsent`. After a reload the map is empty, so all unstored messages are in `unsent`.
+   */
   private readonly places = new Map<string, Place>();
 
   constructor(private readonly ledger: () => Ledger) {}
@@ -32,12 +35,15 @@ export class Outbox<Message extends UIMessage> {
     this.ledger().addMessage(message, isEdit);
   }
 
-  /** Takes a message out of its place. It then appears in `unsent`, unless a poll has found it stored. */
+  /**
+   * Marks a message as no longer shown on the page or being queued. The message then appears in `unsent`, unless a poll
+   * has found that it is stored.
+   */
   release(message: Message): void {
     this.places.delete(message.id);
   }
 
-  /** Moves a message to `unsent`, even if it was not tracked. */
+  /** Moves a message to the hook's `unsent` list, and adds the message to the outbox if it is not there yet. */
   displace(message: Message): void {
     this.release(message);
     this.ledger().addMessage(message, this.find(message.id)?.isEdit);
@@ -57,8 +63,8 @@ export class Outbox<Message extends UIMessage> {
   settle(page: Message[], stored: Message[], arrived: string[] = []): void {
     this.ledger().removeMessages(({ message, isEdit }) => {
       if (this.places.get(message.id) === "page" && !page.some(({ id }) => id === message.id)) return true;
-      // Match an edit by its content, since its ID was stored before. Match a new message by its ID alone, since the
-      // route may have masked its text.
+      // Check whether the message is stored. Compare an edit by its content too, because the original is stored under
+      // the same ID. Compare a new message by its ID alone, because the route may have masked its text.
       if (isEdit) return stored.some((other) => isSame(other, message));
       return arrived.includes(message.id) || stored.some(({ id }) => id === message.id);
     });

@@ -21,7 +21,8 @@ export function ownershipOfLastReply<Message extends UIMessage>(context: Context
   if (!followsOwnRequest(context, transcript, reply.id)) return "other";
 
   if (proof === reply.id && countSteps(reply) <= postedSteps + 1) return "own";
-  // Check that the reply directly follows its message. A gap in the seqs means that it was regenerated or continued.
+  // Check that the reply was stored directly after the message that it responds to. A gap between their sequence
+  // numbers means that the reply may have been regenerated or continued by another tab.
   const details = "details" in stored ? stored.details : undefined;
   const ids = [idBefore(transcript, reply.id), reply.id];
   const [messageSeq, replySeq] = ids.map((id) => details?.[id]?.seq ?? NaN);
@@ -29,8 +30,9 @@ export function ownershipOfLastReply<Message extends UIMessage>(context: Context
 }
 
 /**
- * Decides whether this tab requested the open reply that it has resumed. Without a token, a doubtful case counts as the
- * tab's own, because a tab that resumes during its turn has usually just lost its own response.
+ * Decides whether this tab requested the running reply that it has resumed. If the stream contains no `requester` token
+ * and the owner is uncertain, returns true: a tab that resumes a reply during its own turn has usually just lost the
+ * connection of its own request.
  */
 export function ownsOpenReply<Message extends UIMessage>(
   context: Context<Message>,

@@ -5,19 +5,22 @@ import type { UIMessage } from "ai";
 import type { Context } from "./context.js";
 import { isSame, isWholeReply, lastOf } from "./messages.js";
 
-/** The most attempts at an automatic request that keeps getting lost. It then stays `pending` until `resend()`. */
+/**
+ * The maximum number of attempts at an automatic request that keeps failing with a transient error. After the last
+ * attempt, the hook reports the request in `pending` until the application calls `resend()`.
+ */
 const ATTEMPTS_MAX = 4;
-/** The pause after the first attempt, which then doubles. */
+/** The delay before the first retry of an automatic request. The delay doubles with each further retry. */
 const RETRY_MS = 1_000;
 
 export type Step =
-  /** Repeats a stop that has not reached the route. */
+  /** Sends the request to stop the reply again, because the route has not confirmed the stop. */
   | "stop"
   /** Opens a stream of the reply that is in progress. */
   | "resume"
   /** Posts the last message again, because its approvals or tool results are not stored yet. */
   | "repeat-tool-responses"
-  /** Posts the last message if the application's `sendAutomaticallyWhen` says so. */
+  /** Posts the last message so that the model continues it, if `sendAutomaticallyWhen` returns true. */
   | "continue"
   /** Requests the reply to a queued message that has joined the transcript. */
   | "reply-to-queue"
@@ -28,7 +31,7 @@ export type Step =
 
 export interface Situation {
   replying: boolean;
-  /** A queued message has joined the transcript, and awaits its reply. */
+  /** Whether a message has moved from the queue to the transcript, and still needs a reply. */
   due: boolean;
   hasPendingStop: boolean;
   ownsLastReply: boolean;
@@ -46,7 +49,8 @@ export function plan<Message extends UIMessage>(context: Context<Message>, now: 
 
   const request = requestFor(context, now);
   if (request === "rest" || post?.version !== log.stored.version || !isSame(post.message, shown)) return request;
-  // The tab has made this request before, and the log is unchanged. Repeat it only if it was lost, with backoff.
+  // The tab has already made this request, and the chat has not changed since. Retry the request only after a transient
+  // failure, with exponential backoff and up to `ATTEMPTS_MAX` attempts.
   if (post.outcome !== "lost" || post.attempt >= ATTEMPTS_MAX) return "rest";
   return Date.now() - post.endedAt! < RETRY_MS * 2 ** (post.attempt - 1) ? "retry-later" : request;
 }
@@ -58,7 +62,8 @@ function requestFor<Message extends UIMessage>(context: Context<Message>, now: S
   if (stored === undefined || stored.id !== lastOf(context.tab.chat.messages)?.id) return "rest";
   if (stored.role === "user") return now.due || stored.id === unanswered ? "reply-to-queue" : "rest";
   if (context.failedPost || answers.some(({ wasPosted }) => wasPosted)) return "repeat-tool-responses";
-  // The SDK calls `sendAutomaticallyWhen` only when a stream ends. If the tab missed that end, the loop must call it.
+  // If the turn belongs to this tab, let the polling loop call `sendAutomaticallyWhen`. The SDK calls that callback
+  // when a stream ends, but the tab may have missed the end of the stream.
   const isOwnTurn = answers.length > 0 || (turn.length > 0 && now.ownsLastReply);
   return isWholeReply(stored) && isOwnTurn ? "continue" : "rest";
 }

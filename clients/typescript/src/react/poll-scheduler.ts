@@ -39,7 +39,7 @@ export class PollScheduler {
 
   listen(signal: AbortSignal): void {
     const on = (types: string[], listener: () => void) => {
-      // React Native has no such events.
+      // Add the listeners only if `addEventListener` exists. React Native does not provide it.
       for (const type of types) globalThis.addEventListener?.(type, listener, { signal });
     };
     on(["visibilitychange", "focus", "online"], this.requestPoll);

@@ -10,13 +10,13 @@ export const FOR_QUEUE = "reply-to-queue";
 export type Outcome =
   | "sending"
   | "accepted"
-  /** The failure may be transient, and the request may or may not have been stored. */
+  /** The request failed with a network error or a transient status. Its messages may or may not have been stored. */
   | "lost"
-  /** The route rejected the request, and would do so again, for example until the user signs in. */
+  /** The request failed with a lasting error, such as a 401. A retry would fail too, until the cause is fixed. */
   | "rejected"
   /** The page was stale (409), or the request too large (413). The transcript must replace the page's messages. */
   | "overruled"
-  /** The request was `overruled`, and the transcript has since replaced the page's messages. */
+  /** The route responded with 409 or 413, and the stored transcript has since replaced the page's messages. */
   | "withdrawn";
 
 export interface Post {
@@ -24,7 +24,7 @@ export interface Post {
   messageId?: string;
   /** The last message in the request's body. */
   message: UIMessage;
-  /** The messages that the request asks `turn` to store. They include those of earlier requests that were lost. */
+  /** The messages that the request asks `turn` to store, including unstored messages from earlier failed requests. */
   carried: UIMessage[];
   /** The chat's version, as the tab knew it when it sent the request. */
   version: number;
@@ -36,7 +36,7 @@ export interface Post {
   endedAt?: number;
 }
 
-/** Whether the route has declined the request's messages. Unlike for `isRejection`, a rate limit counts too. */
+/** Whether the route responded with a 4xx status other than 408. Unlike `isRejection`, this includes 429. */
 export function wasDeclined({ status }: Post): boolean {
   return status !== undefined && (isRejection(status) || status === 429);
 }

@@ -27,15 +27,18 @@ export interface Queued<Message> {
 
 /** The response to a poll. */
 export interface Update<Message, Stored> {
-  /** The new load. It is absent if the page's version is current. */
+  /** The newly loaded chat. Absent if the page already shows the current version. */
   stored?: Stored;
-  /** The messages that `stored` omits, because the page has them. */
+  /** The positions of the unchanged messages that `stored` omits, and that the page copies from its previous result. */
   kept?: Kept[];
   /** The token of the request that produced the last message of `stored`. */
   requester?: string;
-  /** The IDs from the poll's `unloaded` that exist in the log, although `stored` does not contain them. */
+  /**
+   * The message IDs that the poll asked about (in its parameter `unloaded`) and that exist in the log, although
+   * `stored` does not contain their messages.
+   */
   arrived?: string[];
-  /** The IDs from `arrived` whose messages have been redacted, removed or rewound. */
+  /** The message IDs that the poll asked about whose messages were stored, but then redacted, removed or rewound. */
   gone?: string[];
   history?: string;
   /** The queued messages. They are absent if the page's queue is current. */
@@ -46,7 +49,7 @@ export interface Update<Message, Stored> {
   failed?: string;
   /** An opaque value that changes whenever an open reply gains a chunk. */
   progress?: string;
-  /** How long the route holds a long poll, if it offers long polls. */
+  /** How long the route waits for a change during a long poll. Absent if the route does not offer long polls. */
   wait_seconds?: number;
 }
 
@@ -67,7 +70,7 @@ export function endOf<Message extends UIMessage>(stored: Loaded<Message>): Messa
   return lastOf(transcriptOf(stored));
 }
 
-/** Returns the cursor for older messages, or `undefined` if the load reaches back to the chat's start. */
+/** Returns the cursor for older messages, or `undefined` if the loaded messages reach back to the chat's start. */
 export function cursorOf(stored: Loaded<unknown>): number | undefined {
   return "cursor" in stored ? stored.cursor : undefined;
 }

@@ -20,7 +20,7 @@ export async function partsOf(given: NewMessage): Promise<object[]> {
 /** Posts a message to the queue. If that fails, moves the message to `unsent` and throws. */
 export async function enqueue<Message extends UIMessage>(context: Context<Message>, message: Message): Promise<void> {
   const { routes, log, outbox, ledger, tab } = context;
-  // Send a chat's first message normally, because `enqueue` on the route cannot create a chat.
+  // Send a chat's first message with `sendMessage` instead of queueing it, because `enqueue` cannot create a chat.
   const userMessages = tab.chat.messages.filter(({ role }) => role === "user");
   const hasNotBegun = log.stored.version === 0 && userMessages.length === context.withheld.length;
   if (tab.chat.messages.length === 0 || hasNotBegun) return void tab.chat.sendMessage(message as never);

@@ -33,7 +33,8 @@ export class Requests<Message extends UIMessage> {
   repeat({ trigger, messageId, message }: Post): Promise<void> {
     const { tab, ledger } = this.context;
     if (trigger === FOR_QUEUE) return this.replyToQueue();
-    // The list must end with the message, so remove any error notice that the application has added after it.
+    // Remove everything after the message that is being retried, such as an error notice that the application has
+    // added. The posted list must end with that message.
     const { messages } = tab.chat;
     tab.chat.messages = messages.slice(0, messages.map(({ id }) => id).lastIndexOf(message.id) + 1);
     return trigger === "submit-message" ? this.postList(messageId) : tab.chat.regenerate(ledger.options);
@@ -44,10 +45,11 @@ export class Requests<Message extends UIMessage> {
    */
   async resend(unsent: Message, mustWait: boolean): Promise<void> {
     const { outbox, ledger, tab } = this.context;
-    // Ignore a second click, for which the message has already left `unsent`.
+    // Do nothing if the message is no longer in `unsent`, as after a double click on a resend button.
     if (!outbox.unsent.some(({ id }) => id === unsent.id)) return;
     const { message: original, isEdit } = outbox.find(unsent.id)!;
-    // An edit would now rewind what others have written since, so it becomes a new message.
+    // Resend a failed edit as a new message with a new ID. Sending it as an edit would rewind any messages that were
+    // written since the failure.
     const message = { ...unsent, id: isEdit ? tab.chat.generateId() : unsent.id };
     outbox.remove(original);
     outbox.add(message, "page");
@@ -55,7 +57,8 @@ export class Requests<Message extends UIMessage> {
   }
 
   /**
-   * Posts the page's messages without adding one. Pass `messageId`, or the SDK may continue an earlier turn's message.
+   * Posts the page's messages without adding a new message. `messageId` identifies the message to continue or edit.
+   * Without that ID, the SDK may continue a message from an earlier turn.
    */
   private postList(messageId: string | undefined): Promise<void> {
     const { tab, ledger } = this.context;

@@ -16,7 +16,8 @@ export interface RouteOptions {
   /** Extra JSON fields for every `POST` body, or a function that returns them. By default, none. */
   body?: Resolvable<object> | undefined;
   /**
-   * Replaces the global `fetch`. It must return error responses rather than throw, because the hook needs the status.
+   * A custom `fetch` function for all of the hook's requests. The default is the global `fetch`. For an HTTP error, the
+   * function must return the response instead of throwing, because the hook needs the status.
    */
   fetch?: typeof fetch | undefined;
 }
@@ -76,8 +77,9 @@ export function within<T>(limitMs: number, connection: AbortController, read: ()
 }
 
 /**
- * Wraps a read so that it is sent again if no response has begun after `delayMs`, and again each time the total wait
- * doubles. The first response wins. Earlier attempts stay open, because a slow route looks like a dead connection.
+ * Wraps a read-only request so that it is sent again if no response has begun after `delayMs`, and again each time the
+ * total wait doubles. The first response to arrive is returned. Earlier attempts stay open until then, because a slow
+ * route cannot be distinguished from a dead connection.
  */
 export function hedged(delayMs: number, send: Send): Send {
   return async (signal) => {
@@ -107,7 +109,7 @@ export function whenAborted(signal: AbortSignal): Promise<never> {
   return new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason ?? lostConnection())));
 }
 
-/** Whether a status is a lasting rejection, which a retry would get too. Other failures count as transient. */
+/** Whether an HTTP status is a lasting rejection that a retry would not fix: any 4xx except 408 and 429. */
 export function isRejection(status: number): boolean {
   return status >= 400 && status < 500 && status !== 408 && status !== 429;
 }

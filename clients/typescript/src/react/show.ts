@@ -1,5 +1,5 @@
-// Applies a poll's result to the page and the ledger. No user message is lost here: each is either stored, still on the
-// page, or moved to `unsent`.
+// Applies a poll's result to the page's messages and to the record of pending work. No user message is lost here: each
+// message is either stored, still on the page, or moved to `unsent`.
 
 import type { UIMessage } from "ai";
 
@@ -24,7 +24,8 @@ export function show<Message extends UIMessage>(context: Context<Message>, resul
   const isOverruled = post?.outcome === "overruled";
   if (!update.stored && !isOverruled) return showWithResponses(context, page);
 
-  // If the chat has not changed, as after a 413, the application's notice about the error still belongs at its end.
+  // Keep any error notice that the application added after the failed message, but only if the stored chat has not
+  // changed, as after a 413.
   const notices = update.stored ? [] : noticesAfter(context.unstoredMessage, page);
   if (isOverruled) {
     post.outcome = "withdrawn";
@@ -50,12 +51,12 @@ export function showPendingWork<Message extends UIMessage>(context: Context<Mess
   outbox.settle(chat.messages, log.allMessages);
   showWithResponses(context, chat.messages);
   // Make the next poll load the chat if the tab must learn who requested the last reply, or whether an unsent message
-  // is stored outside the loaded range. The route reports these facts only together with a load.
+  // is stored outside the loaded range. The route reports these facts only when it loads the messages.
   const mayOwnCalls = ledger.pending.tokens.length > 0 && callsOf(lastOf(log.transcript)).length > 0;
   log.needsLoad = mayOwnCalls || outbox.unsent.length > 0;
 }
 
-/** Shows these messages, with the tool responses that are not stored yet. */
+/** Sets the page's messages to `messages`, after applying the approvals and tool results that are not stored yet. */
 function showWithResponses<Message extends UIMessage>(context: Context<Message>, messages: Message[]): void {
   const { chat } = context.tab;
   const shown = context.toolResponses.shownIn(messages);

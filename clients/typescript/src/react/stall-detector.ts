@@ -12,12 +12,18 @@ import { endOf, transcriptOf } from "./protocol.js";
 import { within } from "./routes.js";
 import type { PostedMessage, StreamRequest } from "./stream-request.js";
 
-/** How long a request may be silent before the tab polls. It is also the shortest interval between those polls. */
+/**
+ * How long a request may receive no bytes before the tab polls to check whether the connection is dead. This is also
+ * the shortest regular interval between those polls.
+ */
 const SILENCE_MS = 4_000;
 const POLL_MAX_MS = 15_000;
 /** How long a stored chunk may take to arrive on a healthy stream. */
 export const GRACE_MS = 1_000;
-/** How long a request may be silent while no reply is open. A route may be preparing the turn, or writing a title. */
+/**
+ * How long a request may receive no bytes, while no reply is running, before the tab aborts the request. The limit is
+ * generous because the route may be preparing the turn, or generating a title after the reply.
+ */
 export const SILENCE_MAX_MS = 55_000;
 
 export class StallDetector<Message extends UIMessage> {
@@ -34,20 +40,26 @@ export class StallDetector<Message extends UIMessage> {
     if (!silent().some((request) => now >= this.nextPollAt(request))) return;
 
     this.polledAt = now;
-    // Test for buffering before the poll. If the reply is still open then, its end cannot have released the bytes.
+    // Test whether a proxy buffers responses, by checking whether a second stream of the reply delivers bytes. Run this
+    // test before the poll: if the poll then finds the reply still running, the bytes cannot have come from a proxy
+    // that flushed its buffer at the end of the reply.
     const isBuffered = silent().some(mayBeBuffered) && !(await this.doesReplayArrive());
     const result = await log.poll(silent().every(({ hasArrived }) => hasArrived) ? { streaming: "" } : {});
     await pause(GRACE_MS);
     for (const request of silent()) {
       if (!this.isDead(request, result, isBuffered)) continue;
-      // The loop resumes an open reply on a new connection, and the page stays busy meanwhile.
+      // If the reply is still running, keep the hook's `status` busy until the polling loop has resumed the reply on a
+      // new connection.
       this.context.isReplyRunning ||= "update" in result && result.update.replying;
       tab.publish();
       request.abandon();
     }
   }
 
-  /** Whether a new stream of the reply begins promptly. A proxy that buffers responses would hold it back too. */
+  /**
+   * Opens a second stream of the reply, and returns whether its first bytes arrive within `SILENCE_MS`. If they do, no
+   * proxy is buffering the responses.
+   */
   private doesReplayArrive(): Promise<boolean> {
     const connection = new AbortController();
     const readFirstBytes = async () => {
@@ -60,7 +72,10 @@ export class StallDetector<Message extends UIMessage> {
       .finally(() => connection.abort());
   }
 
-  /** Spaces the polls further apart as the silence goes on, and adds one at the request's deadline. */
+  /**
+   * Returns when to poll next for a request that receives no bytes. The interval grows the longer the request is
+   * silent, and an extra poll is scheduled for the moment at which the request times out.
+   */
   private nextPollAt(request: StreamRequest): number {
     const intervalMs = Math.min(Math.max(SILENCE_MS, (this.polledAt - request.lastByteAt) / 3), POLL_MAX_MS);
     const deadline = deadlineOf(request);
@@ -76,14 +91,18 @@ export class StallDetector<Message extends UIMessage> {
     const { replying, progress } = result.update;
     request.hasArrived ||= this.hasStored(request.posted!, transcriptOf(result.stored));
     if (!request.hasArrived) return isOverdue && !replying;
-    // A resumed stream carries only the reply, whereas the route of `turn` may send more data after it.
+    // If no reply is running, end a resumed stream at once, because it carries only the reply. The route of `turn` may
+    // send more data after the reply, so end its stream only if it has timed out or has missed part of the reply.
     if (!replying) return isOverdue || !request.posted || this.hasMissed(request, endOf(result.stored));
-    // The stream is dead if it has stayed silent while its reply grew.
+    // Treat the stream as dead if the stored reply grew between two polls while the stream delivered no bytes, unless a
+    // proxy is buffering the response.
     request.progress ??= progress;
     return request.progress !== progress && !isBuffered;
   }
 
-  /** Whether the transcript reflects the request's message, edit or tool responses, which proves that it arrived. */
+  /**
+   * Whether the transcript contains the posted message, edit or tool responses. If so, the request reached the route.
+   */
   private hasStored(posted: PostedMessage, transcript: Message[]): boolean {
     const at = transcript.findIndex(({ id }) => id === posted.message.id);
     if (at < 0) return false;
@@ -101,12 +120,15 @@ export class StallDetector<Message extends UIMessage> {
   }
 }
 
-/** Whether a poll has found the request's reply open, although not a single byte of it has arrived. */
+/** Whether a proxy may be buffering the response: a poll has found the reply running, but no bytes have arrived. */
 function mayBeBuffered({ progress, hasBytes }: StreamRequest): boolean {
   return progress !== undefined && !hasBytes;
 }
 
-/** Returns the time at which a silent request ends, unless a reply is open. */
+/**
+ * Returns the time at which a request that receives no bytes times out. The timeout does not apply while a reply is
+ * running.
+ */
 function deadlineOf({ lastByteAt, hasArrived, uploadMs }: StreamRequest): number {
   return lastByteAt + SILENCE_MAX_MS + (hasArrived ? 0 : uploadMs);
 }

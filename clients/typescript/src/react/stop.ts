@@ -9,9 +9,15 @@ import { pause } from "./poll-scheduler.js";
 import { jsonWithin } from "./routes.js";
 
 const REQUEST_MAX_MS = 10_000;
-/** How often a stop is repeated while the request that it should stop is still uploading. */
+/**
+ * The interval at which a stop request is repeated while the message is still uploading, and so there is no reply to
+ * stop yet.
+ */
 const OVERTAKEN_POLL_MS = 200;
-/** The pause before a stop is repeated. Each failure wakes the tab, which would otherwise repeat it immediately. */
+/**
+ * The minimum delay before an unconfirmed stop request is sent again. Each failed stop request triggers a poll, so
+ * without this delay the tab would retry in a tight loop.
+ */
 const REPEAT_MS = 2_000;
 
 export class Stop<Message extends UIMessage> {
@@ -21,7 +27,7 @@ export class Stop<Message extends UIMessage> {
 
   constructor(private readonly context: Context<Message>) {}
 
-  /** Whether a stop is unconfirmed, and no request for it is in flight. */
+  /** Whether the user has requested a stop that the route has not confirmed, and no stop request is in flight. */
   get isPending(): boolean {
     return this.context.ledger.pending.stop !== undefined && this.request === undefined;
   }

@@ -6,7 +6,10 @@ import { lostConnection, whenAborted } from "./routes.js";
 
 /** The slowest upload speed that timeouts allow for: about 10 KB a second. */
 const UPLOAD_CHARACTERS_PER_MS = 10;
-/** After a stop, a stream may stay open until this long after its previous byte, but at least for `STOP_MIN_MS`. */
+/**
+ * Limits how long a stream stays open after the user stops the reply. The stream is closed `STOP_MAX_MS` after the last
+ * byte that preceded the stop, but no sooner than `STOP_MIN_MS` after the stop.
+ */
 const STOP_MAX_MS = 5_000;
 const STOP_MIN_MS = 1_500;
 
@@ -19,7 +22,8 @@ export class StreamRequest {
   /** Whether the user has stopped the reply. */
   isStopped = false;
   /**
-   * The reply's progress according to the first poll since the last byte. If it changes, this stream has missed chunks.
+   * The stored reply's progress marker, from the first poll after this stream's last byte. If a later poll reports a
+   * different marker, the reply has grown and this stream has missed chunks.
    */
   progress?: string;
   /** Whether the request is known to have reached the route. */
@@ -28,9 +32,9 @@ export class StreamRequest {
   hasBytes = false;
   /** Whether the whole reply has arrived. The route may still write more, such as a title. */
   hasFinished = false;
-  /** Whether a `start` chunk in the response of `turn` has named the reply. */
+  /** Whether the response of `turn` has delivered a `start` chunk with the reply's message ID. */
   hasStarted = false;
-  /** The token of the request that began the reply, if this is a resumed stream that has named one. */
+  /** The token of the request that began the reply. Set only for a resumed stream that has reported the token. */
   requester?: string;
   /** How long the upload of the body may take. */
   uploadMs = 0;
@@ -52,7 +56,7 @@ export class StreamRequest {
     return this.state === "connecting" && !this.hasArrived;
   }
 
-  /** Ends the request without an error. The tab then gets the rest of the reply from the log. */
+  /** Ends the request without showing an error. The tab then reads the rest of the reply from the server's log. */
   close(): void {
     this.abort(abortError());
   }
@@ -96,7 +100,10 @@ export class StreamRequest {
     this.listener.onEnd();
   }
 
-  /** Copies the response to `stream` without backpressure, so that a slow `onToolCall` does not look like silence. */
+  /**
+   * Copies the response to `stream` as fast as it arrives. With backpressure, a slow `onToolCall` would pause the
+   * reads, and the connection would be mistaken for a dead one.
+   */
   private async pump(reader: ReadableStreamDefaultReader, stream: ReadableStreamDefaultController): Promise<void> {
     this.state = "streaming";
     this.hasArrived = true;

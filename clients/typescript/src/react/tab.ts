@@ -23,7 +23,10 @@ import { Stop } from "./stop.js";
 import { Tools } from "./tools.js";
 import { Transport } from "./transport.js";
 
-/** Whether a component shows the tab. A tab that the user has `left` still completes its uploads and its tools. */
+/**
+ * Whether the chat's component has not mounted yet (`new`), is mounted (`shown`), or has unmounted (`left`). Uploads
+ * and tools that are running continue after the component unmounts.
+ */
 type Presence = "new" | "shown" | "left";
 
 /** The state that React renders. `failure` is an error that did not come through the SDK, such as a rejected poll. */
@@ -174,7 +177,8 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
       onData: (part) => this.options.onData?.(part),
       onToolCall: (event) => this.tools.onCall(event),
       onError: (error) => {
-        // `fetch` reports a lost connection as a `TypeError`.
+        // Record whether the error came from the reply itself and not from the network. `fetch` reports a lost
+        // connection as a `TypeError`.
         this.loop.hasReplyFailed = transport.hasStreamed && !(error instanceof TypeError);
         this.options.onError?.(error);
       },
@@ -191,7 +195,10 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     };
   }
 
-  /** Wakes the loop to send a tool response, in the cases in which the SDK's automatic sending is suppressed. */
+  /**
+   * Requests a poll, after which the polling loop can send the new approval or tool result. This is needed when the SDK
+   * may not send it automatically: the page's copy of the reply may be incomplete, or the component has unmounted.
+   */
   private afterToolResponse(): void {
     if (this.context.isBehind || this.presence === "left") this.wake();
   }

@@ -26,22 +26,29 @@ export function tailOf<Message extends UIMessage>(whole: Posted<Message>, stored
   const posted = new Set(messages.map(({ id }) => id));
   const logged = new Set(log.map(({ id }) => id));
   const unlogged = whole.seen.filter((id) => !logged.has(id));
-  // If the page shows another branch, `turn` switches to its end, and needs all of that branch's IDs in `seen`.
+  // Detect whether the page shows a branch other than the current transcript. `turn` then switches to that branch, and
+  // needs all of the branch's message IDs in `seen`.
   const isOnOtherBranch = messagesOf(stored).some(({ id }) => posted.has(id) && !logged.has(id));
-  // Omit the IDs before the placeholder. If its message was redacted, `turn` of an earlier release then rejects the
-  // request, instead of rewinding the omitted messages.
+  // Leave the IDs of the messages before the placeholder out of `seen`. This protects those messages if the message
+  // that the placeholder stands for was redacted: an older release of `turn` then rejects the request, instead of
+  // rewinding the messages that were not uploaded.
   const firstInLog = log.findIndex(({ id }) => posted.has(id));
   const later = idsOf(log.slice(firstInLog));
-  // Include the IDs between the posted messages, to show that the page removed them on purpose. Also include the IDs
-  // just after them, by which `turn` tells an edit from a repeated request.
+  // Include in `seen` the IDs of the stored messages between the posted messages, to show that the page removed them on
+  // purpose. Also include the two IDs after the last posted message: `turn` distinguishes an edit from a retry by
+  // whether the page has seen the reply.
   const next = later.map((id) => posted.has(id)).lastIndexOf(true) + 1;
   const seen = [...later.slice(0, next + 2), ...later.slice(-SEEN_MAX)];
   return { messages, seen: [...new Set([...seen, ...unlogged.slice(isOnOtherBranch ? 0 : -SEEN_MAX)])] };
 }
 
-/** Returns the position of the page's message that the placeholder replaces, or -1 to post the whole list. */
+/**
+ * Returns the position at which the uploaded list starts, or -1 to upload all of the page's messages. The message at
+ * that position is already stored, and is sent as a placeholder.
+ */
 function startOf(page: UIMessage[], log: UIMessage[]): number {
-  // A request with tool responses needs only the last message, even if no poll has loaded this turn yet.
+  // If the page ends with an assistant message, as when it sends approvals or tool results, upload only that message
+  // and a placeholder for the message before it. This works even if no poll has loaded these messages yet.
   if (page.at(-1)?.role === "assistant") return page.at(-2)?.id ? page.length - 2 : -1;
 
   const places = new Map(log.map(({ id }, at) => [id, at]));

@@ -1,6 +1,6 @@
-// Reads a response of `turn` to its end, even after the tab has closed the request as stalled. The response may only be
-// late, as behind a proxy that buffers. For a page without `post`, it can be the only proof that this tab requested the
-// reply, and so should run its tools.
+// Reads a copy of a response of `turn` to its end, even after the tab has closed the request as stalled. The response
+// may only be delayed, for example by a proxy that buffers. If the hook's option `post` is not set, that response can
+// be the only evidence that this tab requested the reply, and therefore must run the reply's tools.
 
 import type { UIMessage, UIMessageChunk } from "ai";
 
@@ -28,13 +28,15 @@ export class ResponseTap {
     const { ok, status, headers } = response;
     if (!ok || !response.body) return response;
     const [body, copy] = response.body.tee();
-    // Ignore errors here, because the `StreamRequest` reports them from its own copy.
+    // Read the copy of the response in the background. Ignore read errors, because the `StreamRequest` reports the same
+    // errors from its own copy.
     this.read(copy.pipeThrough(new TextDecoderStream()).getReader()).catch(() => {});
     return { ok, status, headers, body } as Response;
   }
 
   /**
-   * Lets the connection close together with its `StreamRequest`. A dead connection would otherwise stay open forever.
+   * Stops waiting for a delayed response: the connection now closes as soon as its `StreamRequest` is aborted. Without
+   * this call, a dead connection would stay open forever.
    */
   dismiss(): void {
     this.isDismissed = true;

@@ -58,7 +58,10 @@ export class ToolResponses {
     return () => this.keep((response) => !isCarried(response));
   }
 
-  /** Drops each response that is stored, or that is too late because another message follows its call. */
+  /**
+   * Stops tracking each approval or tool result that is now stored, or that can no longer be stored because a newer
+   * message follows the message with its tool call.
+   */
   settle(transcript: UIMessage[]): void {
     const last = lastOf(transcript);
     this.keep((response) => {

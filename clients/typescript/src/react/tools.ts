@@ -16,15 +16,18 @@ import { callIn, findCall, isSameCall, nameOf } from "./tool-responses.js";
 
 type ToolCallEvent<Message extends UIMessage> = Parameters<NonNullable<ChatInit<Message>["onToolCall"]>>[0];
 
-/** What a stream had revealed about its reply's owner when it delivered a tool call. */
+/**
+ * Identifies who requested the stream that delivered a tool call. `posted` is set if the stream responds to this tab's
+ * own request. `requester` is the request token that a resumed stream has reported.
+ */
 type Source = Pick<StreamRequest, "posted" | "requester">;
 
 export class Tools<Message extends UIMessage> {
-  /** The source of each tool call that the SDK is about to process, by call ID. */
+  /** Records who requested the stream that delivered each tool call, by call ID, for use when `onToolCall` fires. */
   private readonly sources = new Map<string, Source>();
-  /** The held calls that the user wants to run. */
+  /** The tool calls that may have run already, but that the user has chosen to run anyway through `resend()`. */
   private released: CallName[] = [];
-  /** The calls in the response to the tab's own request. */
+  /** The tool calls found in the response to this tab's own request. They prove that this tab requested the reply. */
   private claimed: CallName[] = [];
 
   constructor(private readonly context: Context<Message>) {}
@@ -34,13 +37,19 @@ export class Tools<Message extends UIMessage> {
     return this.ownership !== "other";
   }
 
-  /** The calls in the log's last reply that await a result, whether or not their tools have run. */
+  /**
+   * The tool calls in the last stored reply that await a result from the page, whether or not their tools have run.
+   * Empty if another tab requested the reply.
+   */
   get openCalls(): Call[] {
     const calls = this.ownsLastReply ? callsOf(lastOf(this.context.log.transcript)) : [];
     return calls.filter(({ state, providerExecuted }) => state === "input-available" && !providerExecuted);
   }
 
-  /** The held calls that the page shows without a result. */
+  /**
+   * The tool calls that the page shows without a result, but that do not run automatically because their tools may have
+   * run already: before a reload, or in another tab.
+   */
   get held(): CallName[] {
     const { log, toolResponses, tab, isBehind } = this.context;
     const names = isBehind ? [] : this.openCalls.map((call) => nameOf(lastOf(log.transcript)!, call));
@@ -48,7 +57,7 @@ export class Tools<Message extends UIMessage> {
     return names.filter((name) => isShownOpen(name) && !toolResponses.to(name) && this.isHeld(name));
   }
 
-  /** Lets `runMissed` run the tools of the held calls. */
+  /** Allows `runMissed` to run the tool calls that were held back because their tools may have run already. */
   release(): void {
     this.released = this.held;
     for (const name of this.released) this.forgetInterrupted(name);
@@ -69,8 +78,9 @@ export class Tools<Message extends UIMessage> {
     const { chat, options } = this.context.tab;
     const source = this.sources.get(toolCallId);
     const shown = findCall(chat.messages, (call) => call.toolCallId === toolCallId);
-    // If a call ID is reused, early SDK releases overwrite the earlier call. Leave the new one to `runMissed`, which
-    // reads both from the log.
+    // Skip a tool call that the page does not show in its message's newest step. This happens when a provider reuses a
+    // call ID, because early SDK releases then overwrite the earlier call. `runMissed` later finds the new call in the
+    // log, and runs it.
     if (shown === undefined || isInEarlierStep(shown.message, shown.call)) return;
     const { name } = shown;
     if (source?.posted) return this.run(event, name);
@@ -80,12 +90,16 @@ export class Tools<Message extends UIMessage> {
       void chat.addToolOutput({ ...response.fields, tool: toolName, toolCallId } as never);
     const isStored = this.context.log.transcript.some((message) => callIn(message, name));
     if (isStored || !ownsOpenReply(this.context, name.messageId, source?.requester)) return;
-    // Without `post`, restart a tool that a reload aborted. Such a page may have been written before `resend` existed.
+    // If the hook's option `post` is not set, automatically restart a tool that a reload aborted. Such an application
+    // may predate `resend()`, and so may offer the user no way to restart the tool.
     if (options.post === undefined) this.forgetInterrupted(name);
     if (this.isNew(name)) return this.run(event, name);
   }
 
-  /** Runs the tools whose calls the tab has missed. */
+  /**
+   * Calls `onToolCall` for the tool calls in the last stored reply that this tab should have run but has not, for
+   * example because it was disconnected.
+   */
   async runMissed(): Promise<void> {
     const last = lastOf(this.context.log.transcript)!;
     const runs = this.openCalls.map(async (call) => {

@@ -1,5 +1,5 @@
-// Implements the SDK's `ChatTransport`. It records each request in the ledger, sends it as a `StreamRequest`, and
-// records the outcome. Requests may overlap, so each keeps its own state.
+// Implements the SDK's `ChatTransport`. It records each request as pending work, sends it as a `StreamRequest`, and
+// records the outcome. Requests may overlap, so each request keeps its own state.
 
 import { type ChatTransport, DefaultChatTransport, generateId, type UIMessage, type UIMessageChunk } from "ai";
 
@@ -18,7 +18,10 @@ type Chunks = ReadableStream<UIMessageChunk>;
 export class Transport<Message extends UIMessage> implements ChatTransport<Message> {
   readonly resumeStreamIsReplay = true;
   private newest?: StreamRequest;
-  /** Reads the newest response of `turn`. It is used only if the page has `onToolCall`, but not `post`. */
+  /**
+   * Reads a copy of the newest response of `turn`, to find the tool calls that this tab must run. Used only if the
+   * hook's option `onToolCall` is set and its option `post` is not.
+   */
   private tap?: ResponseTap;
 
   constructor(
@@ -49,11 +52,13 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const { routes, log, ledger, outbox, toolResponses, withheld } = context;
     const post = this.record(sent);
     const { trigger, messageId, message } = post;
-    // A retry includes the withheld messages, because the user has asked for it.
+    // Move the messages that must not be posted again after a failed request (`withheld`) to `unsent`. Skip this when
+    // the failed request itself is being retried, because a retry should post the same messages.
     if (post.attempt === 1) context.moveToUnsent(without(withheld, [message]));
     const { messages } = context.tab.chat;
     const requester = generateId();
-    // Send the token only with `post`, because a route with a strict schema would reject the unknown field.
+    // Send the token that identifies this request only if the hook's option `post` is set, because a route with a
+    // strict schema would reject the unknown field.
     const token = context.tab.options.post && { fastpaca_requester: requester };
     const fields = { ...context.posted(messages), trigger, messageId, ...token };
     const confirmResponses = toolResponses.post(message);
@@ -61,10 +66,12 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     ledger.addRequest(requester, message.id);
     const outgoing = outbox.find(message.id);
     ledger.record({ postedSteps: countSteps(message), proof: outgoing?.isEdit === false ? message.id : undefined });
-    // Cancel a pending stop for this same turn. Keep a stop for an earlier turn until this request has arrived.
+    // Discard an unconfirmed stop for the user message that this request wants a reply to, so that the stop cannot end
+    // the new reply. An unconfirmed stop for an earlier turn is kept until the route accepts this request.
     if (this.stop.isFor(messages)) ledger.record({ stop: undefined });
     const earlierStop = ledger.pending.stop;
-    // Cancel any resume that is still connecting, because its reply would appear after this request's message.
+    // Cancel any request to resume an earlier reply that is still connecting, because that reply would appear after the
+    // message that is now being sent.
     for (const request of context.openRequests) if (!request.posted && request.state === "connecting") request.close();
     const request = this.addRequest({ message, isEdit: outgoing?.isEdit });
     log.outdate();
@@ -86,9 +93,10 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       else outbox.remove(message);
       return this.observed(chunks, request);
     } catch (error) {
-      // The application's `body` may throw before there is a request.
+      // Mark the request as rejected if it failed before it was sent, as when the application's `body` function throws.
       if (post.outcome === "sending") post.outcome = "rejected";
-      // After an error response, stop expecting a reply. If one appears, another tab has probably requested it.
+      // If the request received an error response or was never sent, undo the record that this tab awaits a reply. Any
+      // reply that appears later was probably requested by another tab.
       const expectsNoReply = post.status !== undefined || post.outcome === "rejected";
       if (expectsNoReply && post === context.post) ledger.record({ turn, postedSteps, proof });
       post.endedAt = Date.now();
@@ -105,7 +113,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     return chunks && this.observed(chunks, request);
   }
 
-  /** Makes this the newest request, and puts a user's message into the outbox. */
+  /** Records a request as the tab's newest, and tracks its user message in the outbox until the message is stored. */
   private record({ messages, messageId, body, headers, ...sent }: Sent<Message>): Post {
     const { log, outbox, ledger, post: previous } = this.context;
     const trigger = sent.metadata === FOR_QUEUE && sent.trigger === "regenerate-message" ? FOR_QUEUE : sent.trigger;
@@ -117,7 +125,8 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       outbox.add(message as Message, "page", recorded.isEdit);
     } else if (message.role === "user" && trigger !== FOR_QUEUE && !isRepeated) {
       outbox.clearUnsent();
-      // Do not track the message of a regenerate if the page has shown it before, since it contains no new text.
+      // Track the user message until it is stored, unless the request only regenerates the reply to a message that the
+      // page has shown before. Such a request contains no new text that could be lost.
       const wasShown = log.seen.has(message.id);
       if (trigger === "submit-message" || !wasShown) outbox.add(message as Message, "page", wasShown);
     }
@@ -152,7 +161,8 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     if (post.trigger !== FOR_QUEUE || response.status !== 409) return response;
     post.outcome = "rejected";
     if ((await response.clone().text()).includes("over_budget")) return response;
-    // Another tab requested the reply to the queue first, which is not an error.
+    // End the request without showing an error. The 409 means that another tab has already requested the reply to the
+    // queued messages.
     throw abortError();
   }
 
@@ -197,9 +207,9 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     // tab's turn. If this tab has made a newer request, keep both IDs.
     ledger.addToTurn(messageId, request === this.newest ? id : undefined);
     ledger.record({ proof: messageId, ...(id !== messageId && { postedSteps: 0 }) });
-    // A tool response has released queued messages, and this stream is the reply to them. The SDK would copy the
-    // previous message's parts into that reply. So end the stream: the loop loads the queued messages, and then resumes
-    // the reply.
+    // End the stream if the tab posted approvals or tool results, but the route began a new message instead of
+    // continuing the posted one. The new message is the reply to queued user messages, and the SDK would wrongly copy
+    // the posted message's parts into it. The polling loop loads the queued messages, and then resumes the reply.
     if (role === "assistant" && id !== messageId) throw abortError();
   }
 }
