@@ -1,4 +1,4 @@
-"""Keeps the history of a LangChain agent in Fastpaca, and gives its model the window.
+"""Stores a LangChain agent's history in Fastpaca, and sends the model the part of that history that fits its context.
 
 ```python
 agent = create_agent(model, tools, middleware=[FastpacaMiddleware(fp, context_tokens=200_000)])
@@ -13,7 +13,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import suppress
 from typing import Annotated, Any, TypeVar
 
-# Imported first: if the framework is missing or too old, this module names the version to install.
+# Import `_framework` first. If LangChain is missing or too old, that import raises an error that names the version to
+# install.
 from . import _framework
 
 # isort: split
@@ -85,16 +86,20 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         - `time_zone`: the user's time zone. It is ignored unless the middleware has a default `time_zone`.
 
     Args:
-        client: A `Fastpaca` serves blocking and asynchronous runs. An `AsyncFastpaca` serves only asynchronous runs.
+        client: The client that connects to the server. A `Fastpaca` supports both blocking and asynchronous runs. An
+            `AsyncFastpaca` supports only asynchronous runs.
         summarise: A function that receives a prompt and returns a model's text. With it, old turns are summarised in
             the background. By default, old turns are left out when the context is full.
-        prefix: Goes before each `thread_id` to form the conversation's ID. Empty by default.
-        redact_guarded: Whether to destroy the original of a stored text that one of your guards later masks or blocks.
-            By default, only the transcript is corrected, and the log keeps the original.
-        guard_errors: The exception classes that your guards raise to block a text. Any other exception may be a crash,
-            so it never causes a redaction. Defaults to none beyond the framework's own.
-        trials: Whether to make additional calls of your hooks, so that they check the texts that they would otherwise
-            miss: queued or appended messages, and the last tool results of a failed run. Defaults to `True`.
+        prefix: A string that is prepended to each `thread_id` to form the conversation's ID. Empty by default.
+        redact_guarded: Whether to permanently redact the original of an already stored text when one of your guards
+            (hooks that check content) masks or blocks that text. Defaults to `False`: the transcript is corrected, but
+            the log keeps the original.
+        guard_errors: The exception classes that your guards raise to block a text. With `redact_guarded`, these
+            exceptions cause the blocked text to be redacted. Any other exception may be a crash, so it never causes a
+            redaction. Empty by default, but LangChain's `PIIDetectionError` always counts.
+        trials: Whether to make additional calls of your `before_agent` and `before_model` hooks, so that they check
+            texts that they would otherwise miss: queued or appended messages, and the last tool results of a failed
+            run. With `False`, these texts can reach the model unchecked. Defaults to `True`.
         **settings: The options of `Fastpaca.conversation`. With `context_tokens`, each model call fits that size,
             including its instructions, tools and output.
     """
@@ -149,9 +154,10 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             model: A chat model, or the result of its `bind_tools`.
             messages: The thread's messages. System messages are sent, but not stored.
             config: The model's config, as for `model.invoke`. Defaults to the config of the running node.
-            send: `messages` with changes for this call only, such as retrieved context. Defaults to `messages`.
-            save: Whether to store the reply. Pass `False` if your node might leave the reply out of the graph's state.
-                Defaults to `True`.
+            send: A changed version of `messages` for the model to receive in this call only, for example with retrieved
+                context added. The changes are not stored. Defaults to `messages`.
+            save: Whether to store the model's reply immediately. Pass `False` if your node might discard the reply. A
+                reply that stays in the graph's state is then stored by the next `invoke` or `save`. Defaults to `True`.
 
         Raises:
             TypeError: `model` is another runnable, such as a chain.
@@ -174,16 +180,17 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             model: A chat model, or the result of its `bind_tools`.
             messages: The thread's messages. System messages are sent, but not stored.
             config: The model's config, as for `model.invoke`. Defaults to the config of the running node.
-            send: `messages` with changes for this call only, such as retrieved context. Defaults to `messages`.
-            save: Whether to store the reply. Pass `False` if your node might leave the reply out of the graph's state.
-                Defaults to `True`.
+            send: A changed version of `messages` for the model to receive in this call only, for example with retrieved
+                context added. The changes are not stored. Defaults to `messages`.
+            save: Whether to store the model's reply immediately. Pass `False` if your node might discard the reply. A
+                reply that stays in the graph's state is then stored by the next `invoke` or `save`. Defaults to `True`.
         """
         return await self._node(blocks=False).invoke(model, messages, config, send, save)
 
     def save(self, state: Any) -> None:
         """Stores the messages that your own graph has added or changed since its last `invoke`.
 
-        Add this method as the graph's last node, or call it in a node. Otherwise the next `invoke` stores them.
+        Add this method as the graph's last node, or call it in a node. Otherwise the next `invoke` stores the messages.
 
         Args:
             state: The graph's state, which must contain `messages`, or a list of the thread's messages.
@@ -210,11 +217,14 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
         Args:
             agent: An agent that has this middleware, or a graph whose nodes call its `invoke`.
-            input: The input of `agent.invoke`. `None` replies to a queued message, or resumes the graph.
-            config: The config of `agent.invoke`, with a `thread_id`.
-            context: The runtime context of `agent.invoke`. Defaults to `None`.
-            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
-                while another reply is open.
+            input: The agent's input, as for `agent.invoke`. Pass `None` to reply to a queued or appended message or, if
+                there is none, to resume the graph from its checkpoint.
+            config: The run's config, as for `agent.invoke`. Its `configurable` must contain a `thread_id`.
+            context: The value that the agent's tools and hooks receive as `runtime.context`, as for `agent.invoke`.
+                Defaults to `None`.
+            reply_options: The options of the streamed reply as a dictionary, such as `{"if_replying": "stop"}`. Keyword
+                arguments override its keys. By default, no option is set, so the call is rejected while another reply
+                is open.
             **options: The keys of `reply_options`, as keyword arguments.
 
         Raises:
@@ -252,11 +262,14 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
         Args:
             agent: An agent that has this middleware, or a graph whose nodes call its `invoke`.
-            input: The input of `agent.invoke`. `None` replies to a queued message, or resumes the graph.
-            config: The config of `agent.invoke`, with a `thread_id`.
-            context: The runtime context of `agent.invoke`. Defaults to `None`.
-            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
-                while another reply is open.
+            input: The agent's input, as for `agent.invoke`. Pass `None` to reply to a queued or appended message or, if
+                there is none, to resume the graph from its checkpoint.
+            config: The run's config, as for `agent.invoke`. Its `configurable` must contain a `thread_id`.
+            context: The value that the agent's tools and hooks receive as `runtime.context`, as for `agent.invoke`.
+                Defaults to `None`.
+            reply_options: The options of the streamed reply as a dictionary, such as `{"if_replying": "stop"}`. Keyword
+                arguments override its keys. By default, no option is set, so the call is rejected while another reply
+                is open.
             **options: The keys of `reply_options`, as keyword arguments.
         """
         chat = self._chat_of(config)
@@ -330,8 +343,9 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     @hook_config(can_jump_to=["end"])
     def before_agent(self, state: State, runtime: Runtime[Any]) -> Json | None:
-        """In a run without input, passes queued or appended messages through the guards, and makes the newest its
-        input.
+        """Runs the application's hooks on queued or appended user messages, if the run has no input of its own.
+
+        The newest message that the hooks accept becomes the run's input.
         """
         return finish(self._start(state, runtime, blocks=True))
 
@@ -355,9 +369,9 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         return await Call(hook, request).run(handler) if hook else await handler(request)
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
-        """Stores a tool call, runs the tool, and stores its result.
+        """Stores a tool call, runs the tool, and stores the tool's result.
 
-        Returns the stored result if the tool has run before.
+        If a result of this call is already stored, returns that result without running the tool again.
         """
         hook = self._hook(request.state, request.runtime, blocks=True)
         return finish(ToolCall(hook, request).run(awaitable(handler))) if hook else handler(request)
@@ -408,7 +422,10 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         return self._hook_in(self._id(runtime.execution_info and runtime.execution_info.thread_id), state, blocks)
 
     def _hook_in(self, id: str, state: Mapping[str, Any], blocks: bool) -> Hook | None:
-        """Prepares a step in the conversation `id`. Returns `None` in a subagent, whose messages are not stored."""
+        """Returns the context that a hook needs to store the state's messages in the conversation `id`.
+
+        Returns `None` in a subagent, whose messages are not stored.
+        """
         if calling.get() == id or _node.is_subagent(id, state["messages"]):
             return None
         checkpointer = _framework.checkpointer()
@@ -432,8 +449,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     ) -> tuple[Any, ReplyOptions]:
         """Returns the agent's input and the reply's options for a call of `reply`.
 
-        If the call has no input, the returned options claim the stored message that awaits a reply, so that only one
-        worker replies to that message.
+        If the call has no input and a stored message awaits a reply, the options make the reply conditional on the
+        conversation's version. So if several workers try to reply to that message, only one succeeds.
         """
         run = functools.partial(run_work, self._store, blocks)
         await run(check_turn(chat, options))
@@ -490,6 +507,7 @@ class ReplyText:
 
     async def discard(self) -> None:
         if self._run.has_unsaved_text:
-            # Ignore a rejection: if the user has stopped the reply, the server has already stored the text.
+            # Discard the streamed text, and ignore the error if the server rejects that request. This happens if the
+            # user has stopped the reply, in which case the server has already stored the text.
             with suppress(Refused):
                 await self._run.discard_text()

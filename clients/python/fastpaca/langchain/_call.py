@@ -52,12 +52,12 @@ from ._roles import Messages
 BREAKPOINTS_MAX = 4
 RESPONSE_FIELDS = {field.name for field in dataclasses.fields(ModelResponse)}
 
-# For each run: the references to other chats whose expansion has failed.
+# Maps each run to the references to other chats whose excerpts could not be fetched during that run.
 unavailable_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
 
 
 class Call:
-    """One call of the model."""
+    """Performs one model call: stores new messages, sends the window to the model, and retries after a rejection."""
 
     def __init__(self, hook: Hook, request: ModelRequest[Any]) -> None:
         self._hook = hook
@@ -73,7 +73,7 @@ class Call:
         self._output = Output()
         self._receipt: str | None = None
         self._mark: Mark = {}
-        # The events of the window that the last attempt has sent.
+        # The events that the latest attempt of this call has sent to the model.
         self.window: list[Json] = []
         self._sent: list[Any] = []
         self._sent_count = 0
@@ -121,9 +121,9 @@ class Call:
         return await self._read()
 
     async def _retry(self, error: Exception) -> ModelRequest[Any] | None:
-        """Returns a shorter or plainer request to retry with.
+        """Returns a shorter or simpler request with which to retry a model call that has failed with `error`.
 
-        Returns `None` if no such request could help, or if readers have already received output.
+        Returns `None` if no such request could help, or if the model has already streamed some output.
         """
         skips = unsafe_steps(self._request.messages, self._step.graph)
         if not self._may_cache:
@@ -316,7 +316,7 @@ def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], gra
 
 
 def with_times(requested: list[BaseMessage], stored: list[BaseMessage], window: list[Json]) -> list[BaseMessage]:
-    """Replaces each timed user message with a copy that begins with the time at which the message was sent.
+    """Returns `requested` with the time of sending prepended to each user message whose event has a time to show.
 
     `window` contains the window's events, and `stored` contains the same events as LangChain messages.
     """
@@ -324,7 +324,8 @@ def with_times(requested: list[BaseMessage], stored: list[BaseMessage], window: 
         return requested
     sources = [event for event, messages in with_sources(window, from_event) for _ in messages]
     lines = {id(message): time_line(event) for message, event in zip(stored, sources, strict=True)}
-    # Earlier middleware may have replaced a message with a changed one that has the same ID.
+    # Index the timestamp lines by message ID too, because earlier middleware may have replaced a message object with an
+    # edited copy that has the same ID.
     lines_by_id = {message.id: lines[id(message)] for message in stored}
     timed = []
     for message in requested:
@@ -336,16 +337,19 @@ def with_times(requested: list[BaseMessage], stored: list[BaseMessage], window: 
 
 
 def unsafe_steps(messages: Sequence[BaseMessage], graph: Graph) -> list[str]:
-    """Returns the fallback steps that a retry must skip, because earlier middleware has edited or omitted messages.
+    """Returns the names of the fallback steps to skip if earlier middleware has edited or omitted messages.
 
-    After these steps, `as_requested` could not apply the middleware's changes to the window.
+    A fallback step simplifies a request that the provider has rejected. The returned steps rewrite the window so much
+    that `as_requested` could no longer apply the middleware's changes to it.
     """
     requested = {message.id or id(message): message for message in messages}
     pairs = [(message, requested.get(message.id or id(message))) for message in graph.given]
     if any(sent is not None and sent != own for own, sent in pairs):
-        # These steps change the IDs of tool calls, which would then no longer match the IDs in an edited message.
+        # Skip the fallback steps that change the IDs of tool calls. The new IDs would not match the IDs in a message
+        # that middleware has edited.
         return ["clean", "files", "text"]
-    # The step `text` splits a reply into several messages. One of them has no ID, so `as_requested` could not omit it.
+    # Skip the fallback step `text` if middleware has omitted a message. That step splits a reply into several messages,
+    # one of which has no ID, so `as_requested` could not recognise and omit that part of the reply.
     return ["text"] if any(sent is None for _, sent in pairs) else []
 
 

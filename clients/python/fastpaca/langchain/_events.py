@@ -22,9 +22,9 @@ def is_edited(event: Json, message: BaseMessage) -> bool:
 
 
 def is_unguarded(message: BaseMessage, event: Json) -> bool:
-    """Whether the message is the original that a guard has replaced with this event.
+    """Whether `message` is the original, unmasked version of `event`, which a guard has edited.
 
-    The placeholder that remains after a redaction of the original counts too.
+    Also true if `message` is the placeholder that remains after that original was redacted.
     """
     form = event["metadata"].get(FRAMEWORK, {}).get(UNGUARDED)
     return form is not None and (message.content == ERASED or form == shared.digest(to_parts(message)))
@@ -82,7 +82,7 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
 
 
 def is_copy(event: Json) -> bool:
-    """Whether the event is a copy of an earlier event, such as a switch to another branch appends.
+    """Whether the event is a copy of an earlier event. Switching the transcript to another branch appends such copies.
 
     The server marks copies only if the log is read with `versions`.
     """
@@ -101,7 +101,7 @@ def ends_with_edit(events: list[Json], ids: set[str | None]) -> bool:
 
 
 def is_switched_from(message: BaseMessage, event: Json, log: list[Json]) -> bool:
-    """Whether the message is a previously stored message version, which a switch has replaced with this event."""
+    """Whether `message` is an earlier stored version of `event`, which replaced it in a switch to another branch."""
     saves = (e["metadata"].get(FRAMEWORK, {}) for e in log if e.get("id") == message.id)
     return is_copy(event) and any(save.get("digest") == shared.digest(to_parts(message)) for save in saves)
 
@@ -121,7 +121,10 @@ def ends_turn(event: Json) -> bool:
 
 
 def with_tool_rounds(events: list[Json], log: list[Json]) -> list[Json]:
-    """Adds the stored tool calls and results to a history that has only texts, so that a sync keeps them."""
+    """Returns the application's history, `events`, with the tool calls and results from `log` inserted into its turns.
+
+    An application may keep only the texts of its history. Inserting the stored tool events lets a sync preserve them.
+    """
     merged: list[Json] = []
     users = (at for at, event in enumerate(log) if event["role"] == "user")
     for event, following in itertools.zip_longest(events, events[1:]):

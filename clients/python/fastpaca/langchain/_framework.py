@@ -10,7 +10,8 @@ from .._adapters.versions import assume, importing, unsupported, verify
 from .._types import Json
 
 PACKAGES = ("langchain", "langchain-core", "langgraph")
-# A key in the metadata of a node's model call: whether a reply streams the text of that call.
+# A metadata key on the model calls that a graph's node makes through the middleware's `invoke`. The value is true if
+# `FastpacaMiddleware.reply` should stream that call's text to the user.
 IS_STREAMED = "fastpaca_streamed"
 
 with importing(PACKAGES):
@@ -45,7 +46,7 @@ def checkpointer() -> object:
 
 
 def loop_of(config: Mapping[str, Any]) -> Any:
-    """Returns LangGraph's loop for the graph whose node received this config, or `None`."""
+    """Returns LangGraph's loop, the object that executes one run of a graph, from a node's config, or else `None`."""
     call = config.get("configurable", {}).get("__pregel_call")
     return getattr(getattr(call, "keywords", {}).get("schedule_task"), "__self__", None)
 
@@ -58,7 +59,7 @@ def current_run() -> Any:
 
 
 class Task(NamedTuple):
-    """A node that is running, and LangGraph's loop for its graph."""
+    """A running node: `node` is its name, and `loop` is the LangGraph object that executes the node's graph."""
 
     loop: Any
     node: str
@@ -83,7 +84,7 @@ def tasks() -> Iterator[Task]:
 
 
 def hooks(*kinds: str) -> list[Runnable[Any, Any]]:
-    """The application's hooks of these kinds, such as `before_model`, in the order in which the agent calls them."""
+    """Returns the application's middleware hooks of these kinds, such as `before_model`, in calling order."""
     nodes = current_run().nodes
     found = [node.bound for kind in kinds for name, node in nodes.items() if name.endswith(f".{kind}")]
     return [hook for hook in found if getattr(hook.func, "__module__", None) != "fastpaca.langchain"]
@@ -105,14 +106,17 @@ def hide_step() -> None:
 
 
 def hide_messages(messages: list[BaseMessage]) -> None:
-    """Hides messages that a node returns from LangGraph's `messages` stream, which omits a run's input too."""
+    """Hides these messages from LangGraph's `messages` stream, even though the running node returns them.
+
+    The messages serve as the run's input, and that stream normally omits input.
+    """
     for handler in getattr(config().get("callbacks"), "handlers", ()):
         if isinstance(handler, StreamMessagesHandler):
             handler.seen.update(str(message.id) for message in messages)
 
 
 class Position(NamedTuple):
-    """Where an agent runs inside other graphs."""
+    """Identifies where an agent is running when it is nested in other graphs: in which task and step of each graph."""
 
     # The path of tasks from the outermost graph to the agent, such as `research:ID|draft:ID`.
     namespace: str
@@ -132,7 +136,7 @@ def position() -> Position:
 
 
 def position_of_call() -> Position:
-    """Returns a new position inside the running node, as if that node had started an agent."""
+    """Returns a unique `Position` for one `invoke` or `save`, as if the call were an agent inside the running node."""
     given = config()["configurable"]
     return Position(f"{given['checkpoint_ns']}|{uuid.uuid4()}", given["checkpoint_map"])
 

@@ -55,10 +55,10 @@ class Mark(TypedDict, total=False):
 
 
 class Graph:
-    """A graph's messages at one step.
+    """A graph's messages at one step of a run.
 
-    `given` contains all messages of the state, and `messages` only the ones that belong in the log. `messages[:start]`
-    were already stored when `mark` was made, and `tail` contains the rest.
+    `given` contains all messages of the state, and `messages` only the ones that belong in the log. `mark` records the
+    last model call. `messages[:start]` were already stored at that call, and `tail` contains the later messages.
     """
 
     def __init__(
@@ -69,8 +69,8 @@ class Graph:
         messages = list(filter(is_stored, self.given))
         marks = itertools.chain([self.saved], (message.response_metadata.get(MARK) for message in messages))
         seed = next((mark["seed"] for mark in marks if mark and "seed" in mark), None)
-        # Whether the messages' IDs derive from a new random seed, because no mark contains a seed yet. The IDs then
-        # differ from the IDs that an earlier attempt gave to the same messages.
+        # Whether the messages came without IDs, and receive IDs from a new random seed because no earlier model call
+        # has saved a seed. The IDs then differ from the IDs that an earlier attempt gave to the same messages.
         self.has_new_ids = seed is None and bool(messages) and not messages[0].id
         self.seed: str = seed or uuid.uuid4().hex[:16]
         self.messages = with_ids(messages, self.seed)
@@ -104,11 +104,11 @@ class Graph:
         return self.messages[max((at for at, each in enumerate(self.messages, 1) if each.id in ids), default=0) :]
 
     def is_as_marked(self) -> bool:
-        """Whether there is a mark, and nothing has changed the messages that it covers."""
+        """Whether an earlier model call is recorded in `mark`, and the messages before that call are unchanged."""
         return self.mark.get("digest") == self.digest(self.start)
 
     def is_marked_in(self, log: list[Json]) -> bool:
-        """Whether the first event of `log` is the event that the mark has recorded."""
+        """Whether `log` begins with the event recorded in `mark`. If not, the conversation has since been erased."""
         time, id = self.mark.get("inserted_at"), self.mark.get("id")
         return bool(self.mark) and any(time == event["inserted_at"] or id == event.get("id", "") for event in log[:1])
 
@@ -128,10 +128,14 @@ class Graph:
         return self._digests[count]
 
     def _find_mark(self, conversation: str, saved: Mark) -> tuple[int, Mark]:
-        """The number of messages that the newest mark covers, and that mark."""
+        """Finds the newest `Mark`, the record of a model call, in the state or in a message's metadata.
+
+        Returns the number of messages that precede that call, and the `Mark`, which is empty if none is found.
+        """
         if self.is_first and "input" in saved and all(each.id != saved["input"] for each in self.given):
-            # Ignore the saved mark, because a hook has trimmed away the only message that the mark covers. The model's
-            # response may have been trimmed too, so its absence must not cause a rewind.
+            # Ignore the saved record of the last model call, because a hook has trimmed that call's only input message
+            # from the state. The hook may have trimmed the model's response too, and a response that is missing for
+            # that reason must not cause a rewind.
             saved = {}
         for at in reversed(range(len(self.messages))):
             message = self.messages[at]
@@ -163,12 +167,15 @@ def is_stored(message: BaseMessage) -> bool:
 
 
 def has_input(messages: Sequence[BaseMessage]) -> bool:
-    """Whether the graph's messages end with one that awaits a response."""
+    """Whether the graph's last storable message awaits a model's response, as a user message or tool result does."""
     return any(message.type != "ai" for message in itertools.islice(filter(is_stored, reversed(messages)), 1))
 
 
 def is_by_hook(message: BaseMessage) -> bool:
-    """Whether a hook wrote this assistant message, which then carries no receipt of a model call."""
+    """Whether this is an assistant message that a hook wrote instead of the model.
+
+    The middleware records a `window` in the metadata of each model response, so a hook's message has no such key.
+    """
     return message.type == "ai" and "window" not in message.response_metadata.get(MARK, {})
 
 

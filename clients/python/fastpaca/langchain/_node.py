@@ -45,7 +45,10 @@ last_calls: weakref.WeakKeyDictionary[object, dict[str, LastCall]] = weakref.Wea
 
 
 class Node:
-    """One call of the middleware's `invoke` or `save`. If `blocks` is true, the coroutines never suspend."""
+    """Performs one call of the middleware's `invoke` or `save` from a node of the application's own graph.
+
+    `blocks` is true for a blocking call. The coroutines of this class then never suspend, so they need no event loop.
+    """
 
     def __init__(
         self, id_of: Callable[[object], str], hook_in: Callable[[str, Json, bool], Hook | None], blocks: bool
@@ -95,7 +98,8 @@ class Node:
     @contextmanager
     def _in_node(self, config: RunnableConfig | None) -> Iterator[None]:
         """Finds the running node and its conversation."""
-        # Before Python 3.11, LangGraph cannot set this variable for an asynchronous node.
+        # Use `config` as the running node's config if LangGraph has not set the context variable. Before Python 3.11,
+        # LangGraph cannot set that variable for an asynchronous node.
         with setting(var_child_runnable_config, var_child_runnable_config.get() or config):
             if _framework.loop_of(_framework.config()) is None:
                 raise RuntimeError("call the middleware's `invoke` and `save` in a node or a task of a running graph")
@@ -104,7 +108,7 @@ class Node:
             yield
 
     async def _hook(self, messages: list[BaseMessage]) -> Hook | None:
-        """Prepares a step for these messages. Returns `None` inside a tool, whose messages are not stored."""
+        """Returns the context for storing these messages, or `None` inside a tool, whose messages are not stored."""
         task = next(_framework.tasks())
         caller = tool_caller(self._id, task)
         # Detect a model call inside a tool. A node that runs tools continues the chat only if its messages contain the
@@ -115,7 +119,8 @@ class Node:
         state: Json = {"messages": messages}
         last = last_calls.get(task.loop, {}).get(self._id)
         if last is not None:
-            # If the graph has discarded a stored reply, this step counts as the start of a run, which may rewind.
+            # Treat this call as a continuation of the run, unless the graph has discarded the model's last stored
+            # reply. In that case, treat the call as the start of a run, which is allowed to rewind the discarded reply.
             state["fastpaca_running"] = not last.is_saved or contains(messages, last.reply)
             state["fastpaca_stored"] = last.reply.response_metadata.get(MARK)
         if (hook := self._hook_in(self._id, state, self._blocks)) is None:
@@ -161,7 +166,8 @@ def contains(messages: Sequence[BaseMessage], wanted: BaseMessage) -> bool:
 def name_additions(messages: list[BaseMessage]) -> None:
     """Assigns IDs to the messages that the node has added, so that the state and the log will have the same IDs."""
     stored = list(filter(is_stored, messages))
-    # If the first message has no ID, the graph assigns none, and `Graph` derives them at every step.
+    # Assign IDs only if the first message has one. Otherwise the application's graph does not use message IDs, and the
+    # class `Graph` derives them at every step.
     if stored and stored[0].id:
         for message, named in zip(stored, with_ids(stored, ""), strict=True):
             if not message.id:
@@ -171,8 +177,8 @@ def name_additions(messages: list[BaseMessage]) -> None:
 async def recover_ids(step: Step) -> None:
     """Recovers the message IDs of a graph that assigns none, starting from the ID of the transcript's first event.
 
-    The IDs usually derive from a seed in the first reply's mark. This function is needed if that reply did not come
-    from `invoke`, and so has no mark.
+    The IDs usually derive from a random seed that `invoke` saves in the first reply's metadata. This function is needed
+    if that reply did not come from `invoke`, and so contains no seed.
     """
     graph = step.graph
     messages = list(filter(is_stored, graph.given))
@@ -234,7 +240,10 @@ def warn_of_dropped(step: Step, window: list[Json]) -> None:
 
 
 def was_tool_message(event: Json) -> bool:
-    """Whether the event was stored as a tool's result. The window shows a late result as a user message."""
+    """Whether the event was originally stored as a `ToolMessage`.
+
+    The event's role cannot show this, because the window presents a tool result that arrived late as a user message.
+    """
     original = kept_by(FRAMEWORK, event).get("original")
     return isinstance(original, dict) and original.get("type") == "tool"
 
@@ -258,7 +267,8 @@ def is_subagent(conversation: str, messages: Sequence[BaseMessage]) -> bool:
     """Whether the running graph is a subagent, which handles a tool call of an enclosing graph."""
     for task in itertools.islice(_framework.tasks(), 1, None):
         caller = tool_caller(conversation, task)
-        # A subgraph that has received the call among its messages continues the chat, as after a handoff.
+        # Count the subgraph as a subagent if it runs inside a tool node, or if its messages omit the tool call. Any
+        # other subgraph continues the same chat, as after a handoff between agents.
         if caller and (task.runs_tools() or not contains(messages, caller)):
             return True
     return False

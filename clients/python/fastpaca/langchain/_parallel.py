@@ -15,7 +15,7 @@ from langgraph.errors import GraphBubbleUp
 
 from ._framework import Position
 
-# The most graph steps that `agents` remembers. The limit bounds its memory.
+# The maximum number of graph steps in the dictionary `agents`. Beyond it, the oldest step is evicted to bound memory.
 STEPS_MAX = 10_000
 
 
@@ -39,8 +39,9 @@ class Agent:
             # sequence, or retry an agent.
             return self.busy > 0
         ids = {message.id for message in messages if message.id}
-        # A finished agent conflicts only if the other agent has received its user message, but not its reply. Sharing a
-        # step proves nothing: in the functional API, even consecutive tasks share one step.
+        # Report a conflict if this agent is unfinished, or if the other agent has received this agent's user message
+        # but not its reply. Being in the same graph step is not enough, because in LangGraph's functional API even
+        # consecutive tasks share one step.
         return not self.has_ended or (self.reply is not None and self.asked in ids and self.reply not in ids)
 
 

@@ -68,8 +68,8 @@ class Rewind(NamedTuple):
     to_seq: int
     # The events to append after the rewind: the graph's versions of the stored messages after `to_seq`.
     events: list[Json]
-    # `then_edits` says whether earlier events are edited in place after the rewind. If not, `foreign` lists the seqs of
-    # other writers' events that the rewind removes because of an edit.
+    # `then_edits` is true if the rewind must be followed by in-place edits of earlier events. If it is false, `foreign`
+    # lists the seqs of other writers' events that the rewind removes because they follow an edited message.
     then_edits: bool
     foreign: list[int]
 
@@ -111,7 +111,7 @@ def unknown(messages: list[BaseMessage], log: list[Json]) -> list[BaseMessage]:
 
 
 def is_overtaken(graph: Graph, message: BaseMessage, log: list[Json]) -> bool:
-    """Whether a message is the reply to the model call at `graph.mark`, and a user message has arrived since."""
+    """Whether `message` is the last model call's response, and another writer has since appended a user message."""
     is_response = bool(graph.mark) and message is graph.tail[0] and role_of(message) == "assistant"
     return is_response and any(overtakes(FRAMEWORK, event) for event in log[1:])
 
@@ -178,8 +178,8 @@ def edits(graph: Graph, log: list[Json], *, may_be_undone: bool = False) -> list
     verdicts = []
     for event in edited_events(graph, log):
         edit = _events.masked(event, by_id[event["id"]], may_be_undone=may_be_undone)
-        # The edit of a rebuilt tool result is not certain to come from a guard. Middleware that wraps ours may also
-        # have replaced the result, for example after an error.
+        # Treat the edit as uncertain if the message was rebuilt with a new ID, so that the original is not redacted.
+        # The change may not come from a guard: outer middleware can also replace a tool result, such as after an error.
         is_certain = event["id"] not in graph.restored
         verdicts.append(Verdict(event["seq"], edit, "ai-sdk", is_own=event in own, is_certain=is_certain))
     return verdicts
@@ -187,20 +187,24 @@ def edits(graph: Graph, log: list[Json], *, may_be_undone: bool = False) -> list
 
 def first_dropped(graph: Graph, log: list[Json]) -> Json | None:
     """Returns the first event that the graph has dropped by going back to an earlier state, or `None`."""
-    # Check only before the run's first model call. Events that appear later come from a concurrent run.
+    # Look for dropped events only before the run's first model call. After that call, any event that the graph's state
+    # omits comes from a concurrent run.
     later = beyond(graph, log) if graph.is_first and log else []
     if later and not replaces(graph, log, later[0]):
         later = list(itertools.dropwhile(is_copy, later))
     own = [event for event in later if FRAMEWORK in event["metadata"]]
     if any(map(ends_turn, own)) or (own and not any(map(is_tool_use, own))):
         return own[0]
-    # The tool calls of a failed run do not count as dropped. The partial text of a stopped run counts as dropped only
-    # if the graph is resuming that run.
+    # Report the transcript's last event as dropped only if it is the partial text of a stopped run that the graph is
+    # now resuming. The tool calls of a failed run stay in the transcript, even though the graph's state omits them.
     return next((event for event in transcript(later)[-1:] if is_resumed(graph, log, event)), None)
 
 
 def beyond(graph: Graph, log: list[Json]) -> list[Json]:
-    """Returns the events, except rewound ones, that follow both the graph's last stored message and its mark."""
+    """Returns the events that are newer than everything the graph knows of, except rewound events.
+
+    The graph knows of its own stored messages, and of the event that was newest at its last model call (`graph.mark`).
+    """
     by_id = graph.by_id()
     shared = [event for event in log if event.get("id") in by_id]
     if not (shared or graph.mark):
@@ -252,7 +256,8 @@ def missing_in(graph: Graph, events: list[Json]) -> list[Json]:
 def can_edit_in_place(graph: Graph, later: list[Json], missing: list[Json]) -> bool:
     by_id = graph.by_id()
     pairs = [(event, by_id[event["id"]]) for event in later if event.get("id") in by_id]
-    # Missing tool results do not count as removed, because the graph's state may omit the results of a failed run.
+    # Check whether the graph has removed a message that this adapter stored. Ignore missing tool results, because the
+    # graph's state may omit the results of a failed run.
     has_removed = any(FRAMEWORK in event["metadata"] and not has_results(event) for event in missing)
     keeps_calls = all(_events.calls_in(event) == call_ids(message) for event, message in pairs if has_calls(event))
     is_affordable = sum(itertools.starmap(is_edited, pairs)) <= EDITS_IN_PLACE_MAX or unguarded(FRAMEWORK, later)
@@ -268,7 +273,7 @@ def removal(graph: Graph, log: list[Json], dropped: Json) -> Remove | None:
         gone.add(dropped["id"])
     if dropped.get("id") not in gone or not unguarded(FRAMEWORK, later):
         return None
-    # Do not list tool results, because removing a tool call also removes its results.
+    # Select the events to remove. Leave out tool results, because removing a tool call also removes its results.
     removed = [event for event in later if event.get("id") in gone and not has_results(event)]
     if replacement and list(map(ends_turn, removed)) == [True]:
         return Remove([], {removed[0]["id"]: replacement})
@@ -287,8 +292,8 @@ def returning(graph: Graph, log: list[Json], kept: list[Json], *, has_dropped: b
     saves = defaultdict(list)
     for event in log:
         saves[event.get("id")].append(event)
-    # Messages that were already rewound are stored again only if the graph has moved to their branch, and no switch has
-    # replaced them.
+    # Decide whether to restore messages that an earlier rewind removed. They are restored only if the graph has
+    # returned to their branch, and not if a client has deliberately switched the transcript to another branch.
     ids = set(graph.by_id())
     is_switched = kept and is_copy(kept[-1]) and kept[-1].get("id") not in ids and not _events.ends_with_edit(kept, ids)
     has_changed_branch = has_dropped and not is_switched

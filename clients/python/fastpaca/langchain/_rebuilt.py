@@ -51,11 +51,12 @@ def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: 
     """
     restored = set()
     events = missing(messages, log)
-    # Messages after a new user message are new too, even if they equal a stored message, as a prefill does.
+    # Match messages with stored events only up to the first new user message. All later messages are new, even if their
+    # content equals a stored message, as with a repeated prefill of the model's reply.
     for message in takewhile(lambda each: role_of(each) != "user", unknown(messages, log)):
         same = (e for e in events if is_same(e, message) or (has_same_call(e, message) and may_change(e)))
-        # Skip a response that still has its mark, because no hook has rebuilt it. An event with the same content must
-        # come from a concurrent run.
+        # Restore the ID only if the message has no `MARK` metadata from the middleware. A response that still has this
+        # metadata was not rebuilt by a hook, so an event with the same content must come from a concurrent run.
         if MARK not in message.response_metadata and (event := next(same, None)):
             restore(message, event)
             restored.add(event["id"])
@@ -64,7 +65,10 @@ def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: 
 
 
 def restore_unchanged(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
-    """Restores the IDs of messages that have kept their position and content, even if the log no longer has them."""
+    """Restores the original IDs of messages that a hook has rebuilt with the same position and content.
+
+    The IDs come from `before_hooks`, so this works even for messages that the log no longer contains.
+    """
     before, after = ({message.id for message in each} for each in (before_hooks, messages))
     for message, old in zip(reversed(messages), reversed(before_hooks), strict=False):
         if message.type != old.type:

@@ -1,4 +1,4 @@
-"""Provides the operations with which a window's `Layout` reads, creates and joins LangChain messages."""
+"""Reads, creates and joins LangChain messages for `Layout`, which adapts messages to a model's rules about roles."""
 
 from __future__ import annotations
 

@@ -39,8 +39,8 @@ from ._framework import hooks
 from ._graph import Graph, Mark, is_by_hook, is_stored, listed_mark
 from ._rebuilt import find_response, restore_earlier, restore_later
 
-# The input messages of earlier runs, by ID. LangGraph writes an ID into the caller's object. If the caller passes that
-# object again, it is a new message, not a redelivery.
+# The input message objects of earlier runs, by ID. They distinguish a reused object from a retried request. LangGraph
+# writes an ID into the caller's object, so the same object passed again has a stored ID, but counts as a new message.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
 REWOUND = "An edit of the graph's state has rewound %r, including the appended events %s. The log keeps them."
 
@@ -50,18 +50,19 @@ class Step(Run):
         super().__init__(chat, metadata=metadata)
         self.graph = graph
         chat.count_for(graph.mark.get("model"))
-        # The user message is stored only if no other writer has appended a message since this version. So if two
-        # replies begin at once, the rejected one does not leave its user message in the log.
+        # The conversation's version before this run's reply began. The user message is stored only if no other writer
+        # has appended a message since. So if two replies begin at once, the rejected reply leaves no user message in
+        # the log.
         self._alone_since: int | None = None
-        # `calls_model` says whether a model call follows this step. `_outdated` contains the IDs of the messages that
+        # `calls_model` is true if a model call follows this step. `_outdated` contains the IDs of the messages that
         # were not stored because a newer user message was stored first.
         self.calls_model = False
         self._outdated: set[str | None] = set()
         # Whether the run is ending while a stored message still awaits the guards' check.
         self.leaves_waiting = False
-        # Whether `save` has rewound or edited events, which gives the later ones new seqs.
+        # Whether `save` has rewound, edited or removed events. If so, seqs that were read earlier may be out of date.
         self.has_gone_back = False
-        # Whether a graph's own node is saving its output, as opposed to a hook of an agent.
+        # True if a node of the application's own graph is saving its output, and false if an agent's hook is saving.
         self.is_node_output = False
 
     @property
@@ -69,8 +70,9 @@ class Step(Run):
         return self.reply is not None and not self.has_begun
 
     async def discard_text(self, text: str = "") -> None:
-        # Pass `text` on only if a node is saving its own output, because that text may not have been streamed yet.
-        # LangGraph streams the text of earlier nodes before it starts the next node.
+        # Discard the reply's streamed text. Pass `text`, so that chunks that arrive late are discarded too, only if a
+        # node is saving its own output. In other cases no chunks are late, because LangGraph streams a node's text
+        # before it starts the next node.
         await super().discard_text(text if self.is_node_output else "")
 
     async def save(self, *, is_end: bool = False) -> None:
@@ -123,7 +125,10 @@ class Step(Run):
         return await self._append_if_new(event, if_version=graph.mark["version"])
 
     async def extend(self, added: Sequence[BaseMessage]) -> Mark:
-        """Saves the messages that middleware has added during a model call. Returns the mark's fields to update."""
+        """Saves the messages that middleware has added during a model call.
+
+        Returns the fields to update in that call's `Mark`, the record of which messages are already stored.
+        """
         graph = self.graph
         for message in added:
             message.id = message.id or str(uuid.uuid4())
@@ -140,7 +145,7 @@ class Step(Run):
         return self._is_own_mark() and role_of(self.graph.messages[-1]) == "tool"
 
     def is_saved_in(self, window: Json) -> bool:
-        """Whether the window contains all messages after the mark, unchanged, so that `save` is unnecessary."""
+        """Whether the window contains every message since the last model call unchanged, so `save` is not needed."""
         events = {event.get("id"): event for event in window["messages"]}
         tail = self.graph.tail
         saved = [events.get(message.id, {}).get("metadata", {}).get(FRAMEWORK, {}).get("digest") for message in tail]
@@ -151,7 +156,7 @@ class Step(Run):
         self.base = {"version": version, "digests": ""}
 
     def mark(self, window: list[Json]) -> Mark:
-        """Returns the `Mark` for the model call that receives this window."""
+        """Returns a `Mark`, which records the graph's last message and the window's newest event at this model call."""
         graph = self.graph
         newest_first = sorted(window, key=operator.itemgetter("seq"), reverse=True)
         if not (self.base and (newest := next(itertools.filterfalse(shared.is_marker, newest_first), None))):
@@ -196,15 +201,15 @@ class Step(Run):
         await self.chat.check_turn(FRAMEWORK, window, to_parts(asked) if asked else None, calls)
 
     async def ends_unsaved(self) -> bool:
-        """Whether the input ends with a prefill of the model's reply that is not stored yet.
+        """Whether the input ends with an unstored prefill: an assistant message that the model is to continue.
 
-        Hooks must see such a prefill before it is stored.
+        The application's hooks must check a prefill before it is stored.
         """
         messages = self.graph.messages
         return bool(messages) and MARK not in messages[-1].response_metadata and not await self._is_logged(messages[-1])
 
     async def read(self) -> list[Json]:
-        """Reads the log from the mark's event onwards, or the whole log if there is no mark."""
+        """Reads the log from the event that `graph.mark` records as already stored, or else from the beginning."""
         return [event async for event in self.chat.events(self.graph.mark.get("seq", 1))]
 
     async def _follow_response(self) -> bool:
@@ -266,8 +271,8 @@ class Step(Run):
             # messages after the last listed one as new.
             graph.start, graph.mark = max(own.items())
         elif has_replies and graph.saved.get("conversation") == self.chat.id:
-            # Find the last response by its content, because a hook may have rebuilt every message without its ID and
-            # its mark.
+            # Find the model's last response by its content. A hook may have rebuilt every message, dropping the IDs and
+            # the metadata by which the response is normally recognised.
             log = [event async for event in self.chat.events()]
             earlier = [event for event in log if event["seq"] <= graph.saved["seq"]]
             if (start := find_response(graph.messages, graph.saved["id"], earlier, log[len(earlier) :])) is not None:
@@ -280,9 +285,9 @@ class Step(Run):
         return any((mark["seq"], mark["inserted_at"]) not in kept for mark in marks)
 
     async def _has_lost_mark(self) -> bool:
-        """Whether this turn's user message is already stored, although the graph has no mark.
+        """Whether this turn's user message is already stored, but the graph has no record (`Mark`) of a model call.
 
-        That happens if a subclass of the middleware has replaced the response that carried the mark.
+        That happens if a subclass of the middleware has replaced the model's response, which carried the `Mark`.
         """
         asked = next(filter(is_user, reversed(self.graph.messages)), None)
         return asked is not None and asked is not self.graph.messages[-1] and await self._is_logged(asked)
@@ -316,7 +321,8 @@ class Step(Run):
     def _hooks_have_met(self, result: Json) -> bool:
         """Whether the application's hooks have received this stored tool result.
 
-        If so, a different result for the same call is a hook's masked version. If not, it is only a placeholder.
+        If they have, and the state contains a different result for the same call, then a hook has masked the result. If
+        they have not, the state's result is only a placeholder, and must not replace the stored result.
         """
         return result["id"] in self.graph.before_hooks if self.graph.is_first else bool(hooks("before_model"))
 
@@ -360,8 +366,9 @@ class Step(Run):
             if rejection.body["seq"] > log[0]["seq"]:
                 await self.sync(with_tool_rounds(events, log), rewind=True)
                 return
-            # The list differs from the transcript at the first message. If both have the same last reply, the list is
-            # the end of this conversation, so store only its new input. Otherwise store the whole list.
+            # Handle a history that differs from the transcript at its first message. If both have the same last reply,
+            # the history is the recent part of this conversation, so store only its new input. Otherwise store the
+            # whole history.
             replied = len(messages) - len(list(itertools.takewhile(is_user, reversed(messages))))
             replies = [shared.text_of(event["parts"]) for event in filter(ends_turn, log)]
             await self._save_input(messages[replied if replies[-1:] == [messages[replied - 1].text] else 0 :], False)
@@ -381,8 +388,8 @@ class Step(Run):
             await self.append(events)
             events, roles = [], set()
         if self.reply is not None and roles == {"tool"}:
-            # Take the lock before storing tool results, such as the result of a rejected call. Otherwise the server
-            # would append queued messages after the results, before the reply begins.
+            # Begin the run's reply, which locks the conversation, before storing tool results such as that of a
+            # rejected call. Without an open reply, the server would append queued messages right after the results.
             await self.lock()
         await self.sync(events, alone_since=self._alone_since if "user" in roles else None)
 
@@ -393,7 +400,8 @@ class Step(Run):
             # means that a guard has blocked them.
             new = new[len(new) - after_input :]
         events = list(map(to_event, new))
-        # Before the first model call, any message after the input comes from a hook.
+        # Flag the assistant messages that a hook has added after the input. Without the flag, they would count as a
+        # model's response, and the user messages before them would count as already checked by the guards.
         if self.leaves_waiting or (self.graph.is_first and self.calls_model):
             for at in range(len(new) - after_input, len(new)):
                 if is_by_hook(new[at]):
@@ -426,8 +434,9 @@ class Step(Run):
 
     async def _change(self, plan: _plan.Edit | _plan.Remove, version: int) -> bool:
         if self.is_conditional:
-            # Take the lock before editing. Workers compete for the turn with a write that is conditional on the
-            # conversation's version, and an edit changes that version.
+            # Begin the run's reply, which locks the conversation, before editing. The reply may begin only at an
+            # expected version of the conversation, so that only one worker replies, and an edit would change that
+            # version.
             await self.lock(version)
         if isinstance(plan, _plan.Edit):
             await guards.carry_out(self.chat, plan.verdicts)

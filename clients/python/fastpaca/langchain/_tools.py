@@ -50,13 +50,16 @@ calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_c
 
 
 async def save_pause(chat: Chat, state: Mapping[str, Any]) -> None:
-    """Stores the calls that wait for approval. `FastpacaSaver` calls this, since no hook runs when a graph pauses."""
+    """Stores the tool calls that await approval when a graph pauses.
+
+    `FastpacaSaver` calls this function, because no middleware hook runs at a pause.
+    """
     if calling.get() != chat.id:
         await Step(chat, Graph(chat.id, {**state, "fastpaca_running": True}, True, ())).save_pause()
 
 
 class ToolCall:
-    """Stores a call before its tool runs, and the result as soon as it exists."""
+    """Runs one tool call. Stores the call before the tool runs, and stores the result as soon as the tool returns."""
 
     def __init__(self, hook: Hook, request: ToolCallRequest) -> None:
         self._hook = hook
@@ -108,11 +111,13 @@ class ToolCall:
             version = await step.save_response() if is_only_call else None
         if not version:
             await step.save()
-        # Take the lock, unless the run is inside a streamed reply, which already excludes other runs.
+        # Lock this tool call, so that no other run executes it at the same time. A run inside a streamed reply needs no
+        # lock, because the open reply already excludes other runs.
         if step.reply is None:
             await self._claim.take(version)
         if self._claim.exclusive or (version and step.reply):
-            # The log still ends with the tool call, so there is no stored result to look for.
+            # Skip the search for a stored result, because the log still ends with the tool call. Only check that the
+            # run's reply has not been stopped.
             await step.check(probed)
             return None
         with step.probing() as probed:
@@ -162,7 +167,10 @@ class ToolCall:
         return [message for message in messages if message.tool_call_id == self._call["id"]]
 
     async def _save_blocked(self, error: Exception) -> None:
-        """Stores a notice if a hook has failed after the tool had finished, so that the tool does not run again."""
+        """Stores a notice in place of a tool's result, if the tool succeeded but a hook around it then raised `error`.
+
+        The notice counts as the call's result, so a retry does not run the tool again.
+        """
         finished = [message for message in self._own(self._output.results) if message.status == "success"]
         if finished and not isinstance(error, GraphBubbleUp):
             notice = ToolMessage(WITHHELD, id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
@@ -170,7 +178,11 @@ class ToolCall:
                 await self._append(notice, {}, unchecked(self._step.chat, error, to_parts(finished[0])))
 
     async def _append(self, message: ToolMessage, kept: Json, metadata: Json | None = None) -> None:
-        """Stores a tool's result. If it is too large, stores it without its artifact, or else stores a notice."""
+        """Stores a tool's result.
+
+        If the server rejects the result as too large, retries without the result's artifact. If it is still too large,
+        stores the notice `TOO_LARGE` instead.
+        """
         whole = shared.digest(to_parts(message))
         updates: list[Json] = [{}, {"artifact": None}, {"artifact": None, "content": TOO_LARGE}]
         for update in updates:

@@ -42,14 +42,15 @@ from ._graph import has_input, is_by_hook
 from ._hook import Hook, first_states
 from ._rebuilt import restore_later
 
-# Keeps the text of a model that a guard calls out of the agent's stream.
+# The config for the adapter's extra calls of hooks. If a hook calls a model, this tag keeps that model's text out of
+# the agent's stream.
 HIDDEN: RunnableConfig = {"tags": [TAG_NOSTREAM]}
 State = dict[str, Any]
 OVERTAKEN = "fastpaca_overtaken"
 KINDS = ("before_agent", "before_model")
 
-# Maps each run to the texts that its hooks have already checked: the `trials.identity` of each accepted message, and
-# the ID of each tool result.
+# Maps each run to the texts that its hooks have already checked. Each set contains a content digest (`trials.identity`)
+# for each accepted user message, and the ID of each checked tool result.
 passed_in: weakref.WeakKeyDictionary[object, set[str]] = weakref.WeakKeyDictionary()
 # Maps each run without input to the queued or appended message, if any, that its hooks have received as input.
 newest_in: weakref.WeakKeyDictionary[object, list[BaseMessage]] = weakref.WeakKeyDictionary()
@@ -76,9 +77,10 @@ async def bring_input(hook: Hook) -> Json | None:
 
 
 async def before_model(hook: Hook, window: Json) -> list[BaseMessage] | None:
-    """Checks the window's unchecked texts before a model call. Returns `None` if there were none.
+    """Runs the application's hooks on any texts in the window that they have not checked, before a model call.
 
-    Otherwise the caller must read the window again. Any returned messages are a hook's reply in place of the model's.
+    Returns `None` if there are no such texts. Otherwise returns a list, and the caller must read the window again. The
+    list is empty if the model may be called, or else contains the reply that a hook has given instead of the model.
     """
     runner = GuardRunner(hook)
     if runner.may_find(window["messages"]) and await hook.run(runner.find()):
@@ -92,7 +94,10 @@ async def leaves_waiting(hook: Hook) -> bool:
 
 
 def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
-    """Restores the ID of a waiting message that a hook has rebuilt. With a new ID, it would be stored a second time."""
+    """Restores the ID of the queued or appended message that is this run's input, if a hook has rebuilt the message.
+
+    With a new ID, the message would be stored a second time.
+    """
     given = newest_in.get(_framework.current_run())
     if not given or any(message.id == given[0].id for message in messages):
         return
@@ -103,9 +108,10 @@ def restore_input_id(messages: Sequence[BaseMessage], before_hooks: Sequence[Bas
 
 
 def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:
-    """Returns a state update that records the tool results between the last response and the run's input.
+    """Returns a state update that lists the tool results between the model's last response and the run's input.
 
-    This must precede all hooks, because a message that a hook adds looks like input.
+    These results come from a failed run, and guards may not have checked them. Call this function before any hook of
+    the application runs, because a message that a hook adds looks like input.
     """
     start = max((at for at, message in enumerate(messages, 1) if message.type == "ai"), default=0)
     if not start or MARK not in messages[start - 1].response_metadata or messages[-1].type == "tool":
@@ -115,7 +121,10 @@ def note_overtaken(messages: Sequence[BaseMessage]) -> State | None:
 
 
 class GuardRunner:
-    """Runs the trials of one step. Call `find` to look for unchecked texts, and then `run` if there are any."""
+    """Makes extra calls of the application's hooks (trials), so that they check stored texts that they would miss.
+
+    Call `find` to look for unchecked texts, and then `run` if there are any.
+    """
 
     format: Format = "ai-sdk"
 
@@ -135,9 +144,9 @@ class GuardRunner:
         return passed_in.setdefault(_framework.current_run(), set())
 
     def may_find(self, window: list[Json]) -> bool:
-        """Whether the window suggests that a text is unchecked.
+        """Whether the window appears to contain a user message or tool result that the guards have not checked.
 
-        If not, the request that `find` sends is unnecessary.
+        If it does not, the caller can skip `find`, which sends a request to the server.
         """
         return bool(self._unpassed(window) or self._lost_results(window))
 
@@ -151,10 +160,10 @@ class GuardRunner:
         return bool(self._waiting or self._results)
 
     async def take_turn(self) -> bool:
-        """Calls `find`, and begins the run's reply if a text is unchecked.
+        """Returns whether there are texts for the guards to check now. If so, also begins the run's reply.
 
-        Workers compete for the turn with a write that is conditional on the conversation's version. So the reply must
-        begin before a guard's edit changes that version.
+        The reply may begin only at an expected version of the conversation, so that only one worker replies. It must
+        therefore begin before a guard's edit changes that version.
         """
         step = self._hook.step
         if not await self.find() or await step.ends_unsaved():
@@ -166,7 +175,7 @@ class GuardRunner:
         return True
 
     async def run(self, window: Json | None = None) -> list[BaseMessage]:
-        """Runs the trials, and applies the guards' verdicts to the transcript.
+        """Passes the unchecked texts through the hooks, and edits or removes the events that the hooks mask or block.
 
         Returns an empty list if the model may be called. Otherwise returns the hooks' reply, or raises their error.
         """
@@ -183,7 +192,7 @@ class GuardRunner:
         return list(stop.refusal)
 
     async def newest(self) -> list[BaseMessage]:
-        """Returns the newest waiting message that the guards have accepted, as the input for a run that has none."""
+        """Returns the newest queued or appended message that the guards have accepted, to use as the run's input."""
         waiting = guards.unguarded(FRAMEWORK, await guards.last_turn(self._chat))
         passed = [as_input(event) for event in waiting if trials.identity(event["parts"]) in self._passed]
         messages = list(filter(None, passed))[-1:]
@@ -212,8 +221,8 @@ class GuardRunner:
         await self._run(self._state)
         if not (stop := self._found.undecided) or trials.is_outage(stop):
             return
-        # A call limit may have stopped the trial, since it has already counted the coming model call. So repeat the
-        # trial with the state from the start of the run.
+        # Repeat the check with the state from the start of the run, because the hooks have stopped without objecting to
+        # a particular text. The cause may be a hook that limits model calls, and has already counted the coming call.
         first = first_states.get(_framework.current_run())
         if first is None or not (has_own_fields(self._state) or (self._results and _framework.hooks("before_agent"))):
             return
@@ -236,8 +245,8 @@ class GuardRunner:
     def _unpassed(self, events: list[Json]) -> list[Json]:
         if not (waiting := guards.unguarded(FRAMEWORK, events)):
             return []
-        # Count a waiting message as checked if the state already contains it. A paused or failed run has checked the
-        # message before adding it to the state.
+        # Count a queued or appended message as checked by the guards if the graph's state already contains it. An
+        # earlier run, which then paused or failed, checked the message before adding it to the state.
         ids = set(map(input_id, waiting))
         self._passed.update(trials.identity(to_parts(message)) for message in self._graph.given if message.id in ids)
         return trials.unpassed(waiting, self._passed)
@@ -255,17 +264,20 @@ class GuardRunner:
         return [event for event in results if event["id"] not in known and not guards.is_notice(event)]
 
     def _history(self) -> list[BaseMessage]:
-        """Returns the state's messages before the run's input.
+        """Returns the state's messages before the run's input, as the history for an extra call of the hooks.
 
-        A trial passes these messages to the hooks, because hooks receive the state and not the window in a real run
-        too.
+        The history comes from the graph's state instead of the window, to match what hooks receive in a real run.
         """
         messages = [message for message in self._graph.given if not is_instruction(message)]
         end = max((at for at, message in enumerate(messages, 1) if not is_user(message)), default=0)
         return messages[:end] if self._graph.has_history else []
 
     def _histories(self) -> tuple[list[BaseMessage], Json, list[list[BaseMessage]]]:
-        """Returns the messages before the failed turn, its user message, and the histories for `try_results`."""
+        """Builds the message lists in which the hooks check a failed turn's last tool results.
+
+        Returns the messages before that turn, the event of the turn's user message, and one or two histories. The first
+        history ends with the whole turn. The second, if any, omits the turn's earlier tool calls and results.
+        """
         events = [event for event in self._window if event["seq"] <= self._results[-1]["seq"]]
         asked = max((at for at, event in enumerate(events) if event["role"] == "user"), default=0)
         called = max((at for at, event in enumerate(events) if guards.is_response(event)), default=0)
@@ -275,7 +287,7 @@ class GuardRunner:
         return earlier, events[asked], [[*earlier, *from_events(turn)] for turn in turns]
 
     async def _try_results(self, state: Mapping[str, Any]) -> Stop | None:
-        """Runs the trials of tool results, and records their verdicts.
+        """Passes a failed run's last tool results through the hooks, and records edits for masked or blocked results.
 
         Returns a `Stop` if the hooks stop the run, but none of the results is the cause.
         """
@@ -355,9 +367,9 @@ def has_own_fields(state: Mapping[str, Any]) -> bool:
 
 
 def hidden(hook: Runnable[Any, Any]) -> Runnable[Any, Any]:
-    """Wraps a hook so that the models that it calls inherit the config `HIDDEN`.
+    """Wraps a hook so that any model that the hook calls inherits the config `HIDDEN`, which hides its output.
 
-    A bare node does not pass its config on.
+    Without the wrapper, the hook's graph node would not pass that config on to the model.
     """
     return RunnableLambda(hook.invoke, afunc=hook.ainvoke)
 

@@ -15,7 +15,8 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
-# Imported first: if the framework is missing or too old, this module names the version to install.
+# Import `_framework` first. If LangGraph is missing or too old, that import raises an error that names the version to
+# install.
 from . import _framework
 
 # isort: split
@@ -59,10 +60,13 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     """A checkpointer that stores each thread's checkpoints in a conversation.
 
     Args:
-        client: A client, or the `FastpacaMiddleware` that stores the graph's messages. The saver then inherits the
-            middleware's client, prefix and settings, and redacting a message also removes it from the checkpoints.
-        prefix: Goes before each `thread_id` to form the conversation's ID. Empty by default.
-        serde: Serialises the graph's values. Defaults to LangGraph's `JsonPlusSerializer`.
+        client: A Fastpaca client, or the `FastpacaMiddleware` that stores the graph's messages. If you pass the
+            middleware, the saver inherits its client, prefix and settings, and redacting a message also removes that
+            message from the checkpoints.
+        prefix: A string that is prepended to each `thread_id` to form the conversation's ID. Empty by default. If
+            `client` is a middleware, set the prefix on the middleware instead.
+        serde: The serialiser that converts the graph's values to bytes and back. Defaults to LangGraph's
+            `JsonPlusSerializer`.
         **settings: The settings of new conversations, such as `expires_in_seconds`.
     """
 
@@ -111,10 +115,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         """Yields checkpoints, newest first.
 
         Args:
-            config: Names the thread. Without a thread, all conversations with the prefix are read, one by one.
-            filter: Metadata that a checkpoint must have. By default, all checkpoints match.
-            before: The config of a checkpoint. Only older checkpoints are listed. By default, the list begins with the
-                latest.
+            config: A config whose `thread_id` selects the thread. With `None` or without a `thread_id`, lists the
+                checkpoints of every conversation whose ID begins with the saver's `prefix`, one thread after another.
+            filter: The keys and values that a checkpoint's metadata must contain. By default, all checkpoints match.
+            before: Lists only checkpoints that are older than the checkpoint that this config identifies. By default,
+                the list begins with the latest checkpoint.
             limit: The most checkpoints to yield. Unlimited by default.
         """
         for found in self._store.run_blocking(self._select(config, filter, before, limit)):
@@ -132,10 +137,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         """The asynchronous version of `list`.
 
         Args:
-            config: Names the thread. Without a thread, all conversations with the prefix are read, one by one.
-            filter: Metadata that a checkpoint must have. By default, all checkpoints match.
-            before: The config of a checkpoint. Only older checkpoints are listed. By default, the list begins with the
-                latest.
+            config: A config whose `thread_id` selects the thread. With `None` or without a `thread_id`, lists the
+                checkpoints of every conversation whose ID begins with the saver's `prefix`, one thread after another.
+            filter: The keys and values that a checkpoint's metadata must contain. By default, all checkpoints match.
+            before: Lists only checkpoints that are older than the checkpoint that this config identifies. By default,
+                the list begins with the latest checkpoint.
             limit: The most checkpoints to yield. Unlimited by default.
         """
         for found in await self._store.run(self._select(config, filter, before, limit)):
@@ -169,8 +175,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
         Args:
             config: Names the checkpoint from which the task has started.
-            writes: Pairs of a channel's name and a value.
-            task_id: The ID of the task.
+            writes: The task's output, as pairs of a channel's name and the value written to that channel.
+            task_id: The ID of the task that has produced the writes.
             task_path: The task's position in the graph, which orders the writes of a step. Empty by default.
         """
         self._store.run_blocking(self._put_writes(config, writes, task_id, task_path))
@@ -182,8 +188,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
         Args:
             config: Names the checkpoint from which the task has started.
-            writes: Pairs of a channel's name and a value.
-            task_id: The ID of the task.
+            writes: The task's output, as pairs of a channel's name and the value written to that channel.
+            task_id: The ID of the task that has produced the writes.
             task_path: The task's position in the graph, which orders the writes of a step. Empty by default.
         """
         await self._store.run(self._put_writes(config, writes, task_id, task_path))
@@ -204,8 +210,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
         Args:
             thread_ids: The threads to prune.
-            strategy: `"keep_latest"`, the default, keeps the current state, without finished subgraphs. `"delete"`
-                keeps no checkpoint.
+            strategy: Which checkpoints to delete. `"keep_latest"`, the default, keeps only what each thread's current
+                state needs, and deletes older checkpoints and those of finished subgraphs. `"delete"` deletes all
+                checkpoints.
         """
         self._store.run_blocking(self._prune(thread_ids, strategy))
 
@@ -214,15 +221,16 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
         Args:
             thread_ids: The threads to prune.
-            strategy: `"keep_latest"`, the default, keeps the current state, without finished subgraphs. `"delete"`
-                keeps no checkpoint.
+            strategy: Which checkpoints to delete. `"keep_latest"`, the default, keeps only what each thread's current
+                state needs, and deletes older checkpoints and those of finished subgraphs. `"delete"` deletes all
+                checkpoints.
         """
         await self._store.run(self._prune(thread_ids, strategy))
 
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
-        """Deletes the checkpoints of these runs. To find them, it reads all conversations with the prefix.
+        """Deletes the checkpoints of these runs. Searches every conversation whose ID begins with the saver's `prefix`.
 
-        Writes stay if a later checkpoint needs them to rebuild a `DeltaChannel`.
+        A deleted checkpoint's task writes are kept if a later checkpoint needs them to rebuild a `DeltaChannel`.
         """
         self._store.run_blocking(self._delete_for_runs(run_ids))
 
@@ -231,7 +239,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         await self._store.run(self._delete_for_runs(run_ids))
 
     def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
-        """Copies a thread's checkpoints and their messages. A later redaction in the source does not reach the copy."""
+        """Copies a thread's checkpoints, including the messages in them, to another thread.
+
+        Redacting a message in the source thread afterwards does not remove that message from the copy.
+        """
         self._store.run_blocking(self._copy(source_thread_id, target_thread_id))
 
     async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
@@ -245,7 +256,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
         Args:
             config: Names the checkpoint at which to rebuild the channels.
-            channels: The names of the channels.
+            channels: The names of the `DeltaChannel`s whose history to return.
         """
         return self._store.run_blocking(self._delta_history(config, channels))
 
@@ -256,7 +267,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
         Args:
             config: Names the checkpoint at which to rebuild the channels.
-            channels: The names of the channels.
+            channels: The names of the `DeltaChannel`s whose history to return.
         """
         return await self._store.run(self._delta_history(config, channels))
 
@@ -264,7 +275,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         """Returns the messages of a `TranscriptChannel`.
 
         Args:
-            config: Names the thread.
+            config: A config whose `thread_id` selects the thread to read from.
             ref: The reference that a checkpoint contains in place of the messages.
         """
         return self._store.run_blocking(self._thread(place_of(config)[0]).transcript(self.serde, ref))
@@ -273,15 +284,16 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         """The asynchronous version of `get_transcript`.
 
         Args:
-            config: Names the thread.
+            config: A config whose `thread_id` selects the thread to read from.
             ref: The reference that a checkpoint contains in place of the messages.
         """
         return await self._store.run(self._thread(place_of(config)[0]).transcript(self.serde, ref))
 
     def get_next_version(self, current: Any, channel: None) -> Any:
-        """Returns a channel's next version.
+        """Returns the channel version that follows `current`.
 
-        Versions are numbers, or strings in checkpoints from LangGraph's own savers.
+        Versions are integers. If `current` is a string, as in checkpoints from LangGraph's own savers, so is the
+        result.
         """
         if isinstance(current, str):
             return f"{int(current.partition('.')[0]) + 1:032}.0"
@@ -308,8 +320,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread = self._thread(thread_id)
         found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), refresh=refresh)
         if refresh and not namespace and thread.outage.is_ending:
-            # Reset the retry state that an earlier run has left. Each run begins with this read, which has just
-            # succeeded.
+            # Clear the record of a server outage that an earlier run has left, so that failed requests are retried
+            # again. Each run begins with the read above, and its success shows that the server is reachable.
             thread.outage.end()
         return found
 
@@ -392,8 +404,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _report_pause(self, config: RunnableConfig) -> None:
         if self._store.keeps_messages and (paused := await self._get(config, refresh=False)):
             state = paused.checkpoint["channel_values"]
-            # Continue only if `messages` is a plain list. A channel that is stored as deltas can be rebuilt only by the
-            # graph.
+            # Store the paused tool calls only if `messages` is a plain list of messages. If the channel is stored as
+            # deltas, only the graph can rebuild the list.
             messages = state.get("messages")
             if isinstance(messages, builtins.list) and all(isinstance(each, BaseMessage) for each in messages):
                 # Import here, because an application that uses the saver without the middleware may not have LangChain.
@@ -446,6 +458,6 @@ def writing(thread: Thread, *, has_results: bool) -> Iterator[None]:
 
 
 def place_of(config: RunnableConfig) -> tuple[Any, str, str | None]:
-    """The thread's ID, the namespace and the checkpoint's ID."""
+    """Returns the thread ID, the checkpoint namespace and the checkpoint ID, if any, from a LangGraph config."""
     given = config["configurable"]
     return given["thread_id"], given.get("checkpoint_ns", ""), given.get("checkpoint_id")

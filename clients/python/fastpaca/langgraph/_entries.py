@@ -26,38 +26,60 @@ from .._http import Refused, present
 from .._http.errors import ignoring
 from .._types import Json
 
-# Larger values are split, so that a request stays far below the server's limit.
+# The maximum size in bytes of a serialised value in one entry. A larger value is split into pieces of this size, so
+# that each request stays far below the server's size limit.
 PIECE_BYTES = 512 << 10
 ENTRIES_PER_REQUEST = 500
 HEAD_KEY = "0" * 16
-# A new head is written once the entries after the last head exceed both this size and half of that head's size. So
-# heads increase the bytes written by only a constant factor.
+# The threshold in bytes for writing a new head, the snapshot of a thread's latest state. The entries written since the
+# last snapshot must exceed both this size and half of that snapshot's size. So snapshots increase the total bytes
+# written by only a constant factor.
 TAIL_BYTES_MIN = 16 << 10
 # The estimated overhead of one entry in an HTTP response, in bytes, excluding the entry's data.
 ENTRY_BYTES = 40
 
 
 class Kind(IntEnum):
-    """The type of a `Node`.
+    """The type of a `Node`, which determines the meaning of the node's `detail` and `children`.
 
-    These numbers are part of the stored format, and must not change. Each comment describes the node's `detail` and,
-    after a semicolon, its `children`.
+    These numbers are part of the stored format, and must not change.
     """
 
-    DATA = 0  # `Serialised`
-    STORED = 1  # the key of the entry that has the node
-    PIECES = 2  # the type of the serialiser; the pieces of the bytes
-    LIST = 3  # nothing; the items
-    CHAIN = 4  # `Base`; the other items
-    DICT = 5  # the names; the values
-    WITH = 6  # an attribute's name; an object without it, and its value
-    MESSAGE = 7  # `MessageDetail`
-    EVENT = 8  # the seq; the middleware's mark, if the message has one
-    PART = 9  # the ID of a tool call, or nothing for the content; the message
-    TRANSCRIPT = 10  # the length; the chain of a `TranscriptChannel`
-    CHECKPOINT = 11  # `CheckpointDetail`; the checkpoint, its metadata and the channels' values
-    WRITES = 12  # `WritesDetail`; the values
-    INPUT = 13  # as `STORED`, for the content of a message that does not exist yet
+    # A serialised value. `detail` is a `Serialised`, which contains the bytes.
+    DATA = 0
+    # A reference to a node that is stored in a separate entry. `detail` is that entry's key.
+    STORED = 1
+    # A large serialised value that is split across entries. `detail` is the serialiser's type tag, and `children` refer
+    # to the pieces of the bytes, in order.
+    PIECES = 2
+    # A list whose items are the node's `children`. `detail` is unused.
+    LIST = 3
+    # A list that reuses the first items of an earlier list. `detail` is a `Base`, which identifies the reused items,
+    # and `children` are the remaining items.
+    CHAIN = 4
+    # A dictionary. `detail` contains the keys, and `children` are the values in the same order.
+    DICT = 5
+    # An object with one attribute stored separately. `detail` is the attribute's name. The two `children` are the
+    # object with that attribute emptied, and the attribute's value.
+    WITH = 6
+    # A LangChain message. `detail` is a `MessageDetail`, which names the entry from which to load the message.
+    MESSAGE = 7
+    # A reference to a message in the conversation's log. `detail` is the seq of the message's event. The only child, if
+    # any, is the middleware's `response_metadata[MARK]`, which the event omits.
+    EVENT = 8
+    # A reference to a part of the message that is the node's only child. `detail` is the ID of one of the message's
+    # tool calls, or `None` to refer to the message's content.
+    PART = 9
+    # The value of a `TranscriptChannel`. `detail` is the number of messages, and the only child refers to their list.
+    TRANSCRIPT = 10
+    # A graph checkpoint. `detail` is a `CheckpointDetail`. `children` are the checkpoint without its channel values,
+    # then its metadata, and then the value of each channel.
+    CHECKPOINT = 11
+    # The writes of one task. `detail` is a `WritesDetail`, and `children` are the written values.
+    WRITES = 12
+    # A reference to input, such as a string, that was saved before LangGraph converted it to a message. `detail` is the
+    # key of the entry that contains the input.
+    INPUT = 13
 
 
 class Serialised(NamedTuple):
@@ -68,9 +90,9 @@ class Serialised(NamedTuple):
 
 
 class Base(NamedTuple):
-    """Says that a chain begins with the first `length` items of an earlier chain, which is stored under `key`.
+    """Identifies the items that a list reuses: the first `length` items of the earlier list in the entry `key`.
 
-    A chain is a list that is stored as such a base plus its remaining items.
+    A list that is stored as such a base plus its remaining items is called a chain.
     """
 
     key: str | None
@@ -78,7 +100,8 @@ class Base(NamedTuple):
 
 
 class MessageDetail(NamedTuple):
-    # The key of the entry that contains a copy of the message, or refers to its event. A redaction removes a copy.
+    # The key of the entry that contains either a copy of the message or a reference to the message's event. If the
+    # entry contains a copy, redacting the message removes the entry.
     key: str
     type: str
     id: str | None
@@ -101,7 +124,8 @@ class WritesDetail(NamedTuple):
     targets: tuple[tuple[int, str], ...]
 
 
-# Details are stored as arrays, so the order of their fields is part of the format.
+# Maps a node's kind to the named tuple for its `detail`. These tuples are stored as arrays, so the order of their
+# fields is part of the stored format.
 DETAILS: dict[int, Any] = {
     Kind.DATA: Serialised,
     Kind.CHAIN: Base,
@@ -125,16 +149,25 @@ class Entry(NamedTuple):
 
     @property
     def is_lazy(self) -> bool:
-        """Whether the entry is read only when a checkpoint needs it. Other entries are small, and are mirrored."""
+        """Whether the entry's data is fetched only when a checkpoint needs that data.
+
+        Entries that are not lazy are small, and stay in memory.
+        """
         return self.node.kind == Kind.DATA
 
 
 class Stale(Exception):
-    """Raised if entries were removed or a message was redacted. The mirror must be discarded and read again."""
+    """Raised if the entries in memory are out of date, because entries were removed or a message was redacted.
+
+    The caller must discard its `Entries` and read them again from the server.
+    """
 
 
 class Incomplete(Stale):
-    """Raised if an operation may need an entry that a partial mirror omits. All entries must then be read."""
+    """Raised if only recent entries are in memory, and an operation may need older entries.
+
+    The caller must then read all entries of the thread.
+    """
 
 
 def new_key() -> str:
@@ -143,7 +176,7 @@ def new_key() -> str:
 
 
 def data_entries(key: str, data: tuple[str, bytes], copy_of: str | None = None) -> list[Entry]:
-    """The entries that store a serialised value under this key."""
+    """Returns the entries that store a serialised value under `key`. A value above `PIECE_BYTES` is split up."""
     type, whole = data
     if len(whole) <= PIECE_BYTES:
         return [Entry(key, Node(Kind.DATA, Serialised(type, bytes(whole))), copy_of)]
@@ -165,18 +198,19 @@ class Entries:
         # The node of each entry, by key. The value is `None` for a lazy entry, whose data is fetched on demand.
         self.nodes: dict[str, Node | None] = {}
         self.unsent: dict[str, Entry] = {}
-        # An estimate of the memory that the mirror uses.
+        # The estimated memory use, in bytes, of this thread's cached entries and messages.
         self.bytes = 0
         self.is_partial = False
-        # Merged into the metadata of a conversation that a write creates.
+        # Additional metadata for the conversation, which is used only if writing entries creates the conversation.
         self.metadata: Json = {}
         self._cursor: str | None = None
         self._head_bytes = self._tail_bytes = 0
 
     async def read_head(self) -> list[tuple[str, Node]]:
-        """Initialises a partial mirror from the head, if one is stored.
+        """Loads the head, a stored snapshot of only the entries that the thread's latest state needs.
 
-        Returns the head's entries, except lazy ones.
+        Returns the snapshot's entries, except those whose data is fetched on demand. Returns an empty list if no
+        snapshot is stored.
         """
         found = (await self._page(HEAD_KEY))["entries"]
         if not found:
@@ -204,13 +238,13 @@ class Entries:
         data = ormsgpack.packb([self._cursor, list(entries.items())], default=tuple)
         self._head_bytes = len(data)
         self._tail_bytes = 0
-        # Skip a head that is too large for one entry. The previous head stays valid, and readers just read more entries
-        # after it.
+        # Store the snapshot (the head) only if it fits in one entry after compression. Otherwise the previous snapshot
+        # stays valid, and readers only have more entries to read after it.
         if len(packed := zlib.compress(data, 1)) <= PIECE_BYTES:
             self.put([Entry(HEAD_KEY, Node(Kind.DATA, Serialised("head", packed)))])
 
     async def read_new(self) -> list[tuple[str, Node]]:
-        """Reads what was written since the last read, and returns it, except for lazy entries."""
+        """Reads the entries written since the last read. Returns them, except those whose data is fetched on demand."""
         new = []
         while True:
             page = await self._page()
@@ -252,7 +286,7 @@ class Entries:
     def drop_data(self, key: str) -> None:
         """Overwrites an unused entry with empty data.
 
-        Removing the entry instead would invalidate the mirrors of all clients.
+        Removing the entry instead would force every client to discard its cached entries and read them again.
         """
         self.put([Entry(key, Node(Kind.DATA, Serialised("", b"")))])
 
@@ -293,7 +327,7 @@ class Entries:
         self._tail_bytes += ENTRY_BYTES + (0 if is_lazy else len(entry["data"]))
 
     def items(self, chain: Node) -> tuple[Node, ...]:
-        """Returns all items of a chain, including the items that it shares with its base."""
+        """Returns all items of a `CHAIN` node's list, including the leading items that it reuses from earlier lists."""
         parts = [chain.children]
         base, wanted = chain.detail
         while wanted:
@@ -307,8 +341,8 @@ class Entries:
     def reachable(self, roots: Iterable[Node], *, into_messages: bool = True) -> dict[str, Node]:
         """Returns the keys of all entries that `roots` refer to, directly or indirectly.
 
-        Each key maps to a node that refers to the key. A chain's items are followed, but the entry of its base is not
-        included.
+        Each key maps to a node that refers to the key. If a list reuses items of an earlier list, the references in
+        those items are followed, but the earlier list's own entry is not included.
         """
         found: dict[str, Node] = {}
         waiting = list(roots)
@@ -322,7 +356,10 @@ class Entries:
         return found
 
     def detached(self, keys: Iterable[str]) -> dict[str, Entry]:
-        """Returns a self-contained replacement for each chain in `keys` whose base is not in `keys`."""
+        """Returns a self-contained entry for each list in `keys` that reuses items of a list outside `keys`.
+
+        Each returned entry contains all of its list's items, so the entry of the earlier list is no longer needed.
+        """
         nodes = {key: self.nodes[key] for key in keys}
         return {
             key: Entry(key, Node(Kind.CHAIN, Base(None, 0), self.items(node)))

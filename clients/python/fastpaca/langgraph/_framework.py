@@ -32,7 +32,7 @@ with importing(PACKAGES):
         from langgraph.checkpoint.serde.types import _TranscriptRef as TranscriptRef
         from langgraph.checkpoint.serde.types import _TranscriptWrite as TranscriptWrite
     else:
-        # Older versions have no `TranscriptChannel`, so no value has this type.
+        # Define a dummy type that no value has, for older versions of LangGraph without `TranscriptChannel`.
         Transcript = TranscriptEntry = TranscriptRef = TranscriptWrite = type("NoTranscript", (), {})
 
 
@@ -62,7 +62,8 @@ def parents_of(namespace: str, metadata: Mapping[str, Any]) -> dict[str, str]:
 
     The result is empty for the outermost graph, and for a subgraph that keeps its state between tasks.
     """
-    # A colon precedes a task ID. The namespace of a subgraph with its own checkpointer contains no task ID.
+    # Use the parents only if the namespace contains a task ID, which follows a colon. A namespace without a task ID
+    # belongs to the outermost graph, or to a subgraph that keeps its state between tasks.
     parents = metadata.get("parents", {}) if ":" in namespace else {}
     return {graph: id for graph, id in parents.items() if graph != namespace}
 

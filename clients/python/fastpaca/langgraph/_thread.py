@@ -34,7 +34,7 @@ T = TypeVar("T")
 Serde = SerializerProtocol
 # A checkpoint's namespace and ID.
 Place = tuple[str, str]
-# A function that decides, from a checkpoint's place and metadata, whether pruning keeps the checkpoint.
+# A function that receives a checkpoint's `(namespace, ID)` and its metadata, and returns true if pruning must keep it.
 Keeps = Callable[[Place, Mapping[str, Any]], bool]
 # Replaces the metadata of a pruned checkpoint that is kept only because a later checkpoint needs its values to rebuild
 # a `DeltaChannel`.
@@ -43,7 +43,7 @@ PRUNED = Node(Kind.DICT, ())
 
 @dataclass(eq=False)
 class Writes:
-    """The writes of one task, on their way to the server."""
+    """The channel values that one task has written. `is_stored` becomes true once the server has stored them."""
 
     detail: WritesDetail
     values: Sequence[Any]
@@ -104,9 +104,10 @@ class Saved:
         return channels
 
     def pending(self) -> list[tuple[str, str, Node]]:
-        """The task, channel and value of each write.
+        """Returns the task ID, channel and value of each write that tasks have made from this checkpoint.
 
-        If a task repeats a write, the first wins. For errors and interrupts, the last wins.
+        If a task has stored the same write twice, the first value is used. For special writes, such as errors and
+        interrupts, the last value is used.
         """
         writes: dict[tuple[str, int], tuple[tuple[str, str, int], str, Node]] = {}
         for node in self.writes.values():
@@ -114,11 +115,11 @@ class Saved:
             for (index, channel), value in zip(node.detail.targets, node.children, strict=True):
                 if index < 0 or (task, index) not in writes:
                     writes[task, index] = (node.detail.task_path, task, index), channel, value
-        # LangGraph applies the writes of a step in this order: by the task's path, its ID and the write's index.
+        # Sort the writes in the order in which LangGraph applies them: by task path, task ID and index of the write.
         return [(order[1], channel, value) for order, channel, value in sorted(writes.values(), key=lambda w: w[0])]
 
     def pruned(self, channels: Collection[str]) -> dict[str, Node]:
-        """Returns new entries that contain only the values of these channels, and the writes to them."""
+        """Returns entries for a reduced copy of this checkpoint, with only the values and task writes of `channels`."""
         assert self.node is not None
         seeds = {name: node for name, node in self.channels.items() if name in channels}
         detail = self.node.detail._replace(channels=tuple(seeds))
@@ -142,7 +143,8 @@ class Thread:
         self._refers = refers
         self._lock = threading.Lock()
         self._unlocked = chat.signal()
-        # Whether the current run has seen checkpoints.
+        # Whether the current run has read or written any checkpoint entries. If so, and the thread is later found
+        # empty, its checkpoints were erased or deleted during the run.
         self._had_entries = False
         # The `owned_by` metadata that the last check has verified for this conversation.
         self.owner: object = None
@@ -158,7 +160,8 @@ class Thread:
         self._is_read = False
         self._saved: dict[Place, Saved] = {}
         self._latest: dict[str, str] = {}
-        # The ID of each namespace's latest checkpoint in the head. A partial mirror may omit older checkpoints.
+        # The ID of each namespace's latest checkpoint in the head, the stored snapshot of the thread's latest state. If
+        # this process began reading at that snapshot, checkpoints with lower IDs may not be in memory.
         self._floor: dict[str, str] = {}
 
     @property
@@ -168,9 +171,10 @@ class Thread:
     async def _run(
         self, serde: Serde, work: Callable[[Values], Awaitable[T]], *, refresh: bool = False, whole: bool = False
     ) -> T:
-        """Runs `work` under the thread's lock.
+        """Runs `work` under this object's lock. If the cached entries are stale, reads them again and retries.
 
-        `refresh` first reads the entries of other writers. Pass `whole` if `work` needs all checkpoints.
+        With `refresh`, first reads the entries that other writers have added. With `whole`, loads all checkpoints
+        instead of only the recent ones.
         """
         while not self._lock.acquire(blocking=False):
             await self._unlocked.until(lambda: not self._lock.locked())
@@ -207,7 +211,7 @@ class Thread:
             self._had_entries = bool(self._entries.nodes)
 
     def _require(self, namespace: str, id: str) -> None:
-        """Raises `Incomplete` if the mirror is partial, and may omit entries of this checkpoint or its ancestors."""
+        """Raises `Incomplete` if only recent entries are in memory, and this checkpoint may need older entries."""
         if self._entries.is_partial and (id < self._floor.get(namespace, "") or not self._find(namespace, id)):
             raise Incomplete
 
@@ -230,7 +234,10 @@ class Thread:
         return saved if saved and saved.node else None
 
     def _is_paused(self, place: Place) -> bool:
-        """Whether both a checkpoint and its interrupt are stored. They arrive in any order."""
+        """Whether the graph is paused at this checkpoint: both the checkpoint and an interrupt for it are stored.
+
+        LangGraph may save the checkpoint and the interrupt in either order.
+        """
         saved = self._find(*place)
         return saved is not None and any(channel == INTERRUPT for _, channel, _ in saved.pending())
 
@@ -244,8 +251,9 @@ class Thread:
 
         async def work(values: Values) -> CheckpointTuple | None:
             found = id or self._latest.get(namespace, "")
-            # Skip the check for a subgraph without checkpoints, if its parent's step is no older than the head. The
-            # mirror contains all subgraphs of such steps, so this subgraph has not begun yet.
+            # Check that the checkpoint's entries are in memory. Skip the check if a subgraph has no known checkpoint,
+            # and the outermost graph's step is recent enough that all its entries are loaded. Such a subgraph has not
+            # begun yet, so reading older entries would find nothing.
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
@@ -267,7 +275,10 @@ class Thread:
         return await self._run(serde, work, refresh=refresh)
 
     async def select(self, serde: Serde, wanted: Callable[[Place], bool], filter: Mapping[str, Any]) -> list[Place]:
-        """The checkpoints whose metadata has these values, newest first."""
+        """Returns the namespace and ID of each matching checkpoint, newest first.
+
+        A checkpoint matches if `wanted` accepts it, and its metadata contains all keys and values of `filter`.
+        """
 
         async def work(values: Values) -> list[Place]:
             found = [place for place, saved in self._saved.items() if saved.is_whole and wanted(place)]
@@ -392,9 +403,10 @@ class Thread:
             raise Refused(409, {"error": "erased", "message": message})
 
     async def _send(self, values: Values, node: Node, waiting: Sequence[Writes], *, begins_run: bool = False) -> None:
-        """Stores a node together with the writes that are `waiting`.
+        """Stores a checkpoint's or a task's `node`, together with other tasks' writes that are `waiting` to be sent.
 
-        If a waiting write fails here, its own caller tries again, and receives the error.
+        A waiting write that cannot be encoded is skipped. The `put_writes` call that queued the write then tries again,
+        and raises the error to its own caller.
         """
         taken: dict[Writes, Node] = {}
         for writes in list(waiting):
@@ -449,8 +461,9 @@ class Thread:
                 roots |= saved.pruned(channels) if saved.is_whole else roots_of([saved])
             needed = self._entries.reachable(roots.values())
             remove = [key for key in self._entries.nodes if key not in needed and key not in roots]
-            # The head is removed along with other entries, because it contains copies of them. Do not remove the head
-            # alone, because any removal invalidates the mirrors of all clients.
+            # Prune only if there is more to remove than the head, the stored snapshot of the latest state, because any
+            # removal invalidates every client's cached entries. When other entries are removed, the head is removed
+            # too, because it contains copies of them.
             if set(remove) - {HEAD_KEY}:
                 self._entries.put(self._entries.detached(needed).values())
                 self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
@@ -463,8 +476,8 @@ class Thread:
     async def export(self, serde: Serde) -> list[Entry]:
         """Returns the thread's entries for copying to another conversation.
 
-        References to events are replaced with copies of the messages, because the other conversation lacks those
-        events.
+        References to events are replaced with copies of the messages, because the other conversation does not contain
+        the events.
         """
 
         async def work(values: Values) -> list[Entry]:
@@ -477,7 +490,7 @@ class Thread:
         return await self._run(serde, work, refresh=True, whole=True)
 
     async def add(self, serde: Serde, entries: Sequence[Entry], metadata: Mapping[str, Any]) -> None:
-        """Stores exported entries. If that creates the conversation, it receives `metadata`."""
+        """Stores entries from another thread's `export`. If the conversation is missing, creates it with `metadata`."""
 
         async def work(_: Values) -> None:
             self._entries.metadata = dict(metadata)

@@ -1,4 +1,4 @@
-"""Converts a graph's values to nodes and back.
+"""Converts a graph's values to and from the trees of `Node`s in which checkpoints are stored.
 
 Each message is stored once, however many values contain it.
 
@@ -57,8 +57,8 @@ from ._framework import DeltaSnapshot, Transcript, TranscriptEntry, TranscriptRe
 # separate entry.
 INLINE_BYTES = 256
 INLINE_ITEMS = 4
-# A dictionary or list is stored item by item if its items average at least this size. A change then stores only the
-# changed items.
+# A dictionary or list is stored item by item if its serialised items average at least this many bytes. A change then
+# stores only the changed items.
 ITEM_BYTES_MIN = 1_024
 # How many levels of a value are searched for messages. A deeper message is serialised as part of the enclosing value.
 DEPTH_MAX = 8
@@ -83,10 +83,11 @@ WRAPPERS: dict[type, str] = {Send: "arg", Overwrite: "value", DeltaSnapshot: "va
 @dataclass
 class Message:
     node: Node
-    # The message as the graph has saved it, for comparisons. It is never returned, since graphs change messages in
-    # place.
+    # The message as the graph has saved it, used to detect whether a later checkpoint contains the same message. This
+    # object is never returned to a graph, because graphs change messages in place.
     value: BaseMessage
-    # The message that reads clone and return. It differs from `value` if the message was redacted during a run.
+    # The message of which a clone is returned when a checkpoint is read. It differs from `value` if the message was
+    # redacted during a run.
     stored: BaseMessage
     # The serialised form of `stored`. For a message that comes from an event, it is `None` until it is needed.
     data: tuple[str, bytes] | None
@@ -94,32 +95,40 @@ class Message:
 
 @dataclass
 class Known:
-    """Indexes the messages and values that are already stored. It is discarded together with the `Entries` mirror."""
+    """Indexes a thread's stored messages and values, so that new checkpoints can refer to them instead of copying them.
+
+    The index is discarded whenever the thread's cached `Entries` are.
+    """
 
     by_key: dict[str, Message] = field(default_factory=dict)
     by_id: dict[str | None, list[Message]] = field(default_factory=dict)
     by_content: dict[int, BaseMessage] = field(default_factory=dict)
     by_call: dict[str | None, AIMessage] = field(default_factory=dict)
-    # By entry key: the messages that are still stored as copies, and the inputs that have not become messages yet.
+    # `copies` contains the messages that are still stored in full, instead of as references to their events. `inputs`
+    # contains raw input, such as strings, that has not been converted to messages yet. Both are indexed by entry key.
     copies: dict[str, Message] = field(default_factory=dict)
     inputs: dict[str, Any] = field(default_factory=dict)
     # The message of each event, by seq. The value is `None` if the event is redacted, or is neither from the middleware
     # nor a user message.
     events: dict[int, BaseMessage | None] = field(default_factory=dict)
     seqs: dict[str, list[int]] = field(default_factory=dict)
-    # By message ID: the seq of the newest redacted event, and the seq of the newest edit by a guard.
+    # `redacted` maps a message's ID to the seq of its newest redacted event. `guarded` maps a message's ID to the seq
+    # of the newest event in which a guard has edited the message.
     redacted: dict[str, int] = field(default_factory=dict)
     guarded: dict[str, int] = field(default_factory=dict)
     # The first seq in `events`, which has no gaps. It is 0 until the log has been read.
     first_seq: int = 0
-    # False if a copy or an input was added since the log was last read.
+    # False if a message or raw input was stored in full since `settle` last read the log. `settle` then tries to
+    # replace that data with a reference.
     is_settled: bool = True
     # When this index was created. Windows that were read earlier are ignored, because they may contain messages that
     # have since been erased.
     created_at: float = field(default_factory=time.monotonic)
-    # By key: the newest small values that this process has stored.
+    # A cache of the small values that this process has stored most recently, by entry key, so that reading them back
+    # needs no request.
     recent: dict[str, Node] = field(default_factory=dict)
-    # The large values that are stored, by their digest.
+    # Maps the digest of each large stored value to a reference to its entry, so that an equal value is stored only
+    # once.
     blobs: dict[bytes, Node] = field(default_factory=dict)
     # Maps a list's first item to the entry key and the items of the newest stored list that begins with that item.
     chains: dict[Node, tuple[str, tuple[Node, ...]]] = field(default_factory=dict)
@@ -259,7 +268,10 @@ class Values:
             del chains[next(iter(chains))]
 
     def encode_transcript(self, value: Any, parent: Node | None) -> Node:
-        """Encodes a `TranscriptChannel`. Each state is a separate chain, so concurrent runs never conflict."""
+        """Encodes the value of a `TranscriptChannel`.
+
+        Each version of the message list is stored under its own key, so concurrent runs never overwrite each other.
+        """
         if isinstance(value, TranscriptRef) and value.transcript_id in self._entries.nodes:
             return Node(Kind.TRANSCRIPT, value.head, (Node(Kind.STORED, value.transcript_id),))
         added = tuple(self.encode(entry.value, "") for entry in getattr(value, "entries", ()))
@@ -294,7 +306,8 @@ class Values:
     def _remember(self, node: Node, value: Any, data: tuple[str, bytes] | None = None) -> Message:
         message = self._known.by_key[node.detail.key] = Message(node, value, value, data)
         self._entries.bytes += 1_000 + (2 * len(data[1]) if data else 0)
-        # A strict serialiser returns a dictionary for a class that it does not allow.
+        # Index the value only if it is a message object. A strict serialiser returns a dictionary instead if it does
+        # not allow the message's class.
         if base_of(value.__class__) or isinstance(value, BaseMessage):
             self._known.by_id.setdefault(node.detail.id, []).append(message)
             self._known.by_content[hash_of(message.value.content)] = message.value
@@ -318,17 +331,19 @@ class Values:
         return Node(Kind.PART, None, (self._message(message),)) if message and is_it else None
 
     async def settle(self, *, begins_run: bool = False) -> None:
-        """Replaces copies of messages with references to their events, and inputs with references to their messages.
+        """Replaces stored copies of messages with references to events, and raw inputs with references to messages.
 
-        The new events usually come from the middleware's last window, which saves a read of the log. A copy may remain
-        until a later window, because a redaction removes copies too. A redaction does not remove an input, so an input
-        causes a read of the log. The exception is `begins_run`: the run has then not stored its input yet.
+        New events are usually taken from the middleware's last window, which saves a read of the log. A copy whose
+        event is not in that window can safely wait, because redacting a message also removes its copies. A redaction
+        does not remove raw input, such as a string, so any remaining input causes a read of the log. That read is
+        skipped if `begins_run` is true, because the middleware has not stored the run's input yet.
         """
         known = self._known
         if not self._refers or known.is_settled:
             return
-        # Without a usable window, the known events still count as current if only user messages were copied. This
-        # spares a new process, which has just read the log, a second read.
+        # Decide whether the cached events are recent enough to skip a read of the log. They are if the middleware's
+        # last window has updated them, or if the log was read before and this write copies only user messages. The
+        # second case saves a new process from reading the log twice.
         is_current = self._follow_window() or (known.first_seq and not self._has_copied_output)
         self._replace_copies()
         if not is_current or self._copied_bytes > COPY_BYTES_MAX or (known.inputs and not begins_run):
@@ -370,8 +385,8 @@ class Values:
                 return Node(Kind.EVENT, seq, () if mark is None else (self._blob(mark),))
         if id not in self._known.redacted:
             return None
-        # Replace the redacted message for later reads. A run that began before the redaction has saved the original
-        # text again.
+        # Make later reads return a guard's edit or a placeholder instead of this redacted message. A run that began
+        # before the redaction has tried to save the original text again.
         message.stored = self._after_redaction(message.node)
         message.data = None
         return Node(Kind.EVENT, self._known.redacted[id])
@@ -383,7 +398,7 @@ class Values:
         self._entries.put([Entry(key, node)])
 
     async def _read_events(self, from_seq: int) -> None:
-        """Reads the events from this seq on, unless they are known."""
+        """Reads and caches the log's events from `from_seq` to the end, skipping the events that are already cached."""
         known = self._known
         chat = self._entries.chat
         known_from = known.first_seq or from_seq
@@ -421,14 +436,16 @@ class Values:
         while lacking:
             fetched = await self._entries.fetch(lacking)
             self._fetched |= fetched
-            # Another process may have replaced a copy with a reference.
+            # Follow the references in the fetched entries too. Another process may have replaced a stored copy of a
+            # message with a reference to the message's event.
             lacking += self._explore(fetched.values(), True, found)
             lacking = [key for key in lacking if key not in self._fetched]
         if seqs := [node.detail for node in found if node.kind == Kind.EVENT and node.detail not in known.events]:
             await self._read_events(min(seqs))
         messages = {node.detail.key for node in found if node.kind == Kind.MESSAGE}
         if self._refers and not messages <= self._entries.nodes.keys():
-            # A redaction has removed a copy, but the log may have a guard's edit of its message.
+            # Read the log, because a redaction has removed a message's entry. The log may contain a version of that
+            # message that a guard has masked, which is then used instead.
             await self._read_events(known.first_seq or 1)
         for node in reversed(found):
             if node.kind == Kind.MESSAGE:
@@ -557,7 +574,7 @@ def equal(a: Any, b: Any) -> bool:
     try:
         return bool(a == b)
     except (ValueError, TypeError, RuntimeError):
-        # Arrays and data frames have no truth value.
+        # Treat values that cannot be compared as different. For arrays and data frames, `bool(a == b)` raises.
         return False
 
 
@@ -580,7 +597,10 @@ def replaced(value: Any, name: str, new: Any) -> Any:
 
 
 def with_mark(message: BaseMessage, mark: Any) -> BaseMessage:
-    """Returns the message with the middleware's mark, which its event omits."""
+    """Returns the message with `mark`, the middleware's record of the model call, restored to `response_metadata`.
+
+    The message's stored event omits that record. If `mark` is `None`, the message is returned unchanged.
+    """
     metadata = {**message.response_metadata, MARK: mark}
     return message if mark is None else message.model_copy(update={"response_metadata": metadata})
 
