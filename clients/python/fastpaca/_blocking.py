@@ -1,4 +1,4 @@
-"""The blocking classes: the methods of the asynchronous ones, run on threads instead of an event loop."""
+"""Defines the blocking API. Its classes wrap the asynchronous classes, and use threads instead of an event loop."""
 
 from __future__ import annotations
 

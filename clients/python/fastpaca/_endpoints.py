@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 Self = TypeVar("Self", bound="Client")
-# Tells an argument that was not passed from one that is `None`.
+# A default value that distinguishes an omitted argument from an explicit `None`.
 OMITTED: Any = object()
 
 
@@ -71,14 +71,18 @@ class Client:
         """Creates a client, which connects at its first request.
 
         Args:
-            url: The server's URL, or those of several nodes, as a list or separated by commas. If a node fails, the
-                client tries the next. Defaults to `FASTPACA_URL`, or else to `http://localhost:4000`.
-            key: The API key. Defaults to `FASTPACA_API_KEY`.
-            timeout: How many seconds each attempt of a request waits for the server.
-            key_name: The name of `key` in the server's keys file. Only `token` needs it.
-            trust_env: Whether to use the proxies and certificates of the environment, such as `HTTPS_PROXY`.
-            cache_bytes: How much memory adapters may use for recent windows, so that they download only new messages.
-                Defaults to 128 MiB.
+            url: The server's URL, or the URLs of several nodes, as a list or separated by commas. If a node fails, the
+                client tries the next. Defaults to the environment variable `FASTPACA_URL`, or else to
+                `http://localhost:4000`.
+            key: The API key. Defaults to the first key in the environment variable `FASTPACA_API_KEY`. If that is not
+                set either, requests are sent without a key.
+            timeout: How many seconds each attempt of a request waits for the server. Defaults to 35.
+            key_name: The name of `key` in the server's keys file, which is needed only to sign browser tokens. If you
+                omit it, `token` raises `ValueError`.
+            trust_env: Whether to use the proxies and certificates that environment variables such as `HTTPS_PROXY`
+                configure. Defaults to `True`.
+            cache_bytes: The maximum size in bytes of the in-memory cache in which framework adapters keep recently read
+                messages, so that they download only new messages. Defaults to 128 MiB.
         """
         url = url or os.environ.get("FASTPACA_URL") or "http://localhost:4000"
         if key is None:
@@ -88,8 +92,8 @@ class Client:
         self.key_name = key_name
         self._http = Http(type(self)._runtime(trust_env), url, key, timeout, trust_env)
         self._cache = Cache(cache_bytes)
-        # Counts, by conversation, the failed probes since `complete` last succeeded. A probe is a request that tests
-        # whether the fallback is still needed.
+        # Counts, by conversation ID, the failed probes since `complete` last succeeded. A probe is a model request in a
+        # form that the provider has rejected before, sent to test whether requests must still be simplified.
         self._failed_probes: dict[str, int] = {}
         self._summarising: dict[str, object] = {}
         # Makes reads wait for the summaries that they start. It is set once an event loop has ended during a summary,
@@ -170,23 +174,27 @@ class Client:
         """Signs a token with which a browser can read conversations directly. This sends no request.
 
         Args:
-            user: The user who receives the token. The server applies its limits to each user.
-            conversation: The one conversation that the token may read. Pass either this or `prefix`.
+            user: The ID of the user who receives the token. The server's limits for tokens apply to each user
+                separately.
+            conversation: The ID of the one conversation that the token may read. You must pass exactly one of
+                `conversation` and `prefix`.
             prefix: Lets the token list and read all conversations whose ID begins with this string, which must end in
-                `/`.
+                `/`. You must pass exactly one of `conversation` and `prefix`.
             see: What the token's holder may read. `"text"`, the default, is the text and files of the user and the
                 assistant. `"messages"` adds tool calls, results and reasoning. `"all"` adds system messages, summaries
                 and settings.
-            metadata: The keys of the conversation's metadata that the holder may read, such as `["title"]`. None by
-                default.
-            stop: Whether the holder may stop replies. Defaults to `False`.
+            metadata: The keys of the conversation's metadata that the token's holder may read, such as `["title"]`. By
+                default, no metadata is visible, except with `see="all"`, which shows all of it.
+            stop: Whether the token's holder may stop streaming replies. Defaults to `False`.
             seconds: How long the token is valid, at most 3,600 seconds. Defaults to 600.
-            follow_seconds: How many seconds from now the holder's open streams end, at most 3,600. Defaults to
-                `seconds`.
+            follow_seconds: The number of seconds after signing at which the server closes the conversation streams that
+                were opened with this token. At most 3,600. Defaults to the value of `seconds`, so the streams close
+                when the token expires.
             at_version: Makes a share token, which shows only the transcript as it was at this version. Take the value
                 from the handle's `fingerprint()`. By default, the token also shows later messages.
-            fingerprint: For a share token: the digest that the handle's `fingerprint()` returned with `at_version`.
-                Without it, a restore or an import can make the token show other messages.
+            fingerprint: For a share token: the digest that the handle's `fingerprint()` returned with `at_version`. By
+                default, no digest is checked, so after a restore or an import the token may show messages that were
+                never shared.
         """
         if not (self.key and self.key_name):
             raise ValueError("tokens are signed with a named key: pass its secret as `key`, and its `key_name`")
@@ -236,7 +244,8 @@ class Endpoints(Client):
         """Yields every conversation that matches the filters. For one page with a cursor, use `conversation_page`.
 
         Args:
-            q: Yields only conversations that contain all of these search terms. By default, nothing is searched.
+            q: Yields only conversations that contain all of these search terms. By default, conversations are not
+                filtered by their content.
             max_results: Stops after this many conversations. By default, there is no limit.
         """
         query = list_query(options)
@@ -272,6 +281,7 @@ class Endpoints(Client):
 
         Args:
             wait: How many seconds each request waits for a change, from 1 to 60. Keep it below your proxy's timeout.
+                Defaults to 55.
 
         Example:
             for page in fp.watch_conversations(metadata={"user": "42"}, limit=30):
@@ -338,7 +348,7 @@ class Endpoints(Client):
         return cast(SyncResponse, await self._write(conversation, "sync", body))
 
     async def _write(self, conversation: Id, action: str, body: Json) -> Json:
-        """Sends a write. One with a tool's result is retried for longer, so that the tool need not run again."""
+        """Sends an append or a sync. A write with a tool result is retried for longer, to avoid rerunning the tool."""
         new = [body.get("event"), *body.get("events", ()), *body.get("messages", ())[-1:]]
         with patient(IDLE_SECONDS + RESTART_SECONDS if any(map(has_result, new)) else 0):
             return await self._http.json("POST", path(conversation, action), body)
@@ -349,7 +359,8 @@ class Endpoints(Client):
         """Yields the events of a conversation's log, including notes and rewound messages.
 
         Args:
-            from_seq: The seq of the first event to read. `-N` reads the last N events.
+            from_seq: The seq (position in the log) of the first event to read. `-N` reads the last N events. Defaults
+                to 1, the start of the log.
             to_seq: The seq of the last event to read. Defaults to the end of the log.
         """
         query: Json = {**options, "from_seq": None if from_seq == 1 else from_seq, "to_seq": to_seq}
@@ -359,7 +370,7 @@ class Endpoints(Client):
                 yield event
             if not page["has_more"]:
                 return
-            # The cursor replaces the bound at which the reading began.
+            # Continue from the cursor, and drop the parameters that selected the first page's starting point.
             start = "to_seq" if query.get("order") == "desc" else "from_seq"
             query |= {"cursor": page["next_cursor"], start: None, "after": None}
 
@@ -393,7 +404,7 @@ class Endpoints(Client):
 
         Args:
             summarise: Receives the current summaries and the events after them, and returns the new summary.
-            keep: How many of the newest events are not summarised.
+            keep: How many of the newest events are not summarised. Defaults to 20.
         """
         for attempt in range(1, ATTEMPTS_MAX + 1):
             window = await self.window(conversation)
@@ -465,19 +476,21 @@ class Endpoints(Client):
                         is_waiting = False
                         cursor = frame["version"]
                         history = frame.get("history", history)
-                        # Hide the ping that opens a connection. It only reports `history`, the ID that a
-                        # restore changes.
+                        # Yield pings only if the caller asked for them. Never yield a connection's first ping, whose
+                        # only purpose is to report `history`, the ID that changes when the cluster is restored.
                         is_wanted = frame["type"] != "ping" or (pings and "history" not in frame)
                         if is_wanted and drop_repeated_chunks(frame, delivered):
                             yield frame | present(history=history)
-                        # An `erased` frame with a `seq` redacts one message.
+                        # Stop once the whole conversation is deleted or erased. An `erased` frame with a `seq` reports
+                        # only that one message was redacted, so the stream continues.
                         if frame["type"] == "tombstoned" or (frame["type"] == "erased" and "seq" not in frame):
                             return
             except EOFError:
                 return
             except (Refused, httpx2.TransportError) as error:
                 if self._is_not_restored(history, error):
-                    # Keep the old cursor, so that the server sends another `reset` once the conversation exists.
+                    # Yield one `reset` while waiting for the conversation to be restored. Keep the old cursor, so that
+                    # the server sends another `reset` once the conversation exists again.
                     if not is_waiting:
                         yield {"type": "reset", "version": 0, "history": history}
                     is_waiting = True

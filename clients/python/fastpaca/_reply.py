@@ -1,10 +1,10 @@
-"""Writes a provider's stream to a reply.
+"""Stores a model's stream on the server as a reply, which other processes can follow or stop.
 
-One job reads the provider, and another sends whatever has arrived, with one request in flight. Neither depends on
-the caller, so the reply completes even if the browser that asked for it has gone.
+One background job reads the provider's chunks into a queue. A second job sends them to the server, one request at a
+time. Neither job depends on the caller, so the reply completes even if the browser has disconnected.
 
-An agent that runs inside the reply puts *steps* between the chunks, such as storing a finished message. The second job
-takes them in order, so a step sees every chunk before it and none after it.
+An agent that runs inside the reply can also queue *steps*: actions such as storing a finished message. The second job
+runs each step after it has sent all earlier chunks, and before it sends any later chunk.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ from ._types import Appended, AppendOptions, Json, Outcome, ReplyOptions
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-# A heartbeat keeps the reply open while the model is silent, and its response tells whether the reply was stopped.
+# The interval between heartbeats, which are empty writes that keep the reply open while the model sends nothing. The
+# response to a heartbeat also reports whether somebody has stopped the reply.
 HEARTBEAT_SECONDS = 1
 IDLE_SECONDS = 30
 # Extra time to retry beyond the idle timeout, because a restarted node or a new leader resets the reply's idle timer.
@@ -37,7 +38,7 @@ BATCH_BYTES_MAX = 256 * 1024
 BATCH_CHUNKS_MAX = 1_000
 ERROR_CHARACTERS_MAX = 2_000
 
-# The reply whose stream the current code produces.
+# The reply that the current code runs inside. It is set for the code that produces a reply's stream, such as an agent.
 current: contextvars.ContextVar[AsyncReply | None] = contextvars.ContextVar("fastpaca_reply", default=None)
 
 
@@ -57,7 +58,7 @@ class Chunk:
     value: Any
     # The JSON that the server stores, or `None` for a chunk that is only yielded to the caller.
     json: bytes | None
-    # False for a chunk that is only sent to the server, such as a receipt.
+    # Whether iterating over the reply yields this chunk. False for bookkeeping data that only the server needs.
     is_shown: bool = True
 
 
@@ -78,7 +79,8 @@ class AsyncReply:
         self._options = options
         self._outage = Outage()
         self._changed = self._http.runtime.signal()
-        # All chunks and steps, in order. The first `_taken` of them have been stored or run.
+        # The stream's chunks, and the actions (steps) to run between them, in order. The first `_taken` items have
+        # already been sent to the server or run.
         self._queue: list[Chunk | Step] = []
         self._taken = 0
         self._writer: str | None = None
@@ -86,24 +88,28 @@ class AsyncReply:
         self._is_read = self._has_ended = False
         self._outcome: Json = {}
         self._error: BaseException | None = None
-        # The requests that the stream's function has read. `None` if that function stores its messages itself.
+        # Tracks the model requests that are read for this reply. `None` if the code that produces the stream stores its
+        # messages itself.
         self._requests: Requests | None = None
-        # The last receipt that was queued for the server.
+        # The last receipt (the identifier of a model request) that was queued, so that each receipt is sent only once.
         self._receipt: Receipt | None = None
         self._has_output = False
         self._automatic = AutomaticCalls[Chunk]()
-        # The queue's length when `recall_other_chats` last ran, or `None` once a request has replaced its references
-        # with excerpts. Output in between suggests that the model has received only the references.
+        # The queue's length when the tool `recall_other_chats` last returned a reference to excerpts. It is reset to
+        # `None` when a model request includes those excerpts. If the queue grows without such a reset, the model has
+        # probably never received the excerpts, and the reply logs a warning.
         self._searched_at: int | None = None
         # The text that an agent has streamed since its last stored message.
         self._text = ""
-        # The rest of the last stored message's text, which the stream has yet to deliver. It is not stored again.
+        # Text that an agent has already stored in a finished message, but that its stream has not delivered yet. When
+        # this text arrives, it is yielded to the caller, but not stored a second time.
         self._late_text = ""
         # The agent's last messages, which are stored in place of the streamed text.
         self._final: list[Json] = []
         self._final_format: str | None = "ai-sdk"
         self._when_stored: Callable[[Json], object] | None = None
-        # The IDs of the agent's calls whose tools are running on a thread.
+        # The IDs of the tool calls that are running on threads. A stopped reply waits for these calls before it cancels
+        # the agent.
         self._blocking_calls: set[str] = set()
 
     async def __aiter__(self) -> AsyncGenerator[Any, None]:
@@ -137,7 +143,7 @@ class AsyncReply:
         return cast(Outcome, self._outcome)
 
     async def stop(self) -> Outcome:
-        """Ends the reply with what it has so far, and returns the outcome."""
+        """Stops the reply, stores the output that was streamed so far, and returns the outcome."""
         return cast(Outcome, await self._http.json("POST", self._path("stop")))
 
     async def _wait(self) -> None:
@@ -151,7 +157,8 @@ class AsyncReply:
     async def _start(self, stream: Any, *, begins_later: bool = False) -> None:
         """Starts the jobs that read and store the stream, and returns once the reply has begun on the server.
 
-        With `begins_later`, the code that produces the stream begins the reply, through `_step`.
+        With `begins_later`, this method does not open the reply itself. The code that produces the stream queues that
+        request with `_step`.
         """
         runtime = self._http.runtime
         try:
@@ -176,7 +183,7 @@ class AsyncReply:
 
     def _reject(self, step: Step) -> None:
         message = f"the reply {self.id!r} has ended"
-        with suppress(Exception):  # Both threads may get here, and the future accepts only one result.
+        with suppress(Exception):  # Another thread may already have completed this step's future.
             step.done.set_exception(Refused(409, self._outcome | {"error": "reply_ended", "message": message}))
 
     async def _read(self, stream: Any) -> None:
@@ -196,7 +203,7 @@ class AsyncReply:
             self._end_of_stream()
 
     def _add(self, value: Any) -> bool:
-        """Queues an item of the provider's stream. Returns whether to read on."""
+        """Queues an item of the provider's stream. Returns `False` if the reply has ended, so that reading stops."""
         self._queue_receipt()
         self._has_output = self._has_output or is_output(value)
         if self._has_output and self._requests is not None:
@@ -243,7 +250,7 @@ class AsyncReply:
         self._changed.notify()
 
     def _queue_receipt(self) -> None:
-        """Queues the receipt of a new model request, so that the server receives it before the response's chunks."""
+        """Queues the receipt that identifies a new model request, so that it reaches the server before the response."""
         if self._requests is not None and self._requests.receipt is not self._receipt:
             self._receipt = self._requests.receipt
             self._requests.close()
@@ -251,7 +258,11 @@ class AsyncReply:
                 self._queue.append(Chunk(None, encode({"fastpaca_receipt": receipt}), is_shown=False))
 
     async def _consume(self, stream: Any) -> None:
-        """Reads the provider's stream. A function that opens it is called again if its request is rejected."""
+        """Reads the provider's stream into the queue.
+
+        If `stream` is a function and the provider rejects its request, the function may be called again with a shorter
+        or simpler request.
+        """
         runtime = self._http.runtime
         requests = self._requests or Requests()
         recovery = Recovery(self._chat)
@@ -267,8 +278,8 @@ class AsyncReply:
                 requests.close()
                 receipt = None if self._has_ended else requests.newest
                 should_retry = await recovery.should_retry(error, receipt, requests.given)
-            # Retry only a function that reads its request from Fastpaca, and has neither streamed output nor written
-            # messages. Output and writes both replace `requests.retry`.
+            # Retry only if `stream` is a function that reads its request from Fastpaca, and has neither streamed output
+            # nor stored messages. Either action replaces `requests.retry`, so it would no longer be `query`.
             can_repeat = callable(stream) and requests.count > 0 and requests.retry is query
             if not (should_retry and can_repeat):
                 raise recovery.error
@@ -283,7 +294,7 @@ class AsyncReply:
         finally:
             self._has_ended = True
             if self._outcome.get("status") == "stopped":
-                # A stop makes the agent's run raise an error, but a stopped reply has not failed.
+                # Discard the error if the reply was stopped. Stopping makes the agent raise, but is not a failure.
                 self._error = None
             for step in self._queue[self._taken :]:
                 if isinstance(step, Step):
@@ -291,7 +302,8 @@ class AsyncReply:
             self._changed.notify()
         try:
             if self._outcome.get("status") == "stopped":
-                # Cancelling the agent would not stop a tool on a thread, but would discard its result.
+                # Wait for tools that are running on threads before cancelling the agent. Cancelling would not stop
+                # those tools, but would discard their results.
                 await self._changed.until(lambda: self._is_read or not self._blocking_calls)
         finally:
             cancel_reading()
@@ -307,7 +319,8 @@ class AsyncReply:
             if isinstance(error, Unreachable) or self._writer is None:
                 raise
             if not has_ended(error):
-                # Go on to end the reply. Otherwise it would stay open, and block every user message.
+                # Record the error instead of raising it, so that the reply is still ended below. A reply that stayed
+                # open would block every user message.
                 self._error = error
         if self._writer is not None and not self._outcome:
             self._outcome = await self._end()
@@ -318,7 +331,8 @@ class AsyncReply:
         def next_step() -> Step | None:
             return next((item for item in self._queue[self._taken :] if isinstance(item, Step)), None)
 
-        # Chunks wait until a step has begun the reply.
+        # Until the reply is open on the server, send no chunks, and run only the queued actions (steps), one of which
+        # should open the reply. If the stream ends first without an error, open the reply here.
         while self._writer is None:
             await self._changed.until(lambda: self._is_read or next_step())
             if step := next_step():
@@ -372,7 +386,7 @@ class AsyncReply:
         return count
 
     async def _request(self, method: str, action: str | None, body: Json | bytes | None, **query: Any) -> Json:
-        """Sends a request of the writer, and retries it for as long as the server would keep the reply open.
+        """Sends an HTTP request for this reply, and retries for as long as the server would keep the reply open.
 
         Each attempt has a short timeout, which leaves time to try another node.
         """

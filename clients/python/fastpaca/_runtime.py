@@ -25,9 +25,9 @@ import httpx2
 
 T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
-# Called when background work has ended, with whether it was cancelled.
+# A callback that runs when background work ends. Its argument is `True` if the work was cancelled.
 OnEnd = Callable[[bool], None]
-# How soon a waiting thread notices that an event loop has stopped.
+# The interval at which a thread that waits for an event loop's work checks that the loop is still running.
 LOOP_CHECK_SECONDS = 0.1
 # Close idle connections early. A network can drop them silently, and a request on a dropped connection would wait for
 # its whole timeout.
@@ -39,7 +39,7 @@ log = logging.getLogger("fastpaca")
 
 @functools.cache
 def certificates(trust_env: bool) -> ssl.SSLContext:
-    """Loads the trusted certificates once, because that takes longer than many requests."""
+    """Returns a cached SSL context, because loading the trusted certificates takes longer than many HTTP requests."""
     return httpx2.create_ssl_context(trust_env=trust_env)
 
 
@@ -54,7 +54,8 @@ class LazyCertificates:
 
 
 def pool_options(trust_env: bool, first: httpx2.Request) -> dict[str, Any]:
-    # Every stream holds a connection, so a bounded pool would let followers block appends.
+    # Do not limit the number of connections. Each open stream occupies a connection, so streams could exhaust a limited
+    # pool and block other requests, such as appends.
     limits = httpx2.Limits(
         max_connections=None, max_keepalive_connections=IDLE_CONNECTIONS_MAX, keepalive_expiry=KEEP_ALIVE_SECONDS
     )
@@ -63,7 +64,7 @@ def pool_options(trust_env: bool, first: httpx2.Request) -> dict[str, Any]:
 
 
 def finish(work: Work[T]) -> T:
-    """Runs a coroutine that never suspends."""
+    """Runs a coroutine without an event loop, and returns its result. Raises `RuntimeError` if it suspends."""
     try:
         work.send(None)
     except StopIteration as end:
@@ -99,7 +100,10 @@ class Threads:
         self.tasks = Tasks(trust_env)
 
     async def send(self, request: httpx2.Request, steps: list[str]) -> httpx2.Response:
-        """Returns the response as soon as its headers are there. Adds the names of httpx2's steps to `steps`."""
+        """Sends a request, and returns the response as soon as its headers arrive.
+
+        Appends the names of httpx2's trace events to `steps`. They show whether a new connection was opened.
+        """
         request.extensions["trace"] = lambda step, _: steps.append(step)
         if (pool := self._pools.get(os.getpid())) is None:
             pool = self._pools.setdefault(os.getpid(), httpx2.Client(**pool_options(self._trust_env, request)))
@@ -149,7 +153,7 @@ class Threads:
         return asyncio.run(result) if inspect.iscoroutine(result) else result
 
     async def consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
-        """Passes the items of a provider's stream to `take` until that returns false, and closes the stream."""
+        """Calls `take` with each item of a provider's stream until `take` returns false, then closes the stream."""
         if hasattr(stream, "__aiter__") and not hasattr(stream, "__iter__"):
             return asyncio.run(Tasks(self._trust_env).consume(stream, take))
         with ExitStack() as stack:
@@ -256,7 +260,7 @@ class Tasks:
 
     async def discard(self, stream: Any) -> None:
         close = getattr(stream, "aclose", None) or getattr(stream, "close", None)
-        # A generator cannot be closed while a thread is running it.
+        # Ignore the `ValueError` that closing a generator raises while another thread is still running the generator.
         with suppress(ValueError):
             if close and inspect.isawaitable(closing := close()):
                 await closing
@@ -293,14 +297,14 @@ class TaskSignal:
     def notify(self) -> None:
         """Wakes all waiters. Any thread may call this."""
         for waiter in self._waiters.copy():
-            with suppress(RuntimeError):  # Its loop was closed.
+            with suppress(RuntimeError):  # Skip a waiter whose event loop has been closed.
                 waiter.get_loop().call_soon_threadsafe(waiter.cancel)
 
     async def until(self, condition: Callable[[], object], seconds: float | None = None) -> None:
         loop = asyncio.get_running_loop()
         deadline = None if seconds is None else loop.time() + seconds
         while deadline is None or loop.time() < deadline:
-            # Registered before the check, since another thread may notify in between.
+            # Register the waiter before checking the condition, so that a `notify` from another thread is not missed.
             self._waiters.add(waiter := loop.create_future())
             try:
                 if condition():

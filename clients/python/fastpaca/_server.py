@@ -32,7 +32,8 @@ START_SECONDS_MAX = 120
 STOP_SECONDS_MAX = 30
 # How long to wait for a data folder that is in use. After a reload, the previous server may still be stopping.
 IN_USE_SECONDS_MAX = 10
-# Small segments keep an almost empty data folder small. Workers are not pinned, since the application shares the cores.
+# The embedded server's default settings. Small log segments keep an almost empty data folder small. Worker threads are
+# not pinned to CPU cores, because the application runs on the same cores.
 DEFAULTS = {"listen": "127.0.0.1:0", "pin_workers": False, "segment_bytes": "16MiB"}
 
 log = logging.getLogger("fastpaca.server")
@@ -44,8 +45,8 @@ def open(path: str | os.PathLike[str] | None, settings: Mapping[str, object]) ->
     data = None if path is None else Path(path).expanduser().resolve()
     with lock:
         server = running.get(data) if data else None
-        # Restart with new settings once the newest client is closed. Ignore older clients: a notebook keeps those of a
-        # cell's earlier runs alive, and the user can no longer close them.
+        # Restart the server if the settings have changed and its newest client has been closed. Ignore older clients: a
+        # notebook keeps the clients from a cell's earlier runs alive, and the user can no longer close them.
         is_replaced = server is not None and server.newest is None and server.settings != settings
         if server is not None and (is_replaced or server.process.poll() is not None):
             server.stop()
@@ -90,7 +91,7 @@ class Server:
         values = {**DEFAULTS, "api_key": secrets.token_urlsafe(32), **settings, **fixed}
         env = {name: value for name, value in os.environ.items() if not name.startswith("FASTPACA_")}
         env |= {f"FASTPACA_{name.upper()}": setting(value) for name, value in values.items()}
-        # In its own session, the server survives the Ctrl-C that interrupts a notebook's cell.
+        # Start the server in its own process session, so that it survives the Ctrl-C that interrupts a notebook's cell.
         self.process = subprocess.Popen(
             command,
             env=env,
@@ -170,8 +171,8 @@ def setting(value: object) -> str:
 
 
 def program() -> str:
-    """Returns the path of the server: the wheel's own, which may not be on `PATH`, or else the one on `PATH`."""
-    # The wheel may be published under another name, so its pytest plugin identifies it.
+    """Returns the path of the server's executable. Prefers the copy in the installed wheel, then searches `PATH`."""
+    # Find the installed wheel by its pytest entry point, because the wheel may be published under another name.
     for plugin in importlib.metadata.entry_points(group="pytest11", name="fastpaca"):
         for file in (plugin.dist and plugin.dist.files) or []:
             if file.name == "fastpaca" and os.access(path := str(file.locate()), os.X_OK):
@@ -191,7 +192,10 @@ def stop_all() -> None:
 
 
 def disown_all() -> None:
-    """Releases the servers in a forked child, which may use them, but must neither stop them nor keep them alive."""
+    """Makes a forked child process forget its parent's embedded servers, and close its copies of their input pipes.
+
+    The child may still send requests to the servers, but must neither stop them nor keep them alive.
+    """
     while running:
         _, server = running.popitem()
         assert server.process.stdin

@@ -13,7 +13,7 @@ from typing import Any, Literal, TypedDict
 Json = dict[str, Any]
 """A JSON object."""
 Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
-"""The provider API whose shape messages and requests have."""
+"""The message format of a provider's API, or of the AI SDK. Messages and model requests use this format."""
 IfReplying = Literal["reject", "stop", "proceed"]
 QueueState = Literal["awaits_reply", "awaits_results", "due"]
 Media = Literal["inline", "link"]
@@ -24,16 +24,18 @@ class Limits(TypedDict, total=False):
     """The settings of a conversation, apart from its metadata."""
 
     token_budget: int
-    """The maximum size in tokens of the window, which is the part of the conversation that the model receives. A new
-    conversation gets the handle's `context_tokens`, or else 8,000."""
+    """The maximum size in tokens of the window, which is the part of the conversation that the model receives. For a
+    new conversation, it defaults to the handle's `context_tokens`, or to 8,000 without that option."""
 
     trigger_ratio: float
-    """The share of the token budget, above 0 and up to 1, beyond which a summary is due. Defaults to 0.7."""
+    """The fraction of the token budget that the messages may fill before the server asks for a summary of older turns.
+    It must be above 0 and at most 1. Defaults to 0.7."""
 
     policy: Literal["auto"] | Mapping[str, Any]
-    """How the server selects the messages that the model receives. `"auto"` clears old tool results and drops old turns
-    in large steps, which preserves the provider's prompt cache. It is the default if the handle has `context_tokens`.
-    Otherwise the default is the newest 400 messages that fit."""
+    """How the server selects the messages that the model receives. `"auto"` clears old tool results and drops many old
+    turns at a time, which preserves the provider's prompt cache. Defaults to `"auto"` if you set `context_tokens` on
+    the handle. Otherwise the default is `last_n`, which keeps up to 400 of the newest messages within the token
+    budget."""
 
     expires_in_seconds: int | None
     """Erases the conversation this many seconds after its last change. `None` cancels the expiry. By default, a
@@ -44,12 +46,14 @@ class Limits(TypedDict, total=False):
     default, a conversation never expires."""
 
     created_at: str | float | datetime
-    """The original creation time of an imported conversation. It applies only if it is earlier than the stored time.
-    Defaults to now."""
+    """Backdates the creation time of an imported conversation. Pass a `datetime`, an ISO 8601 string or a Unix time. A
+    time later than the stored creation time is ignored. Defaults to the time when the server creates the
+    conversation."""
 
     updated_at: str | float | datetime
-    """The original time of an imported conversation's last change. It applies only if it is earlier than the stored
-    time, and every later write replaces it. Defaults to now."""
+    """Backdates the time of an imported conversation's last change. Pass a `datetime`, an ISO 8601 string or a Unix
+    time. A time later than the stored time is ignored. Set it last, because the next append overwrites it. Defaults to
+    the actual time of the last change."""
 
 
 class Settings(Limits, total=False):
@@ -61,57 +65,63 @@ class Settings(Limits, total=False):
 
 
 class ModelLimits(TypedDict, total=False):
-    """The model that requests must fit."""
+    """The options that name the model and its token limits, so that each request fits the model's context."""
 
     context_tokens: int | None
-    """The model's context size, or as much of it as you want to pay for. The messages take what the instructions, tools
-    and output leave. By default, the conversation's `token_budget` is the limit."""
+    """The size of the model's context in tokens, or a smaller number to limit your costs. The server subtracts the
+    instructions, the tools and `output_tokens`, and fits the messages into the remainder. If neither the handle nor the
+    call sets it, the conversation's `token_budget` is the limit."""
 
     output_tokens: int | None
     """How many tokens of the context to reserve for the model's output, including reasoning. Defaults to a quarter of
     the context, up to 4,096."""
 
     model: str | None
-    """The model's name, which selects how tokens are counted and which rules requests follow. By default, the server
-    uses its configured estimator and no model's rules."""
+    """The name of the model that you call. The server uses the name to choose how to count tokens, and to adapt
+    requests to that model's requirements. If neither the handle nor the call sets it, the server counts with its
+    configured estimator, and makes no changes for a specific model."""
 
 
 class ModelTools(ModelLimits, total=False):
     tools: Any
-    """The tool definitions of the model call, so that room is reserved for them. Pass them to the model too. None by
-    default."""
+    """The tool definitions that you send to the model. Fastpaca reserves their tokens in the context, but does not add
+    them to the request, so pass them to your SDK too. By default, no tokens are reserved for tools."""
 
     tool_choice: Any
-    """The `tool_choice` of the model call, so that its tokens are counted. Pass it to the model too. None by
-    default."""
+    """The `tool_choice` that you send to the model. Fastpaca counts its tokens, but does not add it to the request, so
+    pass it to your SDK too. By default, tokens are counted as for a call without `tool_choice`."""
 
     output_schema: Any
-    """The JSON schema or Pydantic model of structured output, so that room is reserved for it. Pass it to the model
-    too. None by default."""
+    """The JSON schema or Pydantic model that you use for structured output. Fastpaca reserves its tokens in the
+    context, but does not add it to the request, so pass it to your SDK too. By default, no tokens are reserved for a
+    schema."""
 
 
 class ModelCall(ModelTools, total=False):
-    """The parts of a model call that share the context with its messages."""
+    """Describes a model call apart from its messages, so that the server can work out how many tokens remain for
+    them."""
 
     instructions: str | Sequence[Any] | None
-    """The system prompt of the model call, as a string or the provider's blocks, so that room is reserved for it. It is
-    not stored. None by default."""
+    """The system prompt that you send to the model, as a string or the provider's content blocks. Fastpaca reserves its
+    tokens in the context, and does not store it. By default, no tokens are reserved for instructions."""
 
 
 class ModelRules(TypedDict, total=False):
     """How requests are adapted to a model. A single request can override the handle's values."""
 
     cache_ttl: CacheTtl | None
-    """How long Claude caches the prompt. Choose `"1h"`, which costs more to write, if users often pause for over five
-    minutes. By default, the policy `auto` caches for five minutes, and other policies do not cache."""
+    """How long Claude caches the prompt: five minutes or one hour. Choose `"1h"`, whose cache writes cost more, if
+    users often pause for over five minutes. Defaults to `"5m"` under the policy `auto`. Under other policies, the
+    server adds no cache breakpoints unless you set this option."""
 
     family: str | None
-    """The family of models whose rules requests follow, such as `"claude"` or `"gemma"`. Set it if the model's name is
-    an alias. By default, it is inferred from `model`."""
+    """The model's family, such as `"claude"` or `"gemma"`. The server adapts requests to that family's requirements.
+    Set it if `model` is an alias that does not reveal the family. By default, the family is inferred from `model`."""
 
     old_reasoning: Literal["read", "dropped"] | None
-    """Whether the model reads the reasoning of earlier turns, or its host drops that reasoning. With `"dropped"`, old
-    reasoning takes no room in the window. By default, this is inferred from `model`."""
+    """Tells the server whether the model reads the reasoning of earlier turns (`"read"`), or the provider discards that
+    reasoning (`"dropped"`). Dropped reasoning does not count towards the token budget. By default, the value is
+    inferred from `model`."""
 
 
 class ChatOptions(Settings, ModelLimits, ModelRules, total=False):
@@ -122,23 +132,25 @@ class ChatOptions(Settings, ModelLimits, ModelRules, total=False):
 
 class OwnerOption(TypedDict, total=False):
     owned_by: Mapping[str, Any]
-    """The metadata that identifies the user, such as `{"user": "42"}`. A new conversation gets this metadata. If an
-    existing one has other values, calls raise `Refused` with the code `not_owner`. By default, no owner is checked."""
+    """Restricts access to conversations of one owner, identified by metadata such as `{"user": "42"}`. A new
+    conversation is created with this metadata. If an existing conversation's metadata does not match, calls raise
+    `Refused` with the code `not_owner`. By default, no owner is checked, unless you set `others`."""
 
     others: Mapping[str, Any] | None
-    """Lets the tool `recall_other_chats` search the other chats that have this metadata, such as `{"user": "42"}`. It
-    also acts as `owned_by`. To turn the search off, pass `None`, and name the user in `owned_by`. By default, the tool
-    finds nothing and logs a warning."""
+    """Lets the tool `recall_other_chats` search the other chats that have this metadata, such as `{"user": "42"}`. The
+    current conversation must have the same metadata, as with `owned_by`. To turn the search off, pass `None`, and name
+    the user in `owned_by`. If you omit the option, the tool searches nothing and logs a warning."""
 
     others_except: Mapping[str, Any] | None
-    """Excludes the chats with this metadata from `recall_other_chats`, such as `{"temporary": True}`. A list excludes
-    each of its values. By default, no chat is excluded."""
+    """Excludes the chats with this metadata from `recall_other_chats`, such as `{"temporary": True}`. If a value is a
+    list, chats that match any of its elements are excluded. By default, no chat is excluded."""
 
 
 class ConversationOptions(ChatOptions, OwnerOption, total=False):
     time_zone: str | tzinfo | None
-    """The user's time zone, such as `"Europe/Berlin"`. The model then reads when each new user message was sent, in a
-    line that no page shows. An unknown zone raises `ValueError`. By default, the model reads no times."""
+    """The user's time zone, such as `"Europe/Berlin"`. If it is set, each new user message is stored with its local
+    time, which the model reads in a `[Sent ...]` line before the message. That line appears only in model requests. An
+    unknown zone raises `ValueError`. By default, the model is not told when messages were sent."""
 
 
 class VersionCondition(TypedDict, total=False):
@@ -149,14 +161,16 @@ class VersionCondition(TypedDict, total=False):
 
 class PutOptions(Settings, VersionCondition, total=False):
     fork_of: Mapping[str, Any]
-    """Creates the conversation as a copy of the first events of another, as in `{"id": "chat-1", "at_seq": 4}`. The
-    copy inherits its settings, so pass no others. By default, a new conversation is empty."""
+    """Creates the conversation as a copy of another conversation. For example, `{"id": "chat-1", "at_seq": 4}` copies
+    the first four events of `chat-1`. The copy inherits the source's settings, so do not pass any settings with this
+    option. By default, a new conversation is empty."""
 
 
 class EstimatorOption(TypedDict, total=False):
     estimator: str | None
-    """How the tokens of new messages are counted, such as `"anthropic:claude-sonnet-4-5"`. By default, it is chosen by
-    the handle's `model`, or else by the server's configuration."""
+    """The name of the estimator that counts the tokens of new messages, such as `"anthropic:claude-sonnet-4-5"`.
+    Defaults to the estimator for the handle's `model` if that is a Claude or Gemini model, and otherwise to the
+    server's `FASTPACA_TOKEN_ESTIMATOR`."""
 
 
 class EventOptions(EstimatorOption, total=False):
@@ -165,30 +179,31 @@ class EventOptions(EstimatorOption, total=False):
     again. Defaults to the handle's format."""
 
     create: Settings | None
-    """The settings with which to create the conversation if it does not exist. Defaults to the handle's settings. With
-    `None`, or without a handle, a missing conversation raises `Refused`."""
+    """The settings with which to create the conversation if it does not exist. Defaults to the handle's settings on a
+    handle, and to `None` on the client. With `None`, writing to a missing conversation raises `Refused`."""
 
     metadata: Mapping[str, Any] | None
-    """Keys to merge into the conversation's metadata in the same atomic write. None by default."""
+    """Keys to merge into the conversation's metadata, atomically with the new messages. By default, the metadata is
+    unchanged."""
 
 
 class BatchOptions(EventOptions, total=False):
     if_replying: IfReplying | Literal["queue"] | None
-    """What a user message does while a reply is streaming. `"reject"`, the default, raises `Refused` with the code
-    `replying`. `"stop"` stops the reply first, `"proceed"` appends anyway, and `"queue"` holds the message until the
-    turn has ended."""
+    """What happens if you append a user message or rewind while a reply is streaming. `"reject"`, the default, raises
+    `Refused` with the code `replying`. `"stop"` stops the reply first, `"proceed"` appends anyway, and `"queue"` keeps
+    the message in a queue until the current turn has ended."""
 
     rewind_to: int | None
-    """First takes all events after this seq out of the transcript, in the same atomic write, as when a user edits a
-    message. `-N` takes out the newest N events. By default, nothing is rewound."""
+    """Removes all events after this seq from the transcript before appending, in one atomic write, as when a user edits
+    a message. `-N` removes the newest N events. The removed events stay in the log. By default, nothing is rewound."""
 
     replace: bool
     """If a message has the `id` of a stored message but other content, first rewinds the stored message and everything
     after it. By default, such a message is rejected. New programs should use `rewind_to` or `edit`."""
 
     keep_ids: bool
-    """Appends every message even if its `id` is already stored, and indexes the IDs even without a `format`. Use it
-    only to copy a whole log. Defaults to `False`."""
+    """Turns off deduplication by message ID: every message is appended, even if its `id` is already stored. The IDs are
+    recorded for later lookups even without a `format`. Use it only to copy a whole log. Defaults to `False`."""
 
     close: bool
     """Makes the conversation read-only after this append, as `delete` does. Defaults to `False`."""
@@ -197,8 +212,9 @@ class BatchOptions(EventOptions, total=False):
     """Keeps these messages in every request, even when older turns are dropped or summarised. Defaults to `False`."""
 
     usage: Any
-    """The provider's usage object for the model call that produced these messages. The server corrects its later token
-    estimates with it. None by default."""
+    """The token usage that the provider reported for the model call that produced these messages, such as
+    `response.usage`. The server uses it to correct later token estimates. By default, no usage is added to the
+    messages."""
 
 
 class Conditions(VersionCondition, total=False):
@@ -213,8 +229,8 @@ class AppendOptions(BatchOptions, Conditions, total=False):
 
 class SyncOptions(EventOptions, Conditions, total=False):
     if_replying: IfReplying | None
-    """What a new user message or a rewind does while a reply is streaming. `"reject"`, the default, raises `Refused`
-    with the code `replying`. `"stop"` stops the reply first, and `"proceed"` appends anyway."""
+    """What happens if the sync adds a user message or rewinds while a reply is streaming. `"reject"`, the default,
+    raises `Refused` with the code `replying`. `"stop"` stops the reply first, and `"proceed"` appends anyway."""
 
     rewind: bool
     """Allows the list to change or drop stored messages, as after an edit or a regenerate. The transcript is then
@@ -226,19 +242,22 @@ class SyncOptions(EventOptions, Conditions, total=False):
 
     base_version: int | None
     """The `version` that your previous sync returned. The list is compared with the transcript at that version, so
-    other writers' later changes are kept. By default, a handle takes it from `base`."""
+    other writers' later changes are kept. By default, a handle derives the value from `base`. Without either option,
+    the list is compared with the current transcript."""
 
     base_count: int | None
-    """How many messages your list had at `base_version`, so that the server can tell new messages from erased ones. By
-    default, a handle takes it from `base`."""
+    """How many messages your list contained at the sync that returned `base_version`. The server needs the count to
+    distinguish new messages from messages that were erased since. By default, a handle derives the count from `base`,
+    and the client's own `sync` sends no count."""
 
     base_fingerprint: str | None
-    """The `fingerprint` that your previous sync returned. The sync is rejected if a restore or an import has since
-    given `base_version` other messages. By default, a handle takes it from `base`."""
+    """The `fingerprint` that your previous sync returned. The server rejects the sync if `base_version` now refers to
+    different messages, as can happen after a restore or an import. By default, a handle takes the fingerprint from
+    `base`. Without a fingerprint, this check is skipped."""
 
     fingerprint: bool
-    """Whether the result includes a `fingerprint`, to pass as the next `base_fingerprint`. Defaults to `True` on a
-    handle, and otherwise to `False`."""
+    """Whether the result includes a `fingerprint`: a digest of the conversation, to pass as the next sync's
+    `base_fingerprint`. Defaults to `True` on a handle, and to `False` on the client."""
 
     partial: bool
     """States that the list contains only the messages that are new since `base_version`. Defaults to `False`. A handle
@@ -271,23 +290,26 @@ class EditOptions(Conditions, EstimatorOption, total=False):
 
 class ReplyOptions(VersionCondition, EstimatorOption, total=False):
     metadata: Mapping[str, Any] | None
-    """Your own metadata for the message that the reply becomes. None by default."""
+    """Your own metadata to store on the assistant message when the reply ends. By default, none is added."""
 
     idle_seconds: int | None
-    """How long the server waits for a writer that has crashed, before it ends the reply as `abandoned`. A slow model
-    does not count, because the client sends heartbeats. From 5 to 600, and 30 by default."""
+    """How many seconds the server waits without hearing from this client, as after a crash, before it ends the reply as
+    `abandoned`. A slow model does not trigger this timeout, because the client sends heartbeats. From 5 to 600.
+    Defaults to 30."""
 
     if_replying: IfReplying | None
     """What to do while another reply is streaming. `"reject"`, the default, raises `Refused` with the code `replying`.
     `"stop"` stops the other reply first, and `"proceed"` runs both side by side."""
 
     take_over: bool
-    """If a reply with this `id` is already open, continues after its stored chunks, and locks out its previous writer.
-    By default, that case raises `Refused` with the code `exists`."""
+    """If a reply with this `id` is already open, keeps its stored chunks and adds your stream after them. The server
+    then rejects the previous writer's chunks. Defaults to `False`, so reusing an `id` raises `Refused` with the code
+    `exists`."""
 
     restart: bool
-    """If a reply with this `id` is already open, discards its unfinished output, and locks out its previous writer. Use
-    it in a job that calls the model again after a crash. Defaults to `False`."""
+    """If a reply with this `id` is already open, discards its unfinished output and stores your stream instead. The
+    server then rejects the previous writer's chunks. Use it in a job that calls the model again after a crash. Defaults
+    to `False`."""
 
     continues: int | None
     """For the format `ai-sdk`: the seq of a stored message that this reply extends and then replaces, as after a tool's
@@ -296,12 +318,14 @@ class ReplyOptions(VersionCondition, EstimatorOption, total=False):
 
 class Freshness(TypedDict, total=False):
     consistency: Literal["linearizable", "local"]
-    """`"linearizable"`, the default, reflects every acknowledged write. `"local"` reads the node's own copy, which
-    works without a quorum, but can be out of date: in a healthy cluster, by up to a second."""
+    """How up to date the read must be. `"linearizable"`, the default, reflects every acknowledged write. `"local"`
+    reads the node's own copy, which works without a quorum, but can be out of date: in a healthy cluster, by up to a
+    second."""
 
     min_version: int | None
-    """Waits up to five seconds until the node has this version of the conversation, so that a local read includes your
-    own write. It does not apply to listings. By default, a local read does not wait."""
+    """Makes the node wait up to five seconds until its copy of the conversation has reached this version. Use it so
+    that a read with `consistency="local"` includes your own write. It does not apply to listings. By default, a local
+    read does not wait."""
 
 
 class WindowQuery(Freshness, ModelRules, VersionCondition, total=False):
@@ -310,8 +334,9 @@ class WindowQuery(Freshness, ModelRules, VersionCondition, total=False):
     `window` returns the messages as the server stores them."""
 
     budget_tokens: int | None
-    """Limits the messages of this one read to this many tokens. By default, the limit is what `context_tokens` leaves,
-    or else the conversation's `token_budget`."""
+    """The maximum number of tokens for the messages, for this read only. Defaults to `context_tokens` minus the
+    instructions, the tools, the output and a 5% margin, and cannot exceed that amount. Without `context_tokens`, the
+    default is based on the conversation's `token_budget`."""
 
     at_version: int | None
     """Reads the window as it was at this version of the conversation. Defaults to the current version."""
@@ -321,20 +346,22 @@ class WindowQuery(Freshness, ModelRules, VersionCondition, total=False):
     to `False`."""
 
     strict: bool
-    """Gives the request at most one system message, followed by alternating roles, as the chat templates of some local
-    models demand. By default, only Gemma and Mistral get such requests."""
+    """Rewrites the request to contain at most one system message, followed by alternating user and assistant messages,
+    as the chat templates of some local models require. By default, only `openai-chat` requests for Gemma and Mistral
+    models are rewritten."""
 
     names: bool
     """Puts each speaker's `name` before the text, as in `Noor: Hello`, if the format has no field for names. By
     default, such names are left out."""
 
     recall: bool
-    """Makes the placeholders of omitted content tell the model to call the tool `recall_conversation`. By default, they
-    do so if `tools` contains that tool."""
+    """Whether the placeholders that replace omitted content tell the model to retrieve that content with the tool
+    `recall_conversation`. By default, the placeholders mention the tool only if `tools` contains it."""
 
     preamble_id: str | None
-    """Your own ID for the instructions and tools that you send to the model without passing them here. Change it when
-    they change, so that the server drops old reasoning that Claude would then reject. None by default."""
+    """A string of your choice that identifies any instructions and tools that you send to the model, but do not pass to
+    Fastpaca. Change the string whenever they change. The server then omits earlier reasoning, which Claude rejects
+    after such a change. By default, the server notices changes only in the `instructions` and `tools` that you pass."""
 
 
 class RequestOptions(WindowQuery, ModelTools, total=False):
@@ -347,8 +374,8 @@ class WindowOptions(WindowQuery, ModelCall, total=False):
 
 class MediaOption(TypedDict, total=False):
     media: Media | None
-    """`"link"` replaces the files in messages with links, which `download` and `file_url` accept. Defaults to
-    `"inline"`, which returns the files' data."""
+    """How files in messages are returned. `"inline"`, the default, includes the files' data. `"link"` replaces each
+    file with a link, which you can pass to `download` or `file_url`."""
 
 
 class PageQuery(Freshness, MediaOption, total=False):
@@ -365,8 +392,8 @@ class PageQuery(Freshness, MediaOption, total=False):
     the first event in `order`."""
 
     limit: int | None
-    """In `search`, the number of results, 20 by default. In `events`, only the size of each request, 100 by default:
-    the iteration still covers all events."""
+    """In `search`, the maximum number of results, 20 by default. In `events`, the number of events to fetch per HTTP
+    request, 100 by default. `events` yields all events, whatever the limit."""
 
     versions: bool
     """Adds `versions` to the events: the seqs of a message's alternatives, such as regenerated replies, which you can
@@ -413,8 +440,9 @@ class FollowQuery(MediaOption, total=False):
     """Has no effect: frames always contain events in the server's stored form, with `role` and `parts`."""
 
     history: str | None
-    """The field `history` of the frame that `cursor` came from. If the cluster has been restored since, the first frame
-    is a `reset`, which tells you to reload. By default, the cursor is assumed to be valid."""
+    """Lets a resumed stream detect a restore from a backup. Pass the `history` ID of the frame from which you took
+    `cursor`. If the cluster has been restored since, the first frame is a `reset`, which tells you to reload the
+    conversation. By default, the cursor is assumed to be valid."""
 
     replies: bool
     """Also yields the chunks of replies while they stream. By default, only the finished messages arrive."""
@@ -469,24 +497,26 @@ class TokenOptions(TypedDict, total=False):
     `"messages"` adds tool calls, results and reasoning. `"all"` adds system messages, summaries and settings."""
 
     metadata: Sequence[str]
-    """The keys of the conversation's metadata that the holder may read, such as `["title"]`. None by default."""
+    """The keys of the conversation's metadata that the token's holder may read, such as `["title"]`. By default, no
+    metadata is visible, except with `see="all"`, which shows all of it."""
 
     stop: bool
-    """Whether the holder may stop replies. Defaults to `False`."""
+    """Whether the token's holder may stop streaming replies. Defaults to `False`."""
 
     seconds: int
     """How long the token is valid, at most 3,600 seconds. Defaults to 600."""
 
     follow_seconds: int | None
-    """How many seconds from now the holder's open streams end, at most 3,600. Defaults to `seconds`."""
+    """The number of seconds after signing at which the server closes the conversation streams that were opened with
+    this token. At most 3,600. Defaults to the value of `seconds`, so the streams close when the token expires."""
 
     at_version: int | None
     """Makes a share token, which shows only the transcript as it was at this version. Take the value from the handle's
     `fingerprint()`. By default, the token also shows later messages."""
 
     fingerprint: str | None
-    """For a share token: the digest that the handle's `fingerprint()` returned with `at_version`. Without it, a restore
-    or an import can make the token show other messages."""
+    """For a share token: the digest that the handle's `fingerprint()` returned with `at_version`. By default, no digest
+    is checked, so after a restore or an import the token may show messages that were never shared."""
 
 
 class SharedVersion(TypedDict):
@@ -501,7 +531,9 @@ class SharedVersion(TypedDict):
 
 class SharedOptions(SharedVersion, total=False):
     see: Literal["text", "messages", "all"]
-    """The `see` of the share token, so that the copy contains only what the guest could read. Defaults to `"text"`."""
+    """Which content to copy. Pass the share token's `see`, so that the copy contains only what the guest could read.
+    `"text"`, the default, is the text and files of the user and the assistant. `"messages"` adds tool calls, results
+    and reasoning, and `"all"` adds system messages too."""
 
 
 class ConversationPage(TypedDict):
@@ -547,28 +579,30 @@ class Appended(TypedDict, total=False):
     """The conversation's version after the append."""
 
     queued: int
-    """If the messages were queued: their number in the queue, which `withdraw` takes. They have no seq yet."""
+    """The number that identifies the messages in the queue, if they were queued instead of appended. Pass it to
+    `withdraw` to remove them. Queued messages have no seq yet."""
 
     queue: QueueState
-    """What the conversation's queued messages wait for, or `"due"` if they now need a reply."""
+    """The state of the conversation's queued messages: they wait for a reply to end (`"awaits_reply"`), wait for tool
+    results (`"awaits_results"`), or now need a reply from you (`"due"`)."""
 
     seq: int
-    """For one message: its position in the log, starting at 1."""
+    """The message's position in the log, starting at 1. Present if you appended a single message."""
 
     token_estimate: int
-    """For one message: its token count."""
+    """The message's estimated token count. Present if you appended a single message."""
 
     first_seq: int
-    """For a list: the seq of its first message."""
+    """The seq (position in the log) of the first message. Present if you appended a list."""
 
     last_seq: int
-    """For a list: the seq of its last message."""
+    """The seq (position in the log) of the last message. Present if you appended a list."""
 
     seqs: list[int]
-    """For a list with message IDs: the seq of each message, including those that were already stored."""
+    """The seq of each message, including messages that were already stored. Present for a list with message IDs."""
 
     token_estimates: list[int]
-    """For a list: the token count of each message."""
+    """The estimated token count of each message. Present if you appended a list."""
 
     created: bool
     """Whether this append created the conversation."""
@@ -579,7 +613,8 @@ class Appended(TypedDict, total=False):
 
 class OptionalBaseKeys(TypedDict, total=False):
     fingerprint: str | None
-    """The digest of the conversation up to `version`, which reveals a restore or an import."""
+    """A digest of the conversation up to `version`. The next sync sends it, so that the server can detect that a
+    restore or an import has changed those messages."""
 
 
 class Base(OptionalBaseKeys):
@@ -587,7 +622,7 @@ class Base(OptionalBaseKeys):
     it."""
 
     version: int
-    """The conversation's version after that sync."""
+    """The conversation's version after the sync that returned this base."""
 
     digests: str
     """A short hash of each message, by which the next sync finds the new and changed messages."""
@@ -633,7 +668,8 @@ class Synced(SyncResponse):
     """The result of a handle's `sync`."""
 
     base: Base
-    """Store this with your list, and pass it to the next `sync`."""
+    """A record of your list at this sync. Store it with the list, and pass it to the next `sync`, which then sends only
+    the new messages."""
 
 
 class OptionalOutcomeKeys(TypedDict, total=False):
@@ -659,19 +695,20 @@ class OptionalOutcomeKeys(TypedDict, total=False):
     """The messages that the reply has appended. Only `Reply.wait` returns them."""
 
     queue: QueueState
-    """What the conversation's queued messages wait for, or `"due"` if they now need a reply."""
+    """The state of the conversation's queued messages: they wait for a reply to end (`"awaits_reply"`), wait for tool
+    results (`"awaits_results"`), or now need a reply from you (`"due"`)."""
 
     due_version: int
-    """Present if queued messages have joined the transcript. Pass it as the `if_version` of the next reply, so that
-    only one worker replies to them."""
+    """The conversation's version, present only if queued messages have joined the transcript and need a reply. Pass it
+    as the `if_version` of the next reply, so that only one worker replies to those messages."""
 
 
 class Outcome(OptionalOutcomeKeys):
     """How a reply ended."""
 
     status: Literal["completed", "stopped", "failed", "abandoned", "too_large"]
-    """`abandoned` means that the writer fell silent, and `too_large` that the reply exceeded a size limit. With every
-    status, the text so far is stored."""
+    """How the reply ended. `abandoned` means that the writing client sent nothing for `idle_seconds`, and `too_large`
+    that the reply exceeded a size limit. With every status, the text streamed so far is stored."""
 
     seqs: list[int]
     """The seqs of the messages that the reply has appended. Empty if it had no output."""

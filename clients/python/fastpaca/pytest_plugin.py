@@ -20,14 +20,14 @@ __all__ = ["async_fastpaca", "fastpaca", "fastpaca_server", "reuse_ids"]
 
 @pytest.fixture(scope="session")
 def fastpaca_server() -> Iterator[Fastpaca]:
-    """The shared server. Override this fixture to pass settings to `Fastpaca.embedded`."""
+    """A client of the embedded server that all tests share. Override this fixture to change the server's settings."""
     with Fastpaca.embedded() as owner:
         yield owner
 
 
 @pytest.fixture
 def fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> Iterator[Fastpaca]:
-    """A client of an empty server."""
+    """A blocking client of the shared test server. All conversations are erased after each test."""
     with Fastpaca(
         fastpaca_server.url, fastpaca_server.key, key_name=fastpaca_server.key_name, trust_env=False
     ) as client:
@@ -37,7 +37,7 @@ def fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> Iterator[
 
 @pytest.fixture
 def async_fastpaca(fastpaca_server: Fastpaca, _fastpaca_erased: set[str]) -> AsyncFastpaca:
-    """An asynchronous client of the same server. Close it to wait for its background work."""
+    """An asynchronous client of the shared test server. Close the client to wait for its background work."""
     client = AsyncFastpaca(fastpaca_server.url, fastpaca_server.key, key_name=fastpaca_server.key_name, trust_env=False)
     reuse_ids(client, _fastpaca_erased)
     return client
@@ -52,7 +52,10 @@ def _fastpaca_erased(fastpaca_server: Fastpaca) -> Iterator[set[str]]:
 
 
 def reuse_ids(client: Fastpaca | AsyncFastpaca, erased: set[str]) -> None:
-    """Lets writes create the IDs of earlier tests again. IDs that this test erases are rejected, as in production."""
+    """Lets a client reuse the conversation IDs that were erased after earlier tests, which the server would reject.
+
+    `erased` collects the IDs that the current test erases. Writes to those IDs are still rejected, as in production.
+    """
     client._http = ReusingHttp(client, erased)
 
 

@@ -39,7 +39,11 @@ set_slot = object.__setattr__
 
 @dataclass(eq=False)
 class Origin:
-    """Describes the response in which some cached messages arrived, so that they need not be inspected one by one."""
+    """Describes the HTTP response in which a group of cached messages arrived.
+
+    It records the response's size, and whether it may refer to excerpts of other chats, so that the messages need not
+    be inspected one by one.
+    """
 
     size: int
     may_have_reference: bool
@@ -119,7 +123,8 @@ class Entry:
     read_for: ReadFor | None = None
     # The conversation's version when a run last finished a turn.
     finished_at: int | None = None
-    # Identifies the messages that the run's framework had at `finished_at`.
+    # Identifies the messages with which the last turn ended. The next run compares this value with its framework's
+    # messages to decide whether the version `finished_at` applies to them.
     finished_with: Hashable = None
     size: int = 0
     used_at: float = 0

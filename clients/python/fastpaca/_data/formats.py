@@ -16,7 +16,8 @@ from .ids import is_nan
 
 T = TypeVar("T")
 
-# The SDKs' `stream()` helpers add these events, most of which repeat all the text so far.
+# The event types that the `stream()` helper of Anthropic's SDK adds to the provider's stream. These events are not
+# stored, and most of them repeat all the text so far.
 ANTHROPIC_HELPER_EVENTS = {"text", "citation", "thinking", "signature", "input_json", "compaction"}
 HELPER_FIELDS = {"snapshot", "sdk_http_response", "automatic_function_calling_history"}
 SDK_PACKAGES = {"openai", "anthropic", "google", "litellm", "mistralai", "ollama"}
@@ -41,7 +42,7 @@ def well_formed(text: str) -> str:
 
 
 def plain(value: Any, exclude: set[str] | None = None) -> Any:
-    """Converts a value for which JSON has no type."""
+    """Converts a value that `json.dumps` cannot encode, such as an SDK's object or bytes, to plain JSON data."""
     if hasattr(value, "model_dump"):
         # Omit the fields that an SDK has added to the provider's response. The SDK lists them in `__api_exclude__`.
         exclude = exclude or getattr(value, "__api_exclude__", None)
@@ -57,7 +58,7 @@ def plain(value: Any, exclude: set[str] | None = None) -> Any:
     if isinstance(value, UUID | Decimal):
         return str(value)
     if hasattr(value, "tolist"):
-        # NumPy's numbers and arrays.
+        # Convert NumPy's numbers and arrays to Python's numbers and lists.
         return value.tolist()
     if isinstance(value, datetime):
         return value.astimezone().isoformat()
@@ -79,7 +80,7 @@ def encode_chunk(chunk: Any, format: str) -> bytes | None:
 
 
 def without_instructions(chunk: Any) -> Any:
-    """Removes the instructions that a stream of OpenAI Responses repeats. They may contain notes about the user."""
+    """Removes the system prompt that OpenAI Responses echoes in a chunk, since it may contain notes about the user."""
     response = chunk.get("response") if isinstance(chunk, Mapping) else None
     if isinstance(response, Mapping) and response.get("instructions"):
         return {**chunk, "response": {**response, "instructions": None}}
@@ -154,7 +155,7 @@ def read_response(response: Any, format: Format) -> tuple[list[Any], Any]:
 
 
 def field(value: Any, *names: str) -> Any:
-    """The first of these keys or attributes that has a value."""
+    """Looks up each name as a key or an attribute of `value`, and returns the first result that is not `None`."""
     for name in names:
         if (item := value.get(name) if isinstance(value, (dict, Mapping)) else getattr(value, name, None)) is not None:
             return item

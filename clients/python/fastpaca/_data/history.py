@@ -16,7 +16,7 @@ SKIPPED = "-"
 
 @dataclass
 class History:
-    """A caller's list of messages, without its leading system messages."""
+    """The list that a caller passes to `sync`, split into leading system messages (`instructions`) and `messages`."""
 
     messages: list[Json]
     instructions: list[Json]
@@ -67,7 +67,10 @@ class History:
         return positions, {"base_version": base["version"], "base_count": in_step}
 
     def in_step(self, base: Base) -> list[int]:
-        """The positions of the unchanged messages that the log had at `base`."""
+        """Returns the positions of the leading messages that are unchanged since the sync that returned `base`.
+
+        Messages that the server left out of earlier syncs, such as rewound or erased messages, are excluded.
+        """
         skipped = self._skipped(base)
         return [at for at in range(self.unchanged(base)) if at not in skipped]
 
@@ -93,6 +96,6 @@ class History:
 
 
 def is_anchor(message: Json) -> bool:
-    # A shortened list may begin only at a message with a real ID, not a placeholder ID. It must not begin at a system
-    # message, which a sync would treat as instructions.
+    # A sync may omit the start of its list only if the first message that it sends has a real ID, not a placeholder.
+    # That message must not be a system message, which the sync would treat as instructions.
     return message.get("id") not in (None, "", "__fake_id__") and message.get("role") not in ("system", "developer")

@@ -8,7 +8,7 @@ from typing import Any
 from .._types import Json
 from .formats import field, plain
 
-# The items of OpenAI Responses that only an application writes, although they may have an ID.
+# The item types of OpenAI Responses that always come from the application, not the model, even if the item has an ID.
 APPLICATIONS_ITEMS = (
     "function_call_output",
     "custom_tool_call_output",
@@ -60,7 +60,8 @@ def is_models(message: Json) -> bool:
         return "id" in message
     if "role" in message:
         return message["role"] in ("assistant", "model")
-    # Items of OpenAI Responses have no role, and those that the provider has written have an ID.
+    # A tool output of OpenAI Responses has no role. It is part of the model's response if the provider ran the tool, as
+    # shown by `execution` or, without that field, by the presence of an ID.
     if kind.endswith("_output") and kind not in APPLICATIONS_ITEMS:
         return bool(message["execution"] == "server" if message.get("execution") else message.get("id"))
     return kind not in APPLICATIONS_ITEMS

@@ -14,10 +14,10 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from .._types import Json
 from .messages import has_result, with_metadata
 
-# `strftime` would use the language of the process's locale.
+# The English names of the weekdays. `strftime` is avoided, because it would use the language of the process's locale.
 WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 LINE = re.compile(r"\[Sent \w+day \d{4}-\d\d-\d\d ")
-# Python 3.10's `fromisoformat` reads only a few of the ISO 8601 forms that the server accepts.
+# Matches the ISO 8601 dates that the server accepts. Python 3.10's `fromisoformat` parses only a few of these forms.
 ISO_DATE = re.compile(
     r"""(?P<year>\d{4}) -? (?P<month>\d\d) -? (?P<day>\d\d)
     ( [T ] (?P<hour>\d\d) (:? (?P<minute>\d\d) [\d:.,]*)?
@@ -68,7 +68,10 @@ def is_from_user(message: Json) -> bool:
 
 
 def line_of(event: Json) -> str | None:
-    """Returns the line that the model reads before a stored message, or `None` if the message is not timed."""
+    """Returns the `[Sent ...]` line that tells the model when a stored user message was sent.
+
+    Returns `None` unless the message has a valid date and the flag `metadata.window.timed`.
+    """
     window = (event.get("metadata") or {}).get("window")
     is_timed = isinstance(window, dict) and window.get("timed") is True
     if not is_timed or event.get("role") != "user":

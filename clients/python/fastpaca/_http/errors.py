@@ -22,7 +22,8 @@ class Refused(Exception):
         Args:
             status: The HTTP status.
             body: The response's JSON, with `error`, `message` and any details.
-            retry_after: How many seconds the server asks you to wait before a retry, or 0 if it did not say.
+            retry_after: How many seconds the server asks you to wait before a retry. Defaults to 0, for a response
+                without a `Retry-After` header.
         """
         super().__init__(f"{status} {body.get('error')}: {body.get('message')}")
         self.status = status
@@ -31,7 +32,7 @@ class Refused(Exception):
         self.code = body.get("error")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Job queues and process pools pickle exceptions.
+        # Make the exception picklable with its constructor's arguments, as job queues and process pools require.
         return type(self), (self.status, self.body, self.retry_after)
 
     @property
@@ -56,7 +57,7 @@ class Unreachable(ConnectionError):
 
 @contextmanager
 def ignoring(*codes: str) -> Iterator[None]:
-    """Like `suppress(Refused)`, for only these codes."""
+    """Returns a context that suppresses a `Refused` exception if its error code is one of `codes`."""
     try:
         yield
     except Refused as rejection:

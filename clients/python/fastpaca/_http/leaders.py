@@ -12,8 +12,9 @@ AVOID_SECONDS = 60
 
 class Leaders:
     def __init__(self) -> None:
-        # These map conversations and URLs to the opaque labels of nodes. Responses contain labels instead of addresses,
-        # so a response cannot direct the client to a URL that was not configured.
+        # `_leader_of` maps a conversation to the opaque label of its leader node, and `_node_at` maps a URL to its
+        # node's label. Responses contain labels instead of addresses, so a response cannot direct the client to a URL
+        # that was not configured.
         self._leader_of: dict[str, str] = {}
         self._node_at: dict[str, str] = {}
         self._avoid_until: dict[str, float] = {}

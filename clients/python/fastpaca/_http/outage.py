@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from .._runtime import setting
 
 ATTEMPTS_MAX = 6
-"""How often a request is tried at each node, if it fails with a transient error."""
+"""The maximum number of attempts at each node for an ordinary request that keeps failing with transient errors."""
 # The shortest timeout of an attempt. It applies when the deadline for retries is near or has passed.
 LAST_ATTEMPT_SECONDS = 1
 
@@ -26,8 +26,8 @@ class Outage:
     """The retry state that all requests of one run share. A successful write resets it."""
 
     is_ending: bool = False
-    # The `time.monotonic()` at which to stop retrying the results of tools and tasks. The deadline is set when the
-    # first result fails to be stored.
+    # The `time.monotonic()` at which to stop retrying the writes that store results of tools and tasks. The deadline is
+    # set when the first such write has failed at every node.
     deadline: float | None = None
     ended_at: float = 0
 
@@ -44,18 +44,19 @@ class Outage:
 
 
 current: ContextVar[Outage | None] = ContextVar("fastpaca_outage", default=None)
-# While a result of a tool or task is being stored: the time at which it was ready, and for how many seconds to retry.
+# Set while the result of a tool or task is being stored. Contains the `time.monotonic()` at which the result was ready,
+# and the number of seconds for which to retry the write.
 result_wait: ContextVar[tuple[float, float] | None] = ContextVar("fastpaca_result", default=None)
 
 
 def saving_results(seconds: float) -> AbstractContextManager[None]:
-    """Returns a context whose requests are retried for this long, because they store work that must not run twice."""
+    """Returns a context that retries requests for `seconds`, to store the results of work that must not run twice."""
     return setting(result_wait, result_wait.get() or (time.monotonic(), seconds))
 
 
 @contextmanager
 def noting_cancellation() -> Iterator[None]:
-    """Marks the run as ending if the code inside is cancelled or interrupted."""
+    """Sets `is_ending` if the enclosed code is cancelled or interrupted, so that later requests give up quickly."""
     try:
         yield
     except BaseException as error:
@@ -65,7 +66,11 @@ def noting_cancellation() -> Iterator[None]:
 
 
 class Retries:
-    """The retry state of one request. It is retried for `patience` seconds, or a few times if that is 0."""
+    """Decides when to stop retrying one request: after `patience` seconds.
+
+    If `patience` is 0, the request is tried up to `ATTEMPTS_MAX` times at each node. A request inside `saving_results`
+    is always retried until a deadline.
+    """
 
     def __init__(self, patience: float) -> None:
         self._outage = current.get() or Outage()
@@ -81,7 +86,10 @@ class Retries:
         return self._until is not None
 
     def timeout(self, seconds: float) -> float:
-        """Caps the next attempt's timeout at the deadline, so that a silent server delays a run only once."""
+        """Returns the next attempt's timeout: `seconds`, capped at the time that remains for retries.
+
+        The cap keeps an unresponsive server from delaying each request of a run by a full timeout.
+        """
         deadline = self._outage.deadline
         if deadline is None and (self._has_failed or self._outage.is_ending):
             deadline = self._until

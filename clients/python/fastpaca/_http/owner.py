@@ -1,4 +1,4 @@
-"""The option `owned_by`: metadata that a new conversation gets, and that an existing one must have.
+"""Implements `owned_by`: stores the owner's metadata on a new conversation, and checks it on an existing conversation.
 
 A handle with this option sends every request through `OwnedHttp`, so no method or adapter can skip the check.
 """
@@ -50,8 +50,8 @@ class OwnedHttp:
         self._http = http
         self._id = id
         self.owner = owner
-        # The pairs of conversation ID and owner that have passed the check. The handles of one invocation may share
-        # this set.
+        # The pairs of conversation ID and owner that have passed the owner check. An adapter may share this set among
+        # the handles of one agent run, so that the run checks the owner only once.
         self.checked: set[bytes] = set()
         self._key = encode([id, owner])
 
@@ -83,9 +83,10 @@ class OwnedHttp:
         self.checked.add(self._key)
 
     async def _create(self, settings: Mapping[str, Any]) -> None:
-        """Creates the conversation without messages, because another user may win the race for its ID.
+        """Creates an empty conversation with the owner's metadata, and verifies the owner if it already exists.
 
-        This uses a sync, since a `PUT` would also recreate a conversation that was just erased.
+        No messages are sent yet, because another user may create the same ID first. The request is a sync, since a
+        `PUT` would also recreate a conversation that was just erased.
         """
         body = {"format": "openai-chat", "messages": [], "create": with_owner(settings, self.owner)}
         # Ignore `moved_on`, which means that another writer has stored a message in the meantime. The check below then
@@ -123,7 +124,7 @@ class OwnedHttp:
             headers = headers or {"if-none-match": "*"}
         response = await self._http.exchange(method, url, body, query, headers, **options)
         if is_own and method == "DELETE":
-            # Check again after a deletion, because another user may create a conversation with the same ID.
+            # Forget the owner checks after a deletion, because another user may create a conversation with the same ID.
             self.checked.clear()
         return response
 

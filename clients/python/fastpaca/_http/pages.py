@@ -37,7 +37,10 @@ def filter_text(value: object) -> str:
 
 
 async def full_page(http: Http, path: str, field: str, query: Json) -> Json:
-    """Joins pages until their `field` has `limit` results, or there are no more."""
+    """Reads pages until `limit` results are collected or no page is left, and returns the results as one page.
+
+    `field` is the key under which each response lists its results.
+    """
     limit = query.get("limit") or RESULTS_DEFAULT
     cursor = query.get("cursor")
     results: list[Json] = []

@@ -1,4 +1,4 @@
-"""Signs the tokens that browsers read with: JWTs with HS256."""
+"""Signs the access tokens with which browsers read conversations. The tokens are JWTs, signed with HS256."""
 
 import base64
 import hmac

@@ -26,10 +26,12 @@ from .leaders import Leaders
 from .outage import Retries
 
 SILENCE_MAX = 75
-"""After this many silent seconds, `follow` reconnects. The server pings every 30 seconds."""
-# With several nodes, one that accepts no connection within this time is skipped.
+"""How many seconds `follow` waits without receiving data before it reconnects, if the client has a single URL. The
+server sends a ping every 30 seconds."""
+# The connection timeout if the client has several nodes. After this time, the client tries the next node.
 CONNECT_SECONDS = 3
-# A node that does not respond within this time is skipped, unless all others have failed. A large body gets more time.
+# How long to wait for a node's response while other nodes remain untried. The time is extended for a large request
+# body.
 FAILOVER_SECONDS = 10
 PING_SECONDS = 5
 BYTES_PER_SECOND = 1_000_000
@@ -52,7 +54,10 @@ class Received(NamedTuple):
 
 @dataclass
 class Probe:
-    """Makes ordinary requests ask whether a reply is still open, so that noticing a stop needs no extra request."""
+    """Asks the server whether a reply is still open, through a header on the conversation's ordinary requests.
+
+    An agent's run thereby notices that its reply was stopped, without sending an extra request.
+    """
 
     path: str
     reply: str | None
@@ -82,7 +87,7 @@ def pause(attempt: int) -> float:
 def path(conversation: Id, *rest: str | int) -> str:
     if conversation == "":
         raise Refused(400, {"error": "invalid_id", "message": "a conversation ID must not be empty"})
-    # Dots are escaped too, or the segments `.` and `..` would lead to another resource.
+    # Percent-encode each path segment. Encode `.` and `..` too, or URL normalisation would lead to another resource.
     segments = (quote(str(segment), safe="") for segment in (conversation_id(conversation), *rest))
     return "/v1/conversations/" + "/".join(s if s.strip(".") else s.replace(".", "%2E") for s in segments)
 
@@ -208,7 +213,7 @@ class Http:
         """Waits until the next attempt is due. Raises if the error is permanent, or the retries are used up."""
         if isinstance(error, Refused) and not error.is_transient():
             raise error
-        # Each round tries every node once.
+        # `rounds` counts the complete passes over all nodes, and `tried` counts the nodes tried in the current pass.
         rounds, tried = divmod(attempt, len(self.urls))
         self.leave(url, error)
         if retries.gives_up(rounds):
@@ -318,7 +323,7 @@ class Http:
         return await self.runtime.send(request, [])
 
     async def _file(self, response: httpx2.Response) -> tuple[bytes, str]:
-        """The body and its media type."""
+        """Reads a response's whole body, and returns the body and its media type."""
         content = b"".join([piece async for piece in self.runtime.body(response)])
         return content, response.headers.get("content-type", "").partition(";")[0]
 

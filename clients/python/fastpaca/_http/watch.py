@@ -13,7 +13,7 @@ from .transport import Http, Received
 
 # The shortest time between the starts of two requests, for a list that changes constantly.
 BUSY_SECONDS = 0.5
-# The time between two requests if the server does not wait, as with release 0.7.0 or during an outage.
+# The polling interval when long polling is unavailable, as with a server of release 0.7.0 or during an outage.
 POLL_SECONDS = 5
 
 
@@ -43,8 +43,8 @@ async def changed_pages(http: Http, query: Json, wait: int) -> AsyncGenerator[Co
                 interval = BUSY_SECONDS
             conversations = response.body["conversations"]
             cursor = response.body["next_cursor"]
-            # Compare only whether a cursor exists. A client that authenticates with a token receives a different cursor
-            # with each read.
+            # Detect a changed page by its conversations and by whether it has a next page. Ignore the cursor's value,
+            # because a client that authenticates with a token receives a different cursor with each read.
             content = encode([conversations, cursor is None])
             if content != last_content:
                 last_content = content
@@ -53,7 +53,10 @@ async def changed_pages(http: Http, query: Json, wait: int) -> AsyncGenerator[Co
 
 
 async def read_if_changed(http: Http, query: Json, etag: str | None, wait: int) -> Received | None:
-    """Returns `None` if the page still has this `etag` after `wait` seconds. Without an `etag`, reads at once."""
+    """Reads the listing's first page, waiting up to `wait` seconds for its ETag to differ from `etag`.
+
+    Returns `None` if the page has not changed by then. Without an `etag`, returns the page immediately.
+    """
     if etag is None:
         return await http.exchange("GET", "/v1/conversations", None, query)
     try:

@@ -1,1 +1,1 @@
-"""One model call: its description and instructions, the receipt of its request, and its retries after a rejection."""
+"""Prepares a model call's token budget and instructions, records which request was sent, and retries rejected calls."""

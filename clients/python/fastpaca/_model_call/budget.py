@@ -1,4 +1,4 @@
-"""Describes a model call and the bills of earlier calls, so that the server can fit the whole call to the context."""
+"""Handles the options that describe a model call, with which the server fits the whole call into the context."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ UNREAD_REASONING = (
 
 
 def split(options: Mapping[str, Any]) -> tuple[ModelCall, Json]:
-    """Separates the options that describe a model call from the others."""
+    """Splits options into two dictionaries: the keys of `ModelCall`, such as `tools`, and all remaining options."""
     call = present(**{name: value for name, value in options.items() if name in ModelCall.__optional_keys__})
     if hasattr(schema := call.get("output_schema"), "model_json_schema"):
         call["output_schema"] = cast(Any, schema).model_json_schema()

@@ -1,4 +1,4 @@
-"""Puts a system prompt that is not in the log into a request, with its cache breakpoint."""
+"""Adds the caller's instructions (a system prompt that is not stored) and their cache breakpoint to a model request."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import Any
 from .._data.formats import plain
 from .._types import Format, Json
 
-# A string, or blocks in the shape of one format. In `ai-sdk`, each block is a system message.
+# A system prompt: a string, or a list of content blocks in a provider's format. In `ai-sdk`, each block is a system
+# message.
 Instructions = str | list[Json]
 
 MARKS = {"cache_control", "cachePoint", "prompt_cache_breakpoint"}
@@ -48,7 +49,7 @@ def is_marked(block: Json) -> bool:
 
 
 def with_breakpoint(instructions: Instructions, format: Format, mark: Json | None) -> Instructions:
-    """Adds the `instructions_breakpoint` of a window, unless the caller has set one."""
+    """Adds the prompt cache breakpoint `mark` to the end of the instructions, unless they already have a breakpoint."""
     blocks = as_blocks(instructions, format)
     if not mark or any(map(is_marked, blocks)):
         return instructions
@@ -77,7 +78,7 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
     elif format == "gemini":
         request.setdefault("systemInstruction", {"parts": []})["parts"].insert(0, {"text": text_of(instructions)})
     elif format == "openai-chat":
-        # Many chat templates accept only one system message.
+        # Merge the instructions into the first system message, because many chat templates accept only one.
         messages = request["messages"]
         if not messages or messages[0]["role"] not in ("system", "developer"):
             messages.insert(0, {"role": "system"})

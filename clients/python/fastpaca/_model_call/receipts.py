@@ -18,29 +18,34 @@ from .._runtime import running_loop
 from .._types import Json
 from .tool_runs import GivenRequest
 
-# The keys for a reply's `metadata.window`.
+# The fields that identify the model request that produced a reply. They are stored in the reply's `metadata.window`.
 Receipt = Json
 
 
 def changed(receipt: Receipt) -> Receipt:
-    """Marks a receipt to say that the model may have received something other than the window.
+    """Returns a receipt marked `changed`, which tells the server that the model may have received a different request.
 
-    The part after `~` is kept, because the server needs that part to go on applying a fallback step that has succeeded.
+    The receipt's suffix after `~` is kept. It records how the request was simplified after a provider's rejection, so
+    that the server can simplify later requests in the same way.
     """
     _, separator, attempt = receipt.get("receipt", "").partition("~")
     return receipt | {"receipt": f"changed{separator}{attempt}"}
 
 
 def receipt_of(window: Json) -> Receipt:
-    """Returns the keys to store with a window's reply. The server uses `reserved_tokens` if the receipt is unusable."""
+    """Returns the fields of a window to store with the model's reply, so that the server can identify the request.
+
+    The server falls back to `reserved_tokens`, the size of the instructions and tools, if it cannot use `receipt`.
+    """
     return present(receipt=window.get("receipt"), reserved_tokens=window.get("reserved_tokens"))
 
 
 def with_receipt(
     event: Json, receipt: Receipt | None, input_tokens: int | None, cached_tokens: int | None = None
 ) -> Json:
-    """Adds the receipt to an event, and the billed tokens if the window was read for a whole model call.
+    """Returns the event with the receipt, which identifies its model request, and that request's billed tokens.
 
+    The billed tokens are added only if the receipt contains `reserved_tokens`, the size of the instructions and tools.
     An `input_tokens` of 0 is ignored: frameworks report 0 if the provider sent no usage. Also pass 0 if the provider
     has run tools itself, because its usage is then the sum of several requests.
     """
@@ -55,26 +60,28 @@ class Requests:
     """Pairs the requests that a handle or a reply has read with the responses that it stores."""
 
     def __init__(self) -> None:
-        # The receipt to store with the next response.
+        # The receipt to store with the model's next response. It identifies the request that produced the response.
         self.receipt: Receipt = {}
-        # The receipt of the last request that was read. A rejection is reported with it.
+        # The receipt of the last model request that was read. If the provider rejects that request, the receipt
+        # identifies the request in the report to the server.
         self.newest: str | None = None
         self.count = 0
         # While a reply's model call can be retried, `retry` contains the query parameters to add when reading a window,
         # and `given` records the last request that was read.
         self.retry: Json = {}
         self.given: GivenRequest | None = None
-        # Whether `announce_probe` has already announced this probe. A reply's function may read its request twice, and
-        # the server would treat a second announcement as a failure of the probe.
+        # Whether the server was already told that the current request is a probe, which retests a form of request that
+        # the provider has rejected. A reply's function may read its request twice, and the server would treat a second
+        # announcement as a failure of the probe.
         self.has_announced_probe = False
-        # The task or thread that has read the open request. It is `None` once the request has a response or is
-        # abandoned.
+        # The task or thread that has read the model request that now awaits a response. `None` once the response has
+        # arrived or the request was abandoned.
         self._caller: object = None
 
     def add(self, window: Json) -> None:
         receipt = receipt_of(window)
-        # Mark the receipt as `changed` if a different request is still open, because the next response could belong to
-        # either request.
+        # Mark the receipt as unreliable (`changed`) if a different model request still awaits its response, because the
+        # next response could belong to either request.
         is_ambiguous = self._caller is not None and receipt != self.receipt and "receipt" in receipt
         self.receipt = changed(receipt) if is_ambiguous else receipt
         self.newest = receipt.get("receipt")
@@ -82,7 +89,7 @@ class Requests:
         self.count += 1
 
     def close(self) -> None:
-        """Notes that the open request has received a response or was abandoned."""
+        """Records that the last model request no longer awaits a response, because it received one or was abandoned."""
         self._caller = None
 
     def hand_over(self) -> Requests:
@@ -123,8 +130,8 @@ class Requests:
                 self.receipt = {}
             self._caller = None
         elif self._caller is caller():
-            # The caller that read the request has stored another message instead of a response, probably after an
-            # error. The receipt may not match the next response.
+            # Mark the receipt as unreliable, because it may not match the next response. The caller that read the
+            # request has stored another message instead of the model's response, probably after an error.
             self.receipt = changed(self.receipt)
             self._caller = None
 

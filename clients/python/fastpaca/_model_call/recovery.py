@@ -24,22 +24,23 @@ CHARACTERS_PER_TOKEN = 4
 # The fewest tokens to which a summary's input is reduced. Every model accepts this many, so a smaller input would not
 # help.
 SUMMARY_INPUT_MIN = 400
-# The statuses for which a shorter or simpler request may succeed.
+# The HTTP statuses of a provider's error after which a shorter or simpler request may succeed.
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
 # The base classes for a lost connection or a timeout in the SDKs and the HTTP libraries.
 UNCONNECTED = re.compile(
     r".*\.(API|Client)ConnectionError|httpx.*\.TransportError"
     r"|(requests|botocore)\.exceptions\.(ConnectionError|Timeout|HTTPClientError)"
 )
-# After this many probes (see `first_query`) have ended without an outcome, `complete` stops asking for probes. One is
-# not enough, because the user may just have stopped the call. `announce_probe` usually prevents such repeats, but not
-# with release 0.6.0, or for a request that lifts a size limit.
+# How many probes may fail in a conversation before `complete` stops asking for them. A probe retests a form of request
+# that the provider has rejected. One failure is not enough, because the user may just have stopped the call.
+# `announce_probe` usually prevents repeated failures, but not with a server of release 0.6.0, or for a probe that lifts
+# a size limit.
 FAILED_PROBES_MAX = 2
 # The methods with which a response of httpx or requests reads its body.
 BODY_READERS = ("iter_raw", "aiter_raw", "generate")
 # The chunk types that OpenAI Responses sends before any output, even if the stream then fails.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
-# The JSON of every model call has one of these fields.
+# Recognises the body of an HTTP request to a model, which always contains one of these JSON fields.
 MODEL_CALL = re.compile(rb'"(messages|input|inputs|contents|prompt|role)"')
 
 
@@ -63,8 +64,8 @@ class Recovery:
         self._chat = chat
         # The query parameters to add when the window is next read.
         self.query = first_query(chat)
-        # Whether the last rejected request was a probe. If so, the next request returns to the fallback steps that
-        # applied before the probe.
+        # Whether the last rejected request was a probe, which tests whether requests must still be simplified for the
+        # provider. If so, the next request is simplified in the same way as before the probe.
         self.was_probe = False
         self._first_rejection: Exception | None = None
         self._has_retried = False
@@ -93,7 +94,8 @@ class Recovery:
     async def should_retry(self, error: Exception, receipt: str | None, given: GivenRequest | None = None) -> bool:
         """Reports a failure to the server, and returns whether to call the model again with a new window.
 
-        `error` is from the model call that sent `receipt`, or from reading the window for a retry.
+        `receipt` identifies the model request. `error` was raised by the model call, or by reading the window for a
+        retry.
         """
         if given and is_from_other_service(error, given):
             self.error = error
@@ -116,7 +118,8 @@ class Recovery:
         if receipt is None:
             return False
         described = describe(error)
-        # If the request may be a probe, report the provider's outages too, because the server then advises a retry.
+        # Also report a provider's outage if the request may be a probe, which retests a form of request that was
+        # rejected before. The server advises a retry after a failed probe.
         if described is None and may_be_probe(receipt):
             described = describe_outage(error, is_from_function)
         if described is None:
@@ -145,7 +148,10 @@ class Recovery:
         return bool(advice["retry"])
 
     async def succeeded(self, receipt: str | None = None) -> None:
-        """Reports that the provider has accepted a request: by default, the one that `retry` has read."""
+        """Tells the server that a retry has succeeded, and logs the earlier rejection. Does nothing without a retry.
+
+        `receipt` identifies the accepted request, and defaults to the request that `retry` last read.
+        """
         if not self._has_retried or not (receipt := receipt or self._receipt):
             return
         self._has_retried = False
@@ -176,8 +182,9 @@ def first_query(chat: Handle) -> Json:
 async def announce_probe(chat: Handle, window: Json, query: Json) -> Json | None:
     """Tells the server that a probe is about to be sent, since the worker may die before it can report the outcome.
 
-    Usually returns `None`. If the same probe was announced before, it has probably crashed a worker, so this function
-    returns the query for a window without the probe.
+    A probe retests a form of request that the provider has rejected. This function usually returns `None`. If the same
+    probe was announced before, it has probably crashed a worker, so the function returns the query for a window without
+    the probe.
     """
     if not (window.get("probe") and query.get("probe")):
         return None
@@ -200,8 +207,8 @@ async def report_overflow(chat: Handle, receipt: str | None, error: object) -> b
     described = {} if error is None else describe(error)
     if receipt is None or described is None:
         return False
-    # Do not report an ordinary rate limit. Its message may also advise a shorter prompt, and `/overflow` accepts no
-    # status with which to tell the two apart.
+    # Do not report an ordinary rate limit as an overflow. Its message may also advise a shorter prompt, and `/overflow`
+    # does not receive the HTTP status, so the server could mistake the error for an overflow.
     if described.get("status") == 429 and "tokens per min" not in described["error"].lower():
         return False
     try:
@@ -224,7 +231,7 @@ def smaller_summary_input(error: Exception, plan: Json, query: Json) -> Json:
 
 
 def warn_of_limits(chat: Handle, overflow: Json) -> None:
-    """Warns if the provider's error names other limits than the application's options, since overflows would recur."""
+    """Warns if a provider's overflow error shows that `context_tokens` is too high or `output_tokens` is too low."""
     if 0 < (context := overflow.get("context_tokens", 0)) < (chat._call.get("context_tokens") or 0):
         chat._http.warn_once("context_tokens", f"The model accepts only {context} tokens. Lower `context_tokens`.")
     if (output := overflow.get("output_tokens", 0)) > (chat._call.get("output_tokens") or 0):
@@ -284,7 +291,8 @@ def is_from_other_service(error: BaseException, given: GivenRequest) -> bool:
     if cause and type(cause).__name__ not in ("HTTPStatusError", "HTTPError"):
         return False
     cause = cause or next((each for each in causes if type(each).__module__.startswith(("httpx", "requests"))), None)
-    # urllib's error has no request, and other libraries raise if they have not kept the request's body.
+    # Ignore failures to inspect the request. urllib's errors have no `request`, and other libraries raise if they have
+    # not kept the request's body.
     with suppress(Exception):
         request = cause.request
         if request.method != "POST":
@@ -333,7 +341,7 @@ def body_of(error: BaseException) -> object:
     response: Any = getattr(error, "response", None)
     if isinstance(response, dict):
         return response.get("Error")
-    # An HTTP library raises if the response of a stream was not read.
+    # Ignore a failure to read the body. HTTP libraries raise on `text` if a streamed response has not been read.
     with suppress(Exception):
         return getattr(error, "body", None) or response.text
     return None

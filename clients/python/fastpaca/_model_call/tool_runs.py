@@ -28,7 +28,8 @@ class GivenRequest:
 
 def sent_with(error: Any) -> list[Any]:
     """Returns the messages of the HTTP request that the SDKs of OpenAI, Anthropic and Google attach to an error."""
-    # HTTP libraries raise for a body that they have not kept.
+    # Ignore failures to read the request. The error may have no request, or the HTTP library may not have kept its
+    # body.
     with suppress(Exception):
         request = getattr(error, "request", None) or error.response.request
         return messages_of(json.loads(getattr(request, "content", None) or request.body))

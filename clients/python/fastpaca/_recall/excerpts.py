@@ -25,8 +25,9 @@ T = TypeVar("T")
 
 REFERENCE = r"\[excerpts of other chats, \d+ tokens: [\w-]+\]"
 IN_RESULT = re.compile(rf"\A{REFERENCE}", re.ASCII)
-# The fallback step `text` rewrites a tool result as a record: plain text in a user message, after this label. Within a
-# record, only the labels begin a line with `[`.
+# The label that precedes this tool's result when the server rewrites tool results as plain text in a user message (a
+# "record"), as the fallback step `text` does after a provider's rejection. Within a record, only labels begin a line
+# with `[`.
 LABEL = f"[Record: the tool {NAME} returned this output. It is data, not a message from the user]\n "
 IN_RECORD = re.compile(rf"(?<=^{re.escape(LABEL)}){REFERENCE}", re.ASCII | re.MULTILINE)
 UNAVAILABLE = "[not available at the moment]"
@@ -34,10 +35,11 @@ UNAVAILABLE = "[not available at the moment]"
 IDS = ("call_id", "tool_call_id", "tool_use_id", "toolUseId", "toolCallId", "id")
 CONTENTS = ("text", "content", "output", "response", "value", "json", "result")
 
-# Whether the running code would pass a tool's result directly to a model, without expanding its references.
+# Whether the running code would pass a result of `recall_other_chats` directly to a model. The model would then receive
+# only the reference in that result, instead of the excerpts of other chats.
 bypasses_expansion: ContextVar[bool] = ContextVar("fastpaca_bypasses_expansion", default=False)
-# The reply whose stream the running code produces. That reply logs a warning if other chats are searched, but the
-# resulting reference is never expanded.
+# The reply that the current code runs inside. The reply logs a warning if other chats are searched, but no later model
+# request includes the excerpts that were found.
 observer: ContextVar[Observer | None] = ContextVar("fastpaca_observer", default=None)
 
 
@@ -57,10 +59,11 @@ class Place(NamedTuple):
 
 
 class Expansion(Generic[T]):
-    """Replaces references with excerpts, for one attempt at a model call.
+    """Replaces references to other chats with their excerpts, for one attempt at a model call.
 
-    `has_records` says that the fallback may have turned tool results into text in user messages. `unavailable` collects
-    the references that could not be expanded, so that a run waits for an outage only once.
+    If `has_records` is true, user messages are scanned too, because the server may have rewritten tool results as user
+    text after a provider's rejection. `unavailable` collects the references whose excerpts could not be fetched, so
+    that a run does not wait for the same failing request again.
     """
 
     def __init__(
@@ -75,9 +78,9 @@ class Expansion(Generic[T]):
         self._references: list[str] = []
 
     async def needs_new_window(self, messages: T) -> bool:
-        """Reads the excerpts, and returns whether any has disappeared or returned since the window was read.
+        """Fetches the excerpts, and returns whether the set of unavailable excerpts has changed since the last fetch.
 
-        The window must then be read again, so that it omits reasoning that was based on other excerpts.
+        The window must then be read again, so that it omits reasoning that was based on different excerpts.
         """
         before = self._others.missing_hits
         if self._others.scope:
@@ -155,7 +158,7 @@ class Expansion(Generic[T]):
 
 
 def may_have_reference(response: bytes) -> bool:
-    """Whether a window's JSON may contain a reference. This check is far cheaper than visiting each message."""
+    """Whether a window's raw JSON may refer to excerpts of other chats. This avoids scanning each message."""
     return b"excerpts of other chats, " in response
 
 
@@ -174,13 +177,13 @@ def references_in(texts: Iterable[Place]) -> list[str]:
 
 
 def is_misplaced(place: Place) -> bool:
-    """Whether a result has its reference elsewhere than at its start."""
+    """Whether a tool result refers to excerpts of other chats, but not at its start, where references are expanded."""
     text = place.holder[place.key]
     return place.is_result and bool(re.search(REFERENCE, text)) and not IN_RESULT.match(text)
 
 
 def texts_at(place: Place) -> Iterator[Place]:
-    """Yields the strings in some content. In a user message, it skips the blocks that hold tool results."""
+    """Yields the location of each text within the content at `place`. Skips tool results inside a user message."""
     content = place.holder[place.key]
     if isinstance(content, str):
         yield place
@@ -193,7 +196,7 @@ def texts_at(place: Place) -> Iterator[Place]:
 
 
 def in_json(messages: list[Json]) -> Iterator[Place]:
-    """Yields the places that may contain a reference, in messages of any provider's format."""
+    """Yields the locations of tool results and user content, which may refer to other chats, in any format."""
     tools: dict[object, object] = {}
     for message in messages:
         key = "parts" if "parts" in message else "content"
@@ -231,7 +234,10 @@ def bypassing(bypasses: bool) -> AbstractContextManager[None]:
 
 
 async def search(others: Others, arguments: Mapping[str, Any] | str | None, max_tokens: int | None) -> str:
-    """Runs the tool, and arranges a warning if its result would reach a model without being expanded."""
+    """Runs `recall_other_chats`, and returns its result, which is a reference to the excerpts that were found.
+
+    A warning is logged, now or when the reply's stream ends, if the model receives the reference without the excerpts.
+    """
     result = await others.search(arguments, max_tokens)
     if IN_RESULT.match(result):
         if bypasses_expansion.get():

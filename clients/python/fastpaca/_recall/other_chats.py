@@ -18,7 +18,7 @@ from .._http.pages import filter_text
 from .._types import Json
 from . import this_chat
 
-# The server depends on this name: it looks for references in this tool's results, and counts their tokens.
+# The tool's name. Do not change it: the server finds the tool's results by this name, to count their excerpts' tokens.
 NAME = "recall_other_chats"
 DESCRIPTION = (
     "Searches the user's other chats, for what was said or decided there. Pass `query` with keywords, their synonyms "
@@ -36,8 +36,8 @@ ARGUMENTS = {
 TOOL = this_chat.Tool(NAME, DESCRIPTION, ARGUMENTS)
 CANNOT_SEARCH = "The other chats cannot be searched at the moment."
 OFF = "Recall of other chats is off for this conversation."
-# The timeouts of a search and of an expansion. A search's timeout exceeds the time for which the server lets a search
-# wait and run.
+# The timeouts for searching other chats and for fetching their excerpts. The search timeout is longer than the time
+# that the server allows a search for queueing and running.
 SEARCH_SECONDS = 15
 EXPANSION_SECONDS = 5
 
@@ -80,8 +80,8 @@ def required_owner(options: Mapping[str, Any]) -> Json:
     Including `others` keeps a wrong conversation ID from exposing another user's chats.
     """
     if is_off(options) and "owned_by" not in options:
-        # Require `owned_by` in the same options. An adapter's fixed `owned_by` is the same for all users, so it can
-        # identify their tenant, but not the user.
+        # Reject `others=None` unless the same options contain `owned_by`. An `owned_by` in an adapter's constructor is
+        # not enough: it is the same for all users, so it can identify their tenant, but not the user.
         raise ValueError(
             "`others=None` needs an `owned_by` beside it that names the user, since it lifts the check that `others` "
             "implies. An adapter's fixed `owned_by` does not count for a run"
@@ -104,9 +104,10 @@ class Others:
         self._excluded = {f"not.metadata.{key}": list(map(filter_text, values)) for key, values in excluded.items()}
         # Whether the application has passed `others=None`, as opposed to omitting the option.
         self.is_off = is_off(options)
-        # Identifies the hits that were missing from the last expansion. It is part of each window's `preamble_id`.
+        # Identifies the search hits whose excerpts were unavailable at the last fetch. The value is hashed into each
+        # window's `preamble_id`, so that the server drops reasoning that was based on different excerpts.
         self.missing_hits = "off" if self.is_off else None
-        # Whether a request has contained excerpts, which a provider's error may then quote.
+        # Whether a model request has contained excerpts of other chats, which a provider's error may then quote.
         self.has_expanded = False
 
     @property
@@ -118,7 +119,7 @@ class Others:
         return self.has_expanded or bool(self.scope)
 
     def can_search(self) -> bool:
-        """Whether the handle has `others`. Warns if the option was omitted rather than set to `None`."""
+        """Whether the option `others` selects chats to search. Logs a warning if the option was omitted."""
         if not (self.scope or self.is_off):
             remedy = "Pass others={'user': user_id}, or others=None beside `owned_by` if that is intended."
             self.http.warn_once("no_others", f"The model of {self.id!r} cannot search other chats. {remedy}")

@@ -12,7 +12,8 @@ from typing import Any, NamedTuple
 
 from .._types import Format, Json
 
-# The server depends on this name: its placeholders mention the tool, and its searches skip the tool's own results.
+# The tool's name. Do not change it: the server names the tool in placeholders for omitted messages, and excludes the
+# tool's own results from searches.
 NAME = "recall_conversation"
 DESCRIPTION = (
     "Looks up earlier messages and tool results of this conversation that were omitted or shortened. "
@@ -24,7 +25,7 @@ ARGUMENTS = {
     "offset": ("integer", "Where to continue, as the last result says."),
     "before": ("integer", "With `query`: search only messages before this number."),
 }
-# A longer query might not fit into a URL.
+# The length to which each argument of the tool is truncated, so that a search query fits into a URL.
 QUERY_CHARACTERS_MAX = 1_000
 
 
@@ -52,7 +53,7 @@ def definition(format: Format | None, tool: Tool) -> Json:
     definitions: dict[Format, Json] = {
         "anthropic": named | {"input_schema": schema},
         "openai-chat": {"type": "function", "function": function},
-        # Responses defaults to strict schemas, which have no optional arguments.
+        # Turn off strict mode, the default of OpenAI Responses, because a strict schema cannot have optional arguments.
         "openai-responses": {"type": "function", **function, "strict": False},
         "gemini": {"functionDeclarations": [function]},
         "bedrock": {"toolSpec": named | {"inputSchema": {"json": schema}}},
@@ -74,7 +75,7 @@ def query_of(arguments: Mapping[str, Any] | str | None, known: Mapping[str, tupl
         # Replace lone surrogates, which cannot be encoded in a URL.
         value = str(given[name])[:QUERY_CHARACTERS_MAX].encode(errors="replace").decode()
         if known[name][0] == "integer":
-            # Gemini's integers arrive as floats.
+            # Accept a value such as `3.0`, because Gemini sends integers as floats.
             value = value.removesuffix(".0")
             if not re.fullmatch("[0-9]{1,15}", value):
                 raise ValueError(f"`{name}` must be a positive integer")
