@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
-# Imported first: if the framework is missing or too old, this module names the version to install.
+# Import `_framework` first, because its error names the version to install if the framework is missing or too old.
 from . import _framework
 
 # isort: split
@@ -59,27 +59,34 @@ if TYPE_CHECKING:
 
 __all__ = ["FastpacaSession", "RunOptions", "recall_others_tool", "recall_tool"]
 
-# The type of the parameter `wrapper`. The SDK passes its run's context there if all four session methods accept it.
+# The type of the session methods' parameter `wrapper`, through which the SDK passes the run's context. The SDK does so
+# only if all four session methods declare the parameter.
 Wrapper = RunContextWrapper[Any] | None
 
 
 class RunOptions(TypedDict, total=False):
-    """The options of a session's run. All except the metadata are passed to the SDK's `Runner`."""
+    """The options of a session's run.
+
+    All options except `conversation_metadata` and `metadata` are passed to the SDK's `Runner`.
+    """
 
     context: Any
-    """Your own object, which tools, guardrails and hooks receive. Defaults to `None`."""
+    """Your own object, which tools, guardrails and hooks read as `RunContextWrapper.context`. Defaults to `None`."""
     max_turns: int | None
-    """The most model calls that the run may make. `None` removes the limit. Defaults to the SDK's limit."""
+    """The maximum number of model calls in the run. `None` removes the limit. Defaults to the SDK's limit, 10."""
     hooks: RunHooks[Any] | None
-    """Callbacks for the run's events, such as the start of a tool. None by default."""
+    """Callbacks for the run's events, such as the start of a tool. By default, the run has no such callbacks."""
     run_config: RunConfig | Json | None
-    """Settings for all agents of the run, as a `RunConfig` or a dictionary of its fields. None by default."""
+    """Settings for all agents of the run, as a `RunConfig` or a dictionary of its fields. By default, each agent uses
+    its own settings."""
     error_handlers: RunErrorHandlers[Any] | None
-    """Functions that turn an error, such as too many turns, into a final output. By default, the run raises."""
+    """Functions that turn an error into the run's final output, keyed by the kind of error, such as `"max_turns"`. By
+    default, the run raises the error."""
     conversation_metadata: Mapping[str, Any] | None
-    """Keys to merge into the conversation's metadata, such as a title. None by default."""
+    """Keys to merge into the conversation's metadata, such as a title. By default, the run adds no keys."""
     metadata: Mapping[str, Any] | None
-    """An older name of `conversation_metadata`: keys to merge into the conversation's metadata."""
+    """An older name of `conversation_metadata`: keys to merge into the conversation's metadata. Ignored if you also
+    pass `conversation_metadata`. By default, the run adds no keys."""
 
 
 def recall_tool(max_tokens: int | None = None) -> FunctionTool:
@@ -102,8 +109,8 @@ def recall_others_tool(max_tokens: int | None = None) -> FunctionTool:
 
 def function_tool(tool: this_chat.Tool, call: Callable[[Chat, str], Work[str]]) -> FunctionTool:
     async def recall(context: ToolContext[Any], arguments: str) -> str:
-        # Find the session through the run's input filter. The tool cannot hold one, since an agent serves
-        # many sessions.
+        # Find the current session through the run's input filter. The tool cannot keep a reference to a session,
+        # because one agent and its tools serve many sessions.
         owner = getattr(context.run_config and context.run_config.call_model_input_filter, "__self__", None)
         if not isinstance(owner, Input):
             raise UserError("the recall tool needs the `run`, `reply` or `run_config` of a FastpacaSession")
@@ -118,18 +125,23 @@ class FastpacaSession(SessionABC):
     Do not wrap the session in `OpenAIResponsesCompactionSession`, which would erase the log. Pass `summarise` instead.
 
     Args:
-        session_id: The ID of the conversation. The first write creates it.
-        client: A blocking or an asynchronous client. `reply_sync` needs a blocking one.
-        summarise: A function that receives a prompt and returns a model's text. With it, old turns are summarised in
-            the background. By default, old turns are left out when the context is full.
-        session_settings: The SDK's settings, whose `limit` is the most items of history that a run reads. By default, a
-            run reads the window.
-        redact_guarded: Whether to destroy the original of a stored text that one of your guards later masks or blocks.
-            By default, only the transcript is corrected, and the log keeps the original.
-        guard_errors: The exception classes that your guards raise to block a text. Any other exception may be a crash,
-            so it never causes a redaction. Defaults to none beyond the framework's own.
-        trials: Whether to make additional calls of your hooks, so that they check the texts that they would otherwise
-            miss: queued or appended messages, and the last tool results of a failed run. Defaults to `True`.
+        session_id: The ID of the conversation. The first write creates the conversation if it does not exist.
+        client: A `Fastpaca` or `AsyncFastpaca` client. `reply_sync` requires the blocking client, `Fastpaca`.
+        summarise: A function that sends a prompt to a model and returns the model's text. The adapter calls the
+            function in the background to summarise old turns. By default, no summaries are written, and old turns are
+            left out when the context is full.
+        session_settings: The SDK's `SessionSettings`, or a dictionary of its fields. With `limit`, a run reads only
+            that number of the transcript's newest items. By default, a run reads the window: the history that fits the
+            token budget.
+        redact_guarded: Whether to permanently delete the original of a stored text from the log when one of your guards
+            masks or blocks that text. If the guard's objection is uncertain, the original stays and a warning is
+            logged. Defaults to `False`: the transcript is corrected, but the log keeps the original.
+        guard_errors: The exception classes that your guards raise to block a text. An unlisted exception may be a
+            crash, so `redact_guarded` never redacts a text because of it. Empty by default. You do not need to list the
+            SDK's exceptions for input and output tripwires.
+        trials: Whether to check each queued or appended user message before the run, with extra calls of your input
+            guardrails and `session_input_callback`. With `False`, the adapter makes no extra calls, so a guard that
+            reads only the run's input misses those messages. Defaults to `True`.
         **settings: The options of `Fastpaca.conversation`. With `context_tokens`, each model call fits that size,
             including its instructions, tools and output.
     """
@@ -162,8 +174,8 @@ class FastpacaSession(SessionABC):
         twice.
 
         Raises:
-            Refused: With the code `replying` if the session has another run in progress, or `moved_on` if `input` is an
-                outdated approval.
+            Refused: With the code `replying` if the session has another run in progress, or `moved_on` if `input` is a
+                `RunState` whose approvals the conversation no longer waits for.
         """
         run = AgentRun(self, self._log, agent, options)
         async with run.holding_the_turn(input):
@@ -242,9 +254,9 @@ class FastpacaSession(SessionABC):
         return await claim(self._log.chat, convert.FRAMEWORK, options) if input == [] else options
 
     def run_config(self, **options: Any) -> RunConfig:
-        """Returns a `RunConfig` with these fields that keeps each model call within the budget.
+        """Returns a `RunConfig` that keeps each model call within the token budget.
 
-        Use it if you call `Runner` yourself.
+        Pass the result as `run_config` if you call `Runner` yourself. `options` are any fields of `RunConfig`.
         """
         return RunConfig(**options | Input(self._log, self.session_settings, options).callbacks())
 
@@ -263,9 +275,10 @@ class FastpacaSession(SessionABC):
         """Returns the history that a run begins with.
 
         Args:
-            limit: Return this many of the transcript's newest items. Defaults to the limit in `session_settings`.
-                Without any limit, the window's items are returned.
-            wrapper: The run's context, which only the SDK passes.
+            limit: The maximum number of items to return, counted from the end of the transcript. Defaults to the limit
+                in `session_settings`. If neither limit is set, returns the window: the history that fits the token
+                budget.
+            wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
         if limit is None and self.session_settings:
             limit = self.session_settings.limit
@@ -280,7 +293,7 @@ class FastpacaSession(SessionABC):
 
         Args:
             items: Items of OpenAI's Responses API.
-            wrapper: The run's context, which only the SDK passes.
+            wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
         if is_inside_a_tool(self.session_id, wrapper):
             # The messages of an agent that is a tool are not stored. They would come between that tool's call and its
@@ -299,7 +312,7 @@ class FastpacaSession(SessionABC):
         """Removes the newest item from the transcript, and returns it. The log keeps the item.
 
         Args:
-            wrapper: The run's context, which only the SDK passes.
+            wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
         return cast(TResponseInputItem | None, await self._store.run(self._log.pop()))
 
@@ -307,6 +320,6 @@ class FastpacaSession(SessionABC):
         """Erases the conversation for good, and creates an empty one.
 
         Args:
-            wrapper: The run's context, which only the SDK passes.
+            wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
         await self._store.run(self._log.clear())

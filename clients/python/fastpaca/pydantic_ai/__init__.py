@@ -15,7 +15,7 @@ from contextlib import suppress
 from datetime import tzinfo
 from typing import Any, TypedDict, cast
 
-# Imported first: if the framework is missing or too old, this module names the version to install.
+# Import `_framework` first, because its error names the version to install if the framework is missing or too old.
 from . import _framework
 
 # isort: split
@@ -61,36 +61,42 @@ class RunOptions(TypedDict, total=False):
     """The arguments that `reply` passes on to `Agent.run`."""
 
     deps: Any
-    """Your own object, which tools and hooks read as `ctx.deps`. Defaults to `None`."""
+    """Any object of yours, which tools and hooks read as `ctx.deps`. Defaults to `None`."""
     model: Model | str
     """The model for this run. Defaults to the agent's model."""
     model_settings: ModelSettings
-    """Settings such as `max_tokens`, which override the agent's for this run. None by default."""
+    """Model settings for this run, such as `max_tokens`. Each overrides the agent's setting of the same name. By
+    default, the agent's settings apply."""
     instructions: str
-    """Instructions to add to the agent's for this run. They are not stored. None by default."""
+    """Additional instructions for this run, which are not stored. By default, only the agent's instructions apply."""
     output_type: OutputSpec[Any]
     """The type of this run's output. Defaults to the agent's output type."""
     message_history: Sequence[m.ModelMessage]
-    """Marks where to continue the stored conversation. If a Pydantic AI run has finished a later turn, that turn and
-    everything after it are rewound. By default, the run continues the transcript."""
+    """Messages from earlier runs, whose end marks where to continue the stored conversation. If a Pydantic AI run has
+    finished a turn after that point, that turn and all later messages are rewound, which removes them from the
+    transcript. By default, the run continues from the end of the transcript."""
     deferred_tool_results: DeferredToolResults
-    """Approvals or results for the tool calls at which the previous run has paused. None by default."""
+    """Approvals or results for the tool calls at which the previous run has paused. By default, the run supplies no
+    approvals or results."""
     toolsets: Sequence[AbstractToolset[Any]]
-    """Toolsets to add to the agent's for this run. None by default."""
+    """Additional toolsets for this run. By default, the run uses only the agent's tools."""
     capabilities: Sequence[AbstractCapability[Any]]
-    """Capabilities to add to the agent's for this run. None by default."""
+    """Additional capabilities for this run. By default, the run uses the agent's capabilities and this
+    `FastpacaHistory`."""
     usage: RunUsage
     """A count of tokens and requests that this run adds to. By default, the run counts from zero."""
     usage_limits: UsageLimits
-    """The most requests, tokens and tool calls that the run may use. Defaults to Pydantic AI's limits."""
+    """The maximum numbers of model requests, tokens and tool calls in the run. Defaults to Pydantic AI's limits: 50
+    requests, and no limit on tokens or tool calls."""
     timeout: float
-    """The most seconds that the run may take. Unlimited by default."""
+    """The maximum duration of the run, in seconds, after which Pydantic AI cancels it. Unlimited by default."""
     user_id: str
-    """Identifies the user to Pydantic AI. It does not restrict access: `owned_by` does. None by default."""
+    """The user's ID, which tools and hooks read as `ctx.user_id`. It does not restrict access to a conversation: use
+    `owned_by` for that. Defaults to `None`, or to the calling run's user ID if another run starts this run."""
     metadata: dict[str, Any]
     """Pydantic AI's metadata of the run, which hooks read as `ctx.metadata`.
 
-    The conversation's metadata does not change.
+    The conversation's metadata does not change. By default, the run has only the agent's metadata.
     """
 
 
@@ -100,24 +106,32 @@ class FastpacaHistory(AbstractCapability[Any]):
     `owned_by`, `others`, `others_except` and `time_zone` also accept a function, which receives each run's context.
 
     Args:
-        client: A blocking or an asynchronous client. The methods that end in `_sync` need a blocking one.
-        summarise: A function that receives a prompt and returns a model's text. With it, old turns are summarised in
-            the background. By default, old turns are left out when the context is full.
-        prefix: Goes before each run's `conversation_id` to form the conversation's ID. Empty by default.
-        redact_guarded: Whether to destroy the original of a stored text that one of your guards later masks or blocks.
-            By default, only the transcript is corrected, and the log keeps the original.
-        guard_errors: The exception classes that your guards raise to block a text. Any other exception may be a crash,
-            so it never causes a redaction. Defaults to none beyond the framework's own.
-        trials: Whether to make additional calls of your hooks, so that they check the texts that they would otherwise
-            miss: queued or appended messages, and the last tool results of a failed run. Defaults to `True`.
+        client: A `Fastpaca` or `AsyncFastpaca` client. The methods that end in `_sync` require the blocking client,
+            `Fastpaca`.
+        summarise: A function that sends a prompt to a model and returns the model's text. The adapter calls the
+            function in the background to summarise old turns. By default, no summaries are written, and old turns are
+            left out when the context is full.
+        prefix: A string that is prepended to each run's `conversation_id` to form the conversation's ID in Fastpaca.
+            Defaults to `""`.
+        redact_guarded: Whether to permanently delete the original of a stored text from the log when one of your guards
+            masks or blocks that text. If the guard's objection is uncertain, the original stays and a warning is
+            logged. Defaults to `False`: the transcript is corrected, but the log keeps the original.
+        guard_errors: The exception classes that your guards raise to block a text. An unlisted exception may be a
+            crash, so `redact_guarded` never redacts a text because of it. Empty by default.
+        trials: Whether to make extra calls of your hooks, so that they check texts that they could otherwise miss:
+            queued or appended messages, the last tool results of a failed run, and the full text of shortened tool
+            results. With `False`, only the hooks' regular calls can correct the transcript. Defaults to `True`.
         conversation_metadata: A function that receives a run's context, and returns keys to merge into the
-            conversation's metadata. None by default.
-        owned_by: Metadata that a new conversation receives, and that an existing one must have, such as `{"user":
-            "42"}`. By default, no owner is checked.
-        others: The metadata of the chats that `recall_others_tool` searches. It implies `owned_by`. By default or with
-            `None`, the model is not offered that tool. A function may return `None` only if `owned_by` is a function
-            too.
-        others_except: Metadata that excludes a chat from that search. By default, no chat is excluded.
+            conversation's metadata, such as a title. By default, no keys are added.
+        owned_by: The metadata that identifies the user, such as `{"user": "42"}`. A new conversation is created with
+            this metadata. If an existing conversation has other values, the run raises `Refused` with the code
+            `not_owner`. By default, no owner is checked.
+        others: Lets `recall_others_tool` search the other chats that have this metadata, such as `{"user": "42"}`. The
+            current conversation must have this metadata too, as with `owned_by`. By default or with `None`, the model
+            is not offered the tool. `None` requires `owned_by`, and a function may return `None` only if `owned_by` is
+            a function too.
+        others_except: Excludes the chats with this metadata, such as `{"temporary": True}`, from the searches of
+            `recall_others_tool`. By default, no chat is excluded.
         time_zone: The user's time zone, such as `"Europe/Berlin"`. The model then reads when each new user message was
             sent. By default, the model reads no times.
         **options: The options of `Fastpaca.conversation`. With `context_tokens`, each model call fits that size,
@@ -142,8 +156,8 @@ class FastpacaHistory(AbstractCapability[Any]):
     ) -> None:
         _framework.check()
         given = {"owned_by": owned_by, "others": others, "others_except": others_except, "time_zone": time_zone}
-        # Collect the options to evaluate for each run. If `owned_by` is a function, that includes options set to
-        # `None`, because `others=None` is valid only together with an owner.
+        # Collect the options that are evaluated for each run: those given as functions. If `owned_by` is a function,
+        # also collect the options set to `None`, because `others=None` is valid only when passed with `owned_by`.
         of_run = {name: x for name, x in given.items() if callable(x) or (x is None and callable(owned_by))}
         fixed = {name: value for name, value in given.items() if value is not OMITTED and name not in of_run}
         settings = cast(ConversationOptions, options | fixed)
@@ -178,7 +192,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         Args:
             agent: The agent to run. This capability is added to the run if the agent does not have it.
             prompt: The new user message. By default, the run replies to the last stored message, such as a queued one.
-            conversation_id: The ID of the conversation, without the prefix.
+            conversation_id: The ID of the conversation, without the capability's `prefix`.
             on_result: A function that receives the run's result before the reply ends, for example to save its deferred
                 calls. It may be asynchronous. By default, the result is discarded.
             reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
@@ -209,7 +223,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         Args:
             agent: The agent to run. This capability is added to the run if the agent does not have it.
             prompt: The new user message. By default, the run replies to the last stored message, such as a queued one.
-            conversation_id: The ID of the conversation, without the prefix.
+            conversation_id: The ID of the conversation, without the capability's `prefix`.
             on_result: A function that receives the run's result before the reply ends, for example to save its deferred
                 calls. It may be asynchronous. By default, the result is discarded.
             reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
@@ -277,10 +291,10 @@ class FastpacaHistory(AbstractCapability[Any]):
         return result
 
     async def _claim(self, id: str, prompt: Prompt, run: RunOptions, options: ReplyOptions) -> ReplyOptions:
-        """Returns the options with which only one worker replies to a waiting message.
+        """Returns reply options that let only one of several workers reply to a queued or appended message.
 
-        Nothing may be read before the owner is checked. So if the owner depends on the run, the run makes this claim
-        later.
+        Choosing the options requires reading the conversation, which is allowed only after its owner is checked. If the
+        owner depends on the run's context, returns `options` unchanged, and the run calls `claim_in_run` later.
         """
         if has_input(prompt, run) or self._setup.has_owner_of_run:
             return options
