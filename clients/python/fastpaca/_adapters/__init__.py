@@ -1,7 +1,8 @@
 """Contains the adapters' shared code, which is their only access to the client.
 
-A `Store` has an adapter's conversations, a `Chat` is one of them, and a `Run` saves one run of an agent. `events`
-converts messages. No adapter uses a private attribute of the client or of another adapter, which the linter checks.
+A `Store` creates an adapter's conversation handles, a `Chat` is one such handle, and a `Run` saves one run of an agent.
+`events` converts messages. No adapter uses a private attribute of the client or of another adapter, which the linter
+checks.
 """
 
 from .chat import Chat

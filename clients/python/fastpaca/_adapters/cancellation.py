@@ -37,5 +37,5 @@ async def to_the_end(work: Awaitable[T], lock: AbstractAsyncContextManager[Any] 
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([task])
         if not task.cancelled():
-            task.exception()  # Otherwise asyncio logs it as forgotten.
+            task.exception()  # Retrieve any error, or asyncio would log it as "never retrieved".
         raise

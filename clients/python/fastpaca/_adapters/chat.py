@@ -1,4 +1,4 @@
-"""A conversation as adapters use it."""
+"""Defines `Chat`, the conversation handle through which adapters read windows and retry rejected model calls."""
 
 from __future__ import annotations
 
@@ -27,17 +27,19 @@ T = TypeVar("T")
 class Chat(AsyncConversation[Any]):
     """A conversation's handle with extra methods for adapters, so that they need no private part of the client."""
 
-    # The adapter's options for guards. `guard_errors` includes the framework's own classes.
+    # The adapter's options `redact_guarded`, `guard_errors` and `trials`. Here, `guard_errors` also includes any
+    # exception classes with which the framework's own guards block a text.
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
     has_trials = True
-    # The run's `time_zone`. The handle's own `time_zone` stays unset, because that option would also add the current
-    # time to the old messages in a write.
+    # The time zone in which the model reads when the run's input was sent. It is kept apart from the handle's option
+    # `time_zone`, which would also stamp the old messages in a write with the current time.
     zone: tzinfo | None = None
     # Whether windows keep a tool call that a user message has interrupted. The adapter must then add a result.
     keeps_interrupted = True
-    # The last seq of the window that this handle has reported as a probe, which tests whether a fallback is still
-    # needed. One model call may read that window repeatedly, but must report it only once.
+    # The newest seq in the last probe that this handle has reported to the server. A probe is a window without the
+    # fallback's simplifications, which tests whether the provider still needs them. One model call may read a probe
+    # repeatedly, and this seq prevents a second report.
     announced_seq: int | None = None
     _last_read: tuple[ModelCall, str | None, Json | None] | None = None
     _has_read_reference = False
@@ -75,7 +77,7 @@ class Chat(AsyncConversation[Any]):
     def likely_version(self) -> int | None:
         """Returns a guess of the conversation's current version, which saves a read.
 
-        It is `None` once a guess was wrong, as happens with several workers.
+        Returns `None` if the version is unknown, or once any guess of this client was wrong, as with several workers.
         """
         return None if self._client._cache.has_guessed_wrong else self.finished_at
 
@@ -83,7 +85,7 @@ class Chat(AsyncConversation[Any]):
         self._client._cache.has_guessed_wrong = True
 
     def note_finished(self, version: int, messages: Hashable) -> None:
-        """Records that a turn has finished at this version. `messages` identifies how the turn ended."""
+        """Caches the version at which a turn has finished, and `messages`, a key for the turn's last messages."""
         entry = self._client._cache.get(self.id)
         entry.finished_at = version
         entry.finished_with = messages
@@ -175,13 +177,15 @@ class Chat(AsyncConversation[Any]):
     ) -> Json | None:
         """Returns the window with which to retry a rejected model call.
 
-        After `None`, raise `recovery.error`. `skips` names the fallback steps to skip. For example, the step `text`
-        turns tool results into plain text, in which a guard for tool results would miss them.
+        Returns `None` if no retry can help, and the caller must then raise `recovery.error`. `skips` names the fallback
+        steps to skip. For example, the step `text` turns tool results into plain text, in which a guard for tool
+        results would miss them.
         """
         read = functools.partial(self.read_window, call, preamble_id)
         while (window := await recovery.retry(error, receipt, read)) and window.get("fallback") in skips:
             if recovery.was_probe:
-                # Do not skip this fallback step. It was already active, and only the rejected probe had omitted it.
+                # Use this fallback step even though `skips` lists it. The step was already active, and the rejected
+                # request had omitted it only to test whether the provider still needs it.
                 break
             receipt = window["receipt"]
         return window
@@ -192,9 +196,9 @@ class Chat(AsyncConversation[Any]):
         return list((await read)["request"]["input"])
 
     async def guess_window(self) -> Json:
-        """Reads the window before the next model call is known, assuming that it equals this process's last call.
+        """Reads the window before the next model call is known, sized for this process's previous call.
 
-        Starts no summary, because the real call may leave a different amount of room.
+        Starts no summary, because the real call may leave a different number of tokens for messages.
         """
         call = split((self.last_call() or [{}])[0] | self._limits)[0]
         return await self.read_changes(call, {}, may_summarise=False)
@@ -211,8 +215,8 @@ class Chat(AsyncConversation[Any]):
     async def check_shown(self, window: list[Json], what: str, is_it: Callable[[Json], bool]) -> None:
         """Raises if a message that the model must receive was never stored.
 
-        `is_it` recognises the message, and `what` names it in the error. A message that is only in the log is accepted,
-        because the window may have dropped it. So is any redacted event, which may have been that message.
+        `is_it` recognises the message, and `what` names it in the error. The check passes if the message is in the
+        window or in the log. It also passes if the log contains a redacted event, which may have been that message.
         """
         if any(map(is_it, reversed(window))):
             return
@@ -225,7 +229,10 @@ class Chat(AsyncConversation[Any]):
     async def check_turn(
         self, framework: str, window: list[Json], asked: list[Json] | None, calls: Iterable[str]
     ) -> None:
-        """Runs `check_shown` for the user message whose parts are `asked`, and for the result of each of `calls`."""
+        """Raises if the newest user message or a tool result is missing from both the window and the log.
+
+        `asked` contains the user message's parts, and `calls` the IDs of the tool calls whose results are required.
+        """
         if asked is not None:
             is_asked = functools.partial(says, framework, asked or [text("")])
             await self.check_shown(window, "the newest user message", is_asked)

@@ -1,6 +1,6 @@
 """Lets exactly one worker reply when several start a reply without input, as they do for a queued message.
 
-`if_replying="stop"` or `"proceed"` asks for a second reply, and is obeyed unless the reply is to a queued message.
+A worker that passes `if_replying="stop"` or `"proceed"` may still start a second reply, except to a queued message.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ class Due:
         self._options = options
         self._version: int | None = None
         self._turn: list[Json] = []
-        # Whether a reply to a queued message is due, and whether one has begun.
+        # `_is_due` is true if a message from the queue still needs a reply. `_has_begun` is true if a worker has
+        # already begun a reply to such a message.
         self._is_due = self._has_begun = False
 
     @classmethod
@@ -47,10 +48,12 @@ class Due:
         return self._is_due or bool(unguarded(self._framework, self._turn))
 
     async def is_late(self) -> bool:
-        """Whether another worker has already replied. With `if_version`, the server decides that instead.
+        """Whether another worker has already replied.
 
-        Workers compete only for queued or appended messages. If the chat has had none recently, the caller is not late:
-        it wants the model to speak again.
+        Always false if the caller has passed `if_version`, because the server then detects the conflict.
+
+        Workers compete only for queued or appended messages. If the chat contains no recent message of either kind,
+        returns false, because the caller is deliberately asking the model for another reply.
         """
         last = self._turn[-1] if self._turn and is_response(self._turn[-1]) else None
         is_answered = last and not has_calls(last) and "interrupted" not in last["metadata"]
@@ -74,7 +77,7 @@ class Due:
         return self._options.get("if_replying") in ("stop", "proceed")
 
     async def _read(self) -> None:
-        # The version is read first, so that the reply's condition fails if anything is appended from then on.
+        # Read the version before the messages, so that the reply's `if_version` fails after any later append.
         queue = await self._chat.read("queue")
         self._version = queue["version"]
         self._is_due = queue.get("queue") == "due"
@@ -123,7 +126,10 @@ async def claim(chat: Chat, framework: str, options: ReplyOptions) -> NamedReply
 
 
 async def claim_in_run(run: Run, framework: str) -> None:
-    """Like `claim`, but inside the run, for an adapter that learns the conversation's owner only there."""
+    """Sets the options of the run's reply so that only one worker can begin a reply without input.
+
+    Use this function instead of `claim` if the conversation's owner is known only once the run has started.
+    """
     if (reply := run.reply) is not None and not run.has_begun:
         reply._options = options = await claim(run.chat, framework, reply._options)
         reply.id = options.pop("id", reply.id)

@@ -27,8 +27,8 @@ JsonPath = list[str | int]
 SHARED_LENGTH_MIN = 100
 # The fields that the server adds to an event when it is read.
 LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
-# The metadata key for the digest of a user message's text, which reveals an edit if there is no usable digest of its
-# parts.
+# The metadata key for the digest of a user message's text. The digest reveals whether the message was edited, in cases
+# where no usable digest of all its parts is stored.
 TEXT_DIGEST = "text_digest"
 SURROGATE = re.compile(r"[\ud800-\udfff]")
 SORTED = json.JSONEncoder(sort_keys=True)
@@ -36,7 +36,10 @@ URL_SAFE = str.maketrans("+/", "-_")
 
 
 def kept_by(framework: str, message: Json) -> Json:
-    """Returns the adapter's part of a message's metadata. Another writer may have put any value under that key."""
+    """Returns the dictionary under the key `framework` in a message's metadata.
+
+    Returns `{}` if the key is missing, or if another writer has stored a different type of value there.
+    """
     kept = message["metadata"].get(framework)
     return kept if isinstance(kept, dict) else {}
 
@@ -88,7 +91,10 @@ def text_digest(parts: list[Json]) -> str:
 
 
 def event(framework: str, id: str, role: str, parts: list[Json], original: Any) -> Json:
-    """Builds an event with readable `parts`. `original` must be plain JSON, and may be modified."""
+    """Builds an event with `parts` as its content, and the framework's own message, `original`, in its metadata.
+
+    `original` must be plain JSON. Its long strings are replaced with `None` in place if `parts` contains them too.
+    """
     parts = parts or [text("")]
     known: dict[str, JsonPath] = {}
     for path, string in long_strings(parts, []):
@@ -218,7 +224,8 @@ def converted(window: list[Json], convert: Callable[[Json, str, list[Json]], T])
             elif calls:
                 tools.update(calls)
                 waiting = list(calls)
-            # Most providers accept system messages only at the start.
+            # Turn a system message in mid-conversation into a user message, because most providers accept system
+            # messages only at the start.
             role = role if role == "assistant" or not has_begun else "user"
             yield derived(message, convert_one, convert, at, role, call, tools.get(call or ""))
 

@@ -3,9 +3,9 @@
 Two kinds of text are stored before a guard sees them. A tool's result is stored at once, so that a crash cannot repeat
 the tool. A *waiting* message is a user message that was queued or appended, instead of being a run's input.
 
-`trials.py` finds out what the hooks object to, and this module edits or removes that text. The log keeps the original,
-unless `redact_guarded` is set and the verdict is certain. With `trials=False`, a verdict comes only from what the hooks
-do in the real run.
+`trials.py` finds out which text the hooks object to, by calling them additional times. This module edits or removes
+that text. The log keeps the original, unless `redact_guarded` is set and the objection is certain. With `trials=False`,
+corrections are based only on what the hooks do in the real run.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ class Stop(NamedTuple):
 
     error: Exception | None = None
     refusal: Sequence[Any] = ()
-    # False if the hooks stop even when the tool results are replaced with a notice. The results may then be harmless.
+    # Whether the checked text caused the stop. False if the hooks stop even when the tool results are replaced with a
+    # harmless notice, so that the results may be harmless too.
     is_at_text: bool = True
 
 
@@ -57,12 +58,13 @@ class Verdict(NamedTuple):
     stop: Stop | None = None
     # Whether this run has stored the text, or replies to it. Only such texts are ever redacted.
     is_own: bool = True
-    # False if the edit may also remove harmless text, for example because the hooks saw only a shortened version.
+    # Whether a guard has certainly objected to all the text that the correction removes. False if, for example, the
+    # hooks saw only a shortened version. The original is then not redacted.
     is_certain: bool = True
 
 
 def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
-    """Returns the waiting messages: user messages without a reply that are not the checked input of a run.
+    """Returns the queued or appended user messages that no model has replied to, which guards still need to check.
 
     If `events` is a window, the result may include a run's input that the window has shortened.
     """
@@ -109,7 +111,7 @@ def is_from_model(event: Json) -> bool:
 async def last_turn(chat: Chat, is_start: Callable[[Json], bool] = is_from_model, page: int = 8) -> list[Json]:
     """Reads the end of the transcript, by default from a model's last response.
 
-    Unlike a window, it is never shortened.
+    Unlike in a window, the messages are never shortened.
     """
     turn: list[Json] = []
     async with aclosing(chat.events(order="desc", include_taken_back=False, limit=page)) as events:
@@ -126,7 +128,7 @@ def is_notice(result: Json, *others: str) -> bool:
 
 
 async def carry_out(chat: Chat, verdicts: Iterable[Verdict]) -> None:
-    """Edits or removes the event of each verdict."""
+    """Applies the guards' corrections by editing or removing each event, and redacts its original where allowed."""
     # Begin with the newest event, because an edit gives all later messages new seqs.
     for verdict in sorted(verdicts, key=lambda verdict: -verdict.seq):
         with patient(patience_of(None)):
@@ -154,7 +156,8 @@ async def edit_during_reply(chat: Chat, seq: int, event: Json, format: Format | 
     """
     options: EditOptions = {"format": format, "if_replying": "proceed", "idempotency_key": str(uuid.uuid4())}
     try:
-        # Do not retry: during such an upgrade, the server's rejection looks like an outage.
+        # Try the edit without retries. A cluster that is still upgrading from release 0.4.0 rejects `proceed` with an
+        # error that looks like an outage, which the client would keep retrying.
         with Outage(is_ending=True).shared():
             await chat.edit(seq, event, **options)
         return
@@ -181,7 +184,7 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
     elif not chat.redacts_guarded:
         advice = "To redact such text, pass redact_guarded=True."
     elif error and not isinstance(error, chat.guard_errors):
-        # A hook that crashes on this text looks the same as a guard.
+        # Keep the original, because an error that is not in `guard_errors` may be a crash instead of a block.
         advice = f"If {type(error).__name__} is a guard's verdict, list that class in guard_errors."
     else:
         await chat.redact(verdict.seq)
@@ -191,9 +194,9 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
 
 
 async def remove_blocked(chat: Chat, framework: str, error: Exception, *, has_input: bool, is_whole: bool) -> None:
-    """Handles a guard's error when trials are off.
+    """Handles a guard's error with `trials=False`, when the hooks cannot be called again to find the blocked text.
 
-    Removes a waiting message if it was the only new text, and so must be the cause.
+    Removes a queued or appended message if it was the only new text, and so must have caused the error.
     """
     new = [event for event in unseen(await last_turn(chat)) if not is_note(event)]
     waiting = unguarded(framework, new)
@@ -205,12 +208,12 @@ async def remove_blocked(chat: Chat, framework: str, error: Exception, *, has_in
 
 
 def unchecked(chat: Chat, error: Exception, parts: list[Json]) -> Json:
-    """Returns the metadata that preserves a tool's result in its notice, after a hook around the tool has failed.
+    """Returns metadata with a copy of a tool's result, for the notice that replaces the result after a hook fails.
 
-    The result goes under `window`, which is hidden from tokens and share links.
+    The copy is stored under the key `window`, which is hidden from readers who use an access token or a share link.
     """
-    # Keep no copy if a guard has blocked the result. With `redact_guarded` and trials, keep none either, because an
-    # inner hook may have masked the result before the failure.
+    # Keep no copy of the result if a guard has blocked it. Also keep no copy if the options `redact_guarded` and
+    # `trials` are both on, because an inner hook may have masked the result before the failure.
     if (chat.redacts_guarded and chat.has_trials) or isinstance(error, chat.guard_errors):
         return {}
     message = (

@@ -34,8 +34,8 @@ UNGUARDED = "unguarded"
 ERASED = "erased"
 # The ID prefix of a message that stands in for the input of a run that has none. Such a message is not stored.
 NO_INPUT = "fastpaca-no-input"
-# Where a reply stores the reasoning that must be sent back during a tool round. Claude uses these types of blocks, also
-# on Bedrock, and Gemini uses this key.
+# Where a reply stores the reasoning that must be sent back with its tool results. Claude, also on Bedrock, uses content
+# blocks of the types in `REASONING_BLOCKS`. Gemini uses the key `SIGNATURES` in `additional_kwargs`.
 REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
 SIGNATURES = "__gemini_function_call_thought_signatures__"
 ROLES: dict[Any, str] = {HumanMessage: "user", AIMessage: "assistant", ToolMessage: "tool"}
@@ -60,7 +60,7 @@ def is_instruction(message: Any) -> bool:
 def role_of(message: Any) -> str:
     if (base := base_of(message.__class__)) is ChatMessage:
         return NAMED_ROLES.get(message.role, "system")
-    # Any other kind, such as a `FunctionMessage`, must be hidden from the user like a system message.
+    # Give unknown classes, such as `FunctionMessage`, the role `system`, so that they are hidden from the user.
     return ROLES.get(base, "system")
 
 
@@ -113,7 +113,7 @@ def to_call(call: Json) -> Json:
 
 
 def jsonable(value: Any) -> Any:
-    # A tool's artifact may be any object.
+    # Fall back to `repr` for values that JSON cannot represent, because a tool's artifact may be any object.
     return to_jsonable_python(value, fallback=repr, bytes_mode="base64", inf_nan_mode="null")
 
 
@@ -191,7 +191,8 @@ def rebuilt_reply(words: str, original: Json, has_reasoning: bool, **fields: Any
 def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[BaseMessage]:
     """Puts a result for each call right after the call, as providers require.
 
-    The log has results in the order in which the tools finished, and none for a tool that failed or was cancelled.
+    The log stores results in the order in which the tools finished. It contains no result for a tool that failed or was
+    cancelled, so an "interrupted" result is added for such a call.
     """
     rounds: list[tuple[BaseMessage, list[str], list[ToolMessage]]] = []
     results_by_call: dict[str | None, list[ToolMessage]] = {}

@@ -1,4 +1,7 @@
-"""Keeps other runs out while tools run. A lock is an empty reply, which the server ends if its process dies."""
+"""Locks a conversation against other runs while tools execute.
+
+A lock is an open reply without text. The server ends that reply if the process that opened it dies.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +76,8 @@ class Claim:
         self._call = call
         self._prefix = f"{round}-{INSTANCE}-{os.getpid()}-"
         self._round: Round | None = None
-        # The round's lock, if this claim acquired it at the expected version while no other reply was open.
+        # The lock that the response's tool calls share. Set only if this object has acquired the lock itself, at the
+        # expected version of the conversation, and while no other reply was open.
         self.exclusive: AsyncReply | None = None
 
     async def take(self, version: int | None = None) -> None:
@@ -89,7 +93,8 @@ class Claim:
             self._round = round
             round.calls.add(self._call)
         if is_first:
-            # A cancelled waiter must not cancel the future for the others.
+            # Mark the shared future as running, so that cancelling one waiting tool call cannot cancel the future for
+            # the other calls.
             round.lock.set_running_or_notify_cancel()
             try:
                 round.lock.set_result(await self._lock(version))

@@ -30,9 +30,13 @@ TO_QUEUE = "due-"
 
 
 class Run:
-    """Saves the messages of one run. A framework that saves its state should pass `base` on to the next `Run`.
+    """Saves the messages of one run.
 
-    `metadata` is merged into the conversation's. After a stop, methods raise `Refused` with `reply_ended`.
+    `base` records which messages are already stored. A framework that saves its state should pass `base` on to the next
+    `Run`.
+
+    `metadata` is merged into the conversation's metadata. Once the run's reply is stopped, methods raise `Refused` with
+    the code `reply_ended`.
     """
 
     def __init__(
@@ -73,7 +77,7 @@ class Run:
     async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone_since: int | None = None) -> Synced:
         """Saves all the messages that the framework holds. Only those that are new since `base` are sent.
 
-        Raises `moved_on` instead if others have appended messages since the version `alone_since`.
+        Raises `moved_on` instead if another writer has appended messages since the version `alone_since`.
         """
         history = History.of(with_timed_input(events, self.chat.zone))
         await self._settle(history.messages[history.unchanged(self.base) if self.base else 0 :])
@@ -85,7 +89,7 @@ class Run:
                 synced = await self.chat._sync(history, self.base, options | {"if_replying": self.if_replying()})
                 break
             except Refused as rejection:
-                # A summary or a note also changes the version.
+                # Retry after a version conflict, which may come from a summary or a note instead of a new message.
                 if rejection.code != "conflict" or attempt == ATTEMPTS_MAX:
                     raise
         self.base = synced["base"]
@@ -105,8 +109,9 @@ class Run:
 
     async def _settle_and_append(self, events: Sequence[Json], options: Json) -> Appended | None:
         if self.if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
-            # Skip `_settle`, whose request would only check for a stop here. Instead, `if_version` keeps a stopped run
-            # from writing into the next turn, and the append's response reports a stop (see `probing`).
+            # Append directly, to save the request with which `_settle` would check whether the run was stopped.
+            # `if_version` keeps a stopped run from writing into the next turn, and the append's response reports a stop
+            # (see `probing`).
             with ignoring("conflict"):
                 return await self._append(events, {"if_version": self._last_version})
         await self._settle(events)
@@ -165,8 +170,8 @@ class Run:
     def probing(self) -> Iterator[Probe]:
         """Makes the requests inside the block also report whether the reply is still open.
 
-        Pass the result to the next `check`, which then needs no request, unless the application's code has run in
-        between.
+        Pass the yielded `Probe` to the next `check`, which then needs no request of its own. Do not pass it if the
+        application's code has run in between, because the reply may have been stopped meanwhile.
         """
         asking = Probe(path(self.chat.id), self.reply.id if self.reply and self.has_begun else None)
         with setting(probe, asking):
@@ -189,9 +194,10 @@ class Run:
             self.reply._changed.notify()
 
     async def lock(self, if_version: int | None = None) -> None:
-        """Keeps other runs out by beginning the run's reply.
+        """Locks the conversation against other runs, by beginning this run's reply.
 
-        A run without one opens an empty reply until `unlock`. Raises `replying` if another run has an open reply.
+        A run without a reply opens an empty reply, which lasts until `unlock`. Raises `replying` if another run has an
+        open reply.
         """
         if self.reply is not None:
             return await self._begin(if_version)
@@ -222,7 +228,8 @@ class Run:
         return version
 
     def if_replying(self) -> IfReplying | None:
-        # A run whose reply was stopped must not write into the next turn.
+        # Use the server's default, `reject`, if the run has no reply or its reply has ended. A stopped run must not use
+        # `proceed`, which would let it write into the next turn.
         if self.reply is None or self.reply._has_ended:
             return None
         return self.reply._options.get("if_replying") if self.reply._writer is None else "proceed"

@@ -47,7 +47,8 @@ class NamedReply(ReplyOptions, total=False):
 class Store:
     """An adapter's client and options.
 
-    `prefix` goes before the framework's IDs. `keeps_messages` is false for a checkpointer without the middleware.
+    `prefix` is prepended to the framework's IDs to form conversation IDs. `keeps_messages` is false for a LangGraph
+    checkpointer that is used without the middleware.
     """
 
     def __init__(
@@ -81,7 +82,8 @@ class Store:
         self._outages = weakref.WeakValueDictionary[str, Outage]()
         self._checked_owners = weakref.WeakKeyDictionary[object, set[bytes]]()
         self.cache_bytes = self.client._cache.bytes_max
-        # Without `context_tokens`, the budget covers only the messages, and no call's size or usage is reported.
+        # The model's context size in tokens. If it is `None`, the token budget applies only to the messages, and the
+        # adapter reports neither a call's size nor its usage to the server.
         self.context_tokens = options.get("context_tokens")
         self.cache_ttl = options.get("cache_ttl")
         if (split(options)[0] or self.cache_ttl) and not self.context_tokens:
@@ -151,7 +153,10 @@ class Store:
             self._checked_owners[current.get()] = chat._owned.checked
 
     def outage(self, id: str) -> Outage:
-        """Returns the outage state that a LangGraph run's hooks and checkpointer share, so that they wait only once."""
+        """Returns a conversation's record of a server outage.
+
+        A LangGraph run's hooks and checkpointer share the record, so that they do not each wait for the same outage.
+        """
         return self._outages.setdefault(id, Outage())
 
     def is_claude(self, model: str) -> bool:
@@ -208,8 +213,8 @@ def store_of(adapter: object) -> Store | None:
 async def for_adapter(work: Work[T]) -> T:
     """Runs an adapter's work.
 
-    Inside a reply, failed requests are retried for as long as the reply can stay open. Also rewords the error
-    `replying`. The server's message recommends an option that a framework's methods do not accept.
+    Inside a reply, failed requests are retried for as long as the reply can stay open. The error `replying` is
+    reworded, because the server's message recommends an option that a framework's methods do not accept.
     """
     reply = current.get()
     is_open = reply is not None and reply._writer is not None and not reply._has_ended
@@ -233,7 +238,8 @@ async def on_own_thread(work: Work[T]) -> T:
     """
     run = contextvars.copy_context().run
     outcome: Future[T] = Future()
-    # A cancellation must not drop work that still waits for its thread: it may store the end of the run.
+    # Mark the future as running, so that it cannot be cancelled while the work waits for a thread. The work may store
+    # the end of the run.
     outcome.set_running_or_notify_cancel()
 
     def do() -> None:

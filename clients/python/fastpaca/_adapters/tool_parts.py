@@ -133,7 +133,7 @@ def with_texts(parts: list[Json], texts: list[str | None], *, is_mask: bool) -> 
     """
     places = [at for at, x in enumerate(parts) if (x["state"] in FINISHED if is_use(x) else x["type"] in RESULTS)]
     if not places:
-        # The whole message is the result.
+        # No part is a tool result, so the whole message is the result, as in OpenAI's chat format. Replace its text.
         return [{"type": "text", "text": texts[0]}, *files_in(parts if is_mask else [])]
     changed = list(parts)
     for at, text in zip(places, texts, strict=False):
@@ -207,8 +207,8 @@ def call(id: str, name: str | None, input: Any) -> Json:
     if isinstance(input, str):
         with suppress(ValueError):
             input = json.loads(input or "{}")
-    # Wrap other arguments in an object, which the frameworks require. Dropping the call instead would leave its result
-    # without a call.
+    # Wrap tool arguments that are not a JSON object, because the frameworks require an object. Dropping the call
+    # instead would leave its result without a call.
     input = input if isinstance(input, dict) else {} if input is None else {"input": input}
     return {"type": "tool-call", "toolCallId": id, "toolName": name or "tool", "input": input}
 

@@ -26,7 +26,7 @@ from .tool_parts import TEXTS
 
 T = TypeVar("T")
 
-# A harmless stand-in for a user message, in case the hooks accept no other message of the conversation.
+# A harmless user message, with which the adapter tests whether the hooks block one particular text or every text.
 GREETING = "Hello"
 
 
@@ -39,7 +39,7 @@ class Hooks(Protocol[T]):
     async def ask(self, history: list[T], message: T) -> T | Stop:
         """Runs the hooks with `message` as a run's input.
 
-        Returns the message after their changes, or how they stopped.
+        Returns the message with the hooks' changes, or a `Stop` if the hooks have ended the run.
         """
 
     def parts(self, message: T) -> list[Json]: ...
@@ -47,7 +47,7 @@ class Hooks(Protocol[T]):
 
 @dataclass
 class Findings:
-    """The outcome of the trials of all waiting messages."""
+    """The outcome of running the hooks on each queued or appended message: corrections, and accepted messages."""
 
     verdicts: list[Verdict] = field(default_factory=list)
     # The `identity` of each message that the hooks have accepted, computed after any masking.
@@ -59,7 +59,7 @@ class Findings:
     def stop(self, has_input: bool) -> Stop | None:
         """Returns why the run must end, or `None`.
 
-        A run without input also ends if every waiting message was blocked.
+        A run without input also ends if the hooks have blocked every queued or appended message.
         """
         is_all_blocked = self.verdicts and not (has_input or self.passed)
         return self.undecided or (self.verdicts[-1].stop if is_all_blocked else None)
@@ -81,9 +81,12 @@ async def try_messages(
     user_messages: Sequence[T],
     greeting: T,
 ) -> Findings:
-    """Runs a trial of each waiting message, which follows the `history` and the messages that have already passed.
+    """Runs the hooks on each queued or appended message in `waiting`, to find out whether they mask or block it.
 
-    Stand-ins are chosen from `user_messages`, which include the waiting messages and the run's input.
+    Each message is presented after the `history` and the messages that the hooks have already accepted.
+
+    To confirm a block, the hooks must accept a different message: `greeting`, or one of `user_messages`, which include
+    the waiting messages and the run's input.
     """
     found = Findings()
     history = list(history)
@@ -118,9 +121,10 @@ async def try_messages(
 
 
 async def stop_again(hooks: Hooks[T], history: list[T], message: T, stand_ins: Sequence[T], greeting: T) -> Stop | None:
-    """Confirms a block.
+    """Confirms that the hooks block `message` itself, and do not simply fail on every text.
 
-    Returns the stop if the hooks pass a stand-in and then stop at `message` again, or else `None`.
+    Returns the `Stop` if the hooks accept one of the substitutes in `stand_ins`, and then stop at `message` again.
+    Otherwise returns `None`.
     """
     for stand_in in stand_ins:
         if not isinstance(left := await hooks.ask(history, stand_in), Stop):
@@ -137,10 +141,10 @@ async def try_results(
     ask: Callable[[list[T], set[str]], Awaitable[list[T] | Stop]],
     ask_without: Callable[[], Awaitable[object]],
 ) -> tuple[list[T] | Stop, dict[str, Stop]]:
-    """Runs a trial of a failed run's last tool results. Returns the messages after the hooks, and the blocked results.
+    """Runs the hooks on a failed run's last tool results. Returns the hooks' output, and the blocked results.
 
-    A limit on the number of steps stops a long turn whatever its results contain. So the trial may be repeated with the
-    second of the `histories`, which omits the turn's earlier tool rounds.
+    A hook that limits the number of model calls stops a long turn whatever its results contain. So the check may be
+    repeated with the second of the `histories`, which omits the turn's earlier tool rounds.
     """
     for history in histories:
         left = await ask(history, set())
@@ -149,7 +153,7 @@ async def try_results(
         if history is histories[-1] or not isinstance(await ask(history, set(results)), Stop):
             break
     if blocked := await blocked_results(results, functools.partial(ask, history), ask_without):
-        # Other hooks may mask the results that are left.
+        # Run the hooks again with the blocked results withheld, because the remaining results may need masking.
         left = await ask(history, set(blocked)) if len(blocked) < len(results) else []
     return left, blocked
 
@@ -182,8 +186,8 @@ async def taken_for_repeats(
 ) -> set[str]:
     """Returns the results that a hook may have replaced as duplicates, so that their originals must not be redacted.
 
-    The hooks receive a unique stand-in for each result, twice. A hook that deduplicates replaces it only the second
-    time. `ask` returns each text after the hooks, or an empty mapping if they stop.
+    The hooks run twice on a unique, harmless substitute for each result. A hook that removes duplicates replaces the
+    substitute only the second time. `ask` returns each text with the hooks' changes, or an empty mapping if they stop.
     """
     stand_ins = {id: f"{new_word()} {WITHHELD} " * (len(text) // len(WITHHELD) + 1) for id, text in results.items()}
     first, second = [await ask(stand_ins) if results else {} for _ in range(2)]
@@ -196,7 +200,7 @@ def new_word() -> str:
 
 
 def is_outage(stop: Stop) -> bool:
-    """Whether the error suggests that a guard's service is down. The text then stays, for a later run to check."""
+    """Whether a hook's error suggests that a guard's service is down, rather than that the guard blocks the text."""
     if not stop.error or isinstance(stop.error, PermissionError) or status_of(stop.error) in (400, 403, 422):
         return False
     return isinstance(stop.error, OSError | asyncio.TimeoutError) or is_unconnected(stop.error)
@@ -230,7 +234,7 @@ def with_text(parts: list[Json], words: str) -> list[Json]:
         count = len(lines) if at == places[-1] else parts[at]["text"].count("\n") + 1
         changed[at] = parts[at] | {"text": "\n".join(lines[:count])}
         lines = lines[count:]
-    # Providers reject an empty part.
+    # Drop empty text parts, which providers reject, but keep at least one part.
     return [part for part in changed if part.get("text") != ""] or changed[:1]
 
 

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 
 from .._runtime import Work
 
-# The oldest and the newest version of each package.
+# The oldest and the newest tested version of each framework package.
 TESTED = {
     "langchain": ("1.3.0", "1.7.1"),
     "langchain-core": ("1.4.0", "1.9.7"),
