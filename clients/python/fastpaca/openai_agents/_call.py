@@ -1,6 +1,6 @@
 """Describes the next model call of the OpenAI Agents SDK to the server, and sets up prompt caching and retries.
 
-`config` always has the fields of a `RunConfig`.
+Throughout this module, `config` is a dictionary of the fields of a `RunConfig`.
 """
 
 from __future__ import annotations
@@ -23,9 +23,11 @@ from ._framework import agents_after, get_handoffs, get_output_schema
 # Reports a provider's error to the server. Returns whether the request was replaced with a shorter or simpler one.
 Recover = Callable[[Exception], Awaitable[bool]]
 
-# The retry limit that the SDK requires. It is never reached, because the server runs out of fallback steps first.
+# The number of retries that the adapter adds to the SDK's `max_retries`, for requests that a provider rejects. The
+# limit is never reached, because the server runs out of ways to simplify a request first.
 RETRIES_MAX = 16
-# LiteLLM's setting for cache breakpoints. The SDK itself has no model class for Claude.
+# The name of LiteLLM's setting for prompt cache breakpoints. The SDK has no model class of its own for Claude, so the
+# adapter sets Claude's breakpoints through LiteLLM.
 BREAKPOINTS = "cache_control_injection_points"
 
 

@@ -1,4 +1,7 @@
-"""The private names of the OpenAI Agents SDK that the adapter uses, and a probe of what it assumes about the SDK."""
+"""Wraps the private names of the OpenAI Agents SDK that the adapter uses.
+
+`probe` runs a small agent to test the adapter's assumptions about the SDK.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Corrects the transcript when a run's guardrails or input callback mask or block a text that is already stored.
 
-Queued and appended messages are checked in trials before the run. A tool's result that serves as the final output is
-replaced if an output guardrail rejects it.
+Queued and appended messages are checked before the run, with extra calls of the guardrails and the callback. A tool's
+result that serves as the final output is replaced if an output guardrail rejects it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ._items import FRAMEWORK, call_id, is_result, is_user, parts_of
 
 
 class GuardRunner:
-    """Runs the trials of one run, and wraps its input callback.
+    """Applies one run's guardrails and input callback to texts that are already stored, such as queued messages.
 
     `do` runs a coroutine that sends requests to the server.
     """
@@ -41,16 +41,17 @@ class GuardRunner:
         self.input_guardrails = agent.input_guardrails + (input.config.get("input_guardrails") or [])
         self._callback = input.callback
         input.callback = self._callback and self._combine
-        # True from a waiting message's successful trial until the SDK calls the input callback.
+        # Whether the guards have accepted a queued or appended message before the run. Reset when the SDK calls the
+        # input callback.
         self._has_waiting = False
         self._has_input = True
         # The stored tool results of the last response that an output guardrail may still reject, by call ID.
         self.unchecked: dict[str, object] = {}
 
     async def before_run(self, input: list[Json]) -> bool:
-        """Checks the waiting messages, and returns whether any was edited or removed.
+        """Runs the guards on queued or appended messages, and returns whether any message was edited or removed.
 
-        Raises if no model may be called.
+        Raises if the guards could not check a message, or have blocked every message that the run could reply to.
         """
         self._has_input = bool(input)
         has_hooks = self._chat.has_trials and (self.input_guardrails or self._callback)
@@ -109,9 +110,9 @@ class GuardRunner:
         return parts_of(message)
 
     async def _follow_block(self, error: Exception) -> None:
-        """Removes a blocked waiting message when trials are off.
+        """Removes a queued or appended message that a guard has blocked during a run with `trials=False`.
 
-        The verdict is uncertain if a callback, a limit or the window may have hidden part of the message from the
+        The original is not redacted if a callback, a limit or the window may have hidden part of the message from the
         guardrails.
         """
         waiting = [item for _, items in await waiting_items(self._chat) for item in items]
@@ -121,8 +122,8 @@ class GuardRunner:
     async def _combine(self, history: list[Json], new: list[Json]) -> list[Json]:
         """Calls the application's input callback.
 
-        In a run without input, passes the newest waiting message as the input. The trial has already stored the
-        callback's changes to that message, so they are not applied again.
+        In a run without input, passes the newest queued or appended message as the input. `before_run` has already
+        stored the callback's changes to that message, so they are not applied again.
         """
         has_waiting, self._has_waiting = self._has_waiting, False
         if new or not (has_waiting and history and is_user(history[-1])):

@@ -66,15 +66,16 @@ class Input:
         self._filter = self.wrapped["call_model_input_filter"]
         self.limit = (settings or SessionSettings()).resolve(config.get("session_settings")).limit
         self._has_history = False
-        # Whether the SDK has an input to save.
+        # Whether the run has new input items, which the SDK will save to the session.
         self.is_new = False
-        # The run's history and input.
+        # `view` is the history that the run has read from the session, and `_new` is the run's new input.
         self.view = View([])
         self._new = list[Json]()
         log.has_filter = True
         # Whether an agent has just started, and has not called its model yet. Agents that run as tools do not count.
         self.agent_starts = False
-        # The last call that was fitted to a window, and that window's items.
+        # The last model call whose input was fitted to a window: the SDK's data, and the call's description for the
+        # server. `_window` is that window, and `_shown` contains its items.
         self._fitted: tuple[CallModelData[Any], ModelCall] | None = None
         self._window: Json = {}
         self._shown: list[Json] = []
@@ -89,14 +90,16 @@ class Input:
         self.marks: list[Json] = []
         # The state of the retries, once the current model call has failed.
         self._recovery: Recovery | None = None
-        # The current model call's input before and after `_outgoing`, and that call's instructions.
+        # The current model call's input before and after `_outgoing` adds times and excerpts and arranges the roles.
+        # `_instructions` contains that call's instructions.
         self._unarranged: list[Json] = []
         self._arranged: list[Json] = []
         self._instructions: str | None = None
         self._unavailable: set[str] = set()
         # The summaries that were added to `_instructions`. A retry sends them too, even if its window omits them.
         self._summaries: list[Json] = []
-        # The run that holds the conversation's lock, and whether the last `filter` found that lock still open.
+        # `run` holds the conversation's lock. `probed` records whether the run's reply was still open when `filter`
+        # last read a window, which saves a separate request to check for a stop.
         self.run = Run(self._chat)
         self.probed: Probe | None = None
 
@@ -120,7 +123,7 @@ class Input:
         else:
             combined = (history if self.limit is None else cut_cleanly(history, self.limit)) + new
         if not isinstance(combined, list):
-            return cast(list[Json], combined)  # The SDK explains the mistake.
+            return cast(list[Json], combined)  # Pass the invalid value on, so that the SDK raises its error.
         old = set(map(id, stored))
         added = [item for item in combined if id(item) not in old]
         if await self.log.store.run(self._is_retry(view or View([]), stored, combined, added)):
@@ -189,7 +192,7 @@ class Input:
         self._recovery = self._chat.announced_seq = None
         filtered = await self._filtered(call, described if is_due else None)
         if not isinstance(filtered, ModelInputData):
-            return filtered  # The SDK explains the mistake.
+            return filtered  # Pass the invalid value on, so that the SDK raises its error.
         items = cast(list[Json], filtered.input)
         self._summaries = leading_summaries(items, self._layout())
         self._instructions = with_summaries(filtered.instructions, items, self._layout())
@@ -230,7 +233,7 @@ class Input:
         return "reserved_tokens" in self._window or (self._chat.has_others and "receipt" in self._window)
 
     def receipt(self, sent: list[Json]) -> Receipt:
-        """Returns the receipt to store with the model's response. It says whether `sent` differs from the window."""
+        """Returns the window's receipt, to store with the response. Marks it as changed if `sent` is not the window."""
         if not self._has_receipt():
             return {}
         sent = self._unarranged if sent == self._arranged else sent
@@ -268,7 +271,8 @@ class Input:
             items = cast(list[Json], call.model_data.input)
             with self.run.probing() as probed:
                 fitted = await self.log.store.run(self._fit(items, described, window))
-            # The user may stop the reply while the application's filter runs, so the run must then check again.
+            # Keep the reply's status from the window read only if the application has no input filter. The user may
+            # stop the reply while such a filter runs, so the run must then check the status again.
             self.probed = None if self._filter else probed
             call = replace(call, model_data=replace(call.model_data, input=cast(Any, fitted)))
         return call.model_data if self._filter is None else await resolved(self._filter(call))
@@ -279,7 +283,7 @@ class Input:
     async def _fit(self, items: list[Json], call: ModelCall, window: Json | None) -> list[Json]:
         unsaved = self._unsaved() if call else []
         if unsaved and not self.view.fingerprints:
-            return items  # The conversation may not exist yet.
+            return items  # Read no window, because the conversation may not exist yet.
         window = window or await self._read(call)
         # Ignore `over_budget` until the input is saved, because it still refers to the previous run.
         self._chat.check_budget(None if unsaved else window.get("over_budget"))
@@ -307,7 +311,7 @@ class Input:
         return await self._chat.read_window(call, retry=None if self.can_retry else {})
 
     def _is_unfiltered(self, items: list[Json], unsaved: list[str]) -> bool:
-        """Whether the SDK's input has the history and the run's own items, and nothing else."""
+        """Whether the SDK's input contains exactly the history and the run's own items, so no filter has changed it."""
         history = self.view.items
         known = self.log.saved[self.view.saved_count :] + unsaved
         if (start := items[: len(history)]) == history or start == self._replayed(history):
@@ -345,7 +349,7 @@ class Input:
                 unsaved.remove(fingerprint(item))
                 kept.append(item)
             elif fingerprint(item) not in self.log.stored:
-                kept.append(item)  # A callback or a handoff has written it.
+                kept.append(item)  # Keep an item that a callback or a handoff has added.
             elif versions := current[identity(item)]:
                 event, version = versions.pop()
                 is_changed = (event and is_rewritten(event)) or has_changed(item, version)

@@ -68,14 +68,14 @@ def without_orphans(items: list[Json]) -> list[Json]:
 
 
 def interrupted_result(call: Json) -> Json | None:
-    """Returns a result that reports a call as interrupted, or `None` if such a call cannot have one."""
+    """Returns an "interrupted" result for a tool call, or `None` if the call's kind allows no such result."""
     if call["type"] not in ("function_call", "custom_tool_call") or call.get("async"):
         return None
     return {"type": f"{call['type']}_output", "call_id": call["call_id"], "output": INTERRUPTED}
 
 
 def with_interrupted_results(found: Found) -> Found:
-    """Adds a result to each call that a user message has interrupted. Drops the call if it cannot have one."""
+    """Adds a result to each tool call that a user message has interrupted, or drops a call that allows no result."""
     answered = set()
     completed = list(found)
     next_user = None
@@ -101,7 +101,8 @@ def with_interrupted_results(found: Found) -> Found:
 
 def to_event(item: Json) -> Json:
     if item.get("role") == "user":
-        # A user message without this key, such as a queued one, has not been checked by the guards yet.
+        # Mark the message as a run's input. A user message without this mark, such as a queued message, counts as not
+        # yet checked by the guards.
         kept: Json = {"is_input": True}
         # Omit the digest if the content has an unexpected shape. The server then accepts or rejects the message.
         with suppress(KeyError, TypeError):
@@ -165,7 +166,7 @@ async def with_events(chat: Chat, events: list[Json]) -> Found:
             item = to_item(event, calls)
             if "call_id" in item and not is_result(item):
                 calls[item["call_id"]] = item["type"]
-            # OpenAI rejects reasoning whose reply is gone, such as a redacted one.
+            # Drop reasoning whose reply is missing, as after a redaction, because OpenAI rejects such reasoning.
             while event["role"] != "assistant" and found and found[-1][1].get("type") == "reasoning":
                 found.pop()
             found.append((event, item))
@@ -284,7 +285,8 @@ async def window_items(chat: Chat, window: Json) -> Found:
     if all(items) and all(is_models(b) for a, b in pairwise(items) if a.get("type") == "reasoning"):
         return without_stale_ids(with_interrupted_results(list(zip(messages, items, strict=True))))
     found = without_stale_ids(with_interrupted_results(await with_events(chat, await rejoined(chat, messages))))
-    # Check the texts too, because `omitted` does not count the old results that the policy `auto` shortens.
+    # Check whether a window with translated items has omitted or shortened anything. `omitted` alone is not enough,
+    # because it does not count the old tool results that the policy `auto` shortens.
     if any(event is None for event, _ in found) and (window.get("omitted") or any(map(is_shortened, messages))):
         # Translated items come from the transcript, at full length. Use the window's shortened calls and results.
         with suppress(Refused):
@@ -343,7 +345,8 @@ def groups(events: list[Json]) -> Iterator[list[Json]]:
 
     group: list[Json] = []
     for round in rounds(events):
-        # The server can pair a call with a result of another format only if it translates both.
+        # Keep a response and its tool results together if any of them needs translation. The server can pair a call
+        # with a result of another format only if it translates both in one request.
         is_mixed = has_results(round[-1]) and any(derived(event, is_foreign) for event in round)
         for unit in [round] if is_mixed else [[event] for event in round]:
             if group and (stands_alone(unit[0]) or stands_alone(group[-1]) or not follows(unit[0], group[-1])):
@@ -394,6 +397,7 @@ def to_item(event: Json, calls: dict[str, str]) -> Json:
     if is_opaque(event):
         return dict(parts[0]["data"])
     if event.get("sent_as") == "item":
-        # A window turns a result that came after the next user message into text.
+        # Return the stored item, or a plain message if the window has turned the item into text. A window does so with
+        # a tool result that arrived after the next user message.
         return {"role": event["role"], "content": text_of(parts)} if parts[0]["type"] == "text" else parts[0]
     return own_fields(event) | {"content": parts if event.get("sent_as") == "content" else text_of(parts)}

@@ -17,7 +17,8 @@ from .._model_call.receipts import Receipt, with_receipt
 from .._types import Json
 from . import _items as convert
 
-# The run whose items `FastpacaSession.add_items` is saving. It is no parameter, since subclasses override that method.
+# The run whose items `FastpacaSession.add_items` is saving. A context variable is used instead of a parameter, because
+# subclasses override that method.
 saving: contextvars.ContextVar[Run | None] = contextvars.ContextVar("fastpaca_agents_run", default=None)
 # Whether the response that is being saved may end the run.
 is_final: contextvars.ContextVar[bool] = contextvars.ContextVar("fastpaca_agents_final", default=False)
@@ -55,7 +56,8 @@ class SessionLog:
     def __init__(self, store: Store, id: str) -> None:
         self.store = store
         self.chat = store.conversation(id)
-        # A plain `Runner` hides interrupted calls, as with the SDK's own sessions. `AgentRun` reports them.
+        # Omit interrupted tool calls from windows if the application calls `Runner` directly, as with the SDK's own
+        # sessions. `AgentRun` turns this flag on, so that the model sees such calls with an "interrupted" result.
         self.chat.keeps_interrupted = False
         # The fingerprints of all items that were read from the log or saved to it. Items that a filter adds are absent.
         self.stored: set[str] = set()
@@ -64,10 +66,10 @@ class SessionLog:
         self.saved: list[str] = []
         self.view: View | None = None
         self.has_filter = False
-        # With `others`, the receipt of the current model call. `add` stores it for a plain `Runner`, which has no hook
-        # to do so.
+        # The receipt that identifies the current model call's window, set only with the option `others`. If the
+        # application calls `Runner` directly, no hook stores the receipt with the response, so `add` stores it.
         self.receipt: Receipt = {}
-        # The newest event that was read or saved.
+        # The seq of the newest event that this session has read or saved.
         self._last_seq: int | None = None
 
     async def add(self, items: list[Json]) -> None:
@@ -101,7 +103,7 @@ class SessionLog:
     async def _warn_if_overtaken(self, from_seq: int, to_seq: int) -> None:
         """Warns if a user message arrived during the model call.
 
-        Raising would lose the record of tools that have run.
+        This case is not an error, because raising could lose the record of tools that have already run.
         """
         message = "A response follows event %d of %r, which it has not seen. Queueing needs the session's `run`."
         async for event in self.chat.events(from_seq, to_seq, include_taken_back=False):
@@ -128,8 +130,8 @@ class SessionLog:
     async def _read_window(self) -> View:
         """Reads the window before a run. Ignores `over_budget`, which still refers to the previous turn."""
         finished_at = self.chat.finished_at
-        # The model call, which determines the room for messages, is not known until the input filter runs. So assume
-        # the previous call, and leave any summary to the filter's read.
+        # Size the window for the previous model call, and start no summary, if the input filter will read the window
+        # again. Only that filter knows the real call, and so how many tokens remain for messages.
         is_guess = self.has_filter and self.store.context_tokens
         window = await (self.chat.guess_window() if is_guess else self.chat.read_changes({}, {}))
         messages = window["messages"]
@@ -144,7 +146,7 @@ class SessionLog:
     async def pop(self) -> Json | None:
         for event in await convert.newest(self.chat, 1):
             items = await convert.to_items(self.chat, [event])
-            # Notes and redacted messages that follow the item are rewound with it.
+            # Rewind one event at a time until an item is removed. Notes and redacted messages after it go too.
             while (events := (await self.chat.rewind(-1))["events"]) and not convert.is_item(events[0]):
                 pass
             if events:

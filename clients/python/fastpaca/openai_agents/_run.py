@@ -81,7 +81,10 @@ class Round:
 
 
 class AgentRun(RunHooks[Any]):
-    """The hooks and the session that the SDK gets for one run. `options` are the application's, for `Runner`."""
+    """Acts as both the hooks and the session of one run of the SDK.
+
+    `options` are the application's arguments for `Runner`.
+    """
 
     def __init__(
         self, session: FastpacaSession, log: SessionLog, agent: Agent[Any], options: Mapping[str, Any]
@@ -113,7 +116,7 @@ class AgentRun(RunHooks[Any]):
             self._chat.count_for(model_name(agent, self._config))
         config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}
-        # True once the run's input is in the log, and false if the run ends before that.
+        # Resolves to true once the run's input is stored, or to false if the run ends first.
         self.started = Future[bool]()
         self.is_running = False
         self._saving = asyncio.Lock()
@@ -156,7 +159,8 @@ class AgentRun(RunHooks[Any]):
         except Exception as error:
             is_before_model = self._sent is None and not self._before_tools
             await await_session_mutation(self._guards.after_error(error, is_before_model=is_before_model))
-            # Report the error even if the SDK could not retry. After an overflow, the next run's window is shorter.
+            # Report a provider's error to the server even if the SDK could not retry. If the request exceeded the
+            # model's context, the server then shortens the next run's window.
             with suppress(Exception):
                 await self._recover(error)
             # Raise the provider's first error, instead of the last retry's error that the SDK has raised.
@@ -220,7 +224,8 @@ class AgentRun(RunHooks[Any]):
         return not calls and last.is_finished()
 
     async def _resume(self, state: RunState[Any]) -> None:
-        # Check before locking too, because taking the lock for an outdated approval could stop a later turn's reply.
+        # Check that the approval is still awaited before locking, as well as after. Taking the lock for an outdated
+        # approval could stop a later turn's reply.
         self._check_pause(state, await self._call(self._last_round()))
         await self._call(self._lock())
         last = await self._call(self._last_round())
@@ -271,7 +276,8 @@ class AgentRun(RunHooks[Any]):
             message = f"{self.session_id!r} no longer waits for this approval"
             raise Refused(409, {"error": "moved_on", "message": message})
         self._before_tools = [{"role": "assistant", "parts": [{"type": RESUMED, "data": pause}]}]
-        # A nested agent's tools do not trigger `on_tool_start`, so the caller must save the note at once.
+        # Return true if an approval belongs to a nested agent. Such an agent's tools do not trigger `on_tool_start`, so
+        # the caller must save the `RESUMED` note at once.
         return not asked <= response
 
     def _mark_started(self, has_started: bool) -> None:
@@ -303,7 +309,8 @@ class AgentRun(RunHooks[Any]):
                 items[at] = with_receipt(item, self._receipt, self._billed_tokens, self._cached_tokens)
                 self._billed_tokens = 0
         if items:
-            # Every caller is a task of its own, so the variable needs no reset.
+            # Tell `add_items` which run is saving. The context variables need no reset, because each caller runs in its
+            # own task.
             saving.set(self._run)
             is_final.set(bool(self._before_tools))
             with self._outage.shared():
@@ -357,7 +364,7 @@ class AgentRun(RunHooks[Any]):
         if on_result is not None:
             await resolved(on_result(result))
 
-    # The SDK's `Session`.
+    # The following methods implement the SDK's `Session` protocol.
 
     async def get_items(self, limit: int | None = None) -> list[TResponseInputItem]:
         history, self._history = self._history, None
@@ -377,7 +384,7 @@ class AgentRun(RunHooks[Any]):
     async def clear_session(self) -> None:
         await self._session.clear_session()
 
-    # The SDK's `RunHooks`. `__init__` forwards all hooks that are not defined here to the application's hooks.
+    # The following methods implement the SDK's `RunHooks`. `__init__` forwards every other hook to the application.
 
     async def on_llm_start(
         self,

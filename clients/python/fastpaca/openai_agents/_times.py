@@ -15,7 +15,7 @@ from ._items import Found, fingerprint, is_user
 
 
 def with_times(items: list[Json], sources: Found) -> list[Json]:
-    """Replaces each timed user message with a copy that begins with its time."""
+    """Returns the items with a `[Sent ...]` line at the start of each user message whose sending time is stored."""
     lines = [time_line(event) for event, _ in sources]
     if not any(lines):
         return items

@@ -54,7 +54,7 @@ def places(messages: list[m.ModelMessage]) -> Iterator[Place]:
 
 
 def with_times(messages: list[m.ModelMessage], window: list[Json]) -> list[m.ModelMessage]:
-    """Returns a copy of the messages in which each timed prompt begins with its time."""
+    """Returns the messages with a `[Sent ...]` line at the start of each prompt whose sending time is stored."""
     if not any(map(time_line, window)):
         return messages
     # Match prompts with events by timestamp. Prompts of one append share a timestamp, so match those newest first.
@@ -82,8 +82,8 @@ def enable_cache(request: ModelRequestContext, store: Store) -> bool:
         return False
     ttl = store.cache_ttl
     added: Any = {"cache": ttl or True}
-    # If the application uses a provider's own cache settings, add the one for messages: Pydantic AI then
-    # ignores `cache`.
+    # If the application caches instructions or tools with a provider's own settings, also turn on that provider's
+    # setting for messages. Pydantic AI ignores the general setting `cache` in that case.
     for provider in ("anthropic", "bedrock", "openrouter"):
         own = (settings.get(f"{provider}_cache_{part}") for part in ("instructions", "tool_definitions"))
         lifetimes = set(filter(None, own))

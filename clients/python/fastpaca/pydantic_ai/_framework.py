@@ -1,4 +1,7 @@
-"""The private names of Pydantic AI that the adapter uses, and a probe of what it assumes about the framework."""
+"""Wraps the private names of Pydantic AI that the adapter uses.
+
+`probe` runs small agents to test the adapter's assumptions about the framework.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,8 @@ NOT_GUARDS = ("fastpaca", "pydantic_ai", "pydantic_graph", "asyncio", "anyio")
 READ_BY = ("pydantic_ai.agent", "pydantic_ai.run", "pydantic_ai.result")
 # The functions through which Pydantic AI calls other event handlers, which also only observe the run.
 HANDLED_BY = {"on_event", "_run_handler"}
-# The fields of a run's context in which hooks leave work for the run. Older versions lack some.
+# The fields of a run's context in which hooks queue messages, events and other work for the run. Some of the fields do
+# not exist in older versions of Pydantic AI.
 OUTBOXES = (
     "pending_messages",
     "_appended_messages",
@@ -66,11 +70,12 @@ OUTBOXES = (
 class Source(Enum):
     """Where the error that has ended a run comes from."""
 
-    # A provider, a tool, a limit, or the framework's own checks.
+    # The error comes from a provider, a tool, a usage limit, or the framework's own checks.
     RUN = auto()
-    # A cancellation, or code that only reads the run, such as a send to a browser.
+    # The error is a cancellation, or comes from code that only observes the run, such as a send to a browser.
     READER = auto()
-    # A `wrap_run_event_stream` hook. Unlike other hooks, it cannot be called again in a trial.
+    # The error comes from a `wrap_run_event_stream` hook. Unlike other hooks, this hook cannot be called again to find
+    # out which text it objects to.
     STREAM = auto()
     HOOK = auto()
 
@@ -102,7 +107,8 @@ def processes_history(capability: AbstractCapability[Any]) -> bool:
     hook: object = type(capability).process_history
     if isinstance(capability, CombinedCapability) and hook is CombinedCapability.process_history:
         return any(map(processes_history, capability._dispatch))
-    # Check the method as well as the flag. The capability that delivers enqueued messages sets only the flag.
+    # Require an overridden `process_history` as well as the flag `_has_process_history`. Pydantic AI's capability that
+    # delivers enqueued messages sets the flag, but is not a history processor.
     return hook is not AbstractCapability.process_history and capability._has_process_history
 
 
@@ -144,7 +150,10 @@ def has_hook(capability: AbstractCapability[Any], name: str) -> bool:
 
 
 def source_of(error: BaseException) -> Source:
-    """Classifies an error by its traceback, because no hook tells a provider's error from a guard's or a reader's."""
+    """Uses an error's traceback to tell whether it comes from the run itself, a hook, or code that observes the run.
+
+    Pydantic AI has no hook that reports where an error comes from.
+    """
     if not isinstance(error, Exception):
         return Source.READER
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
@@ -219,7 +228,7 @@ async def run_guards(ctx: RunContext[Any], request: ModelRequestContext) -> Mode
     if (root := ctx.root_capability) is None:
         raise RuntimeError(unsupported(PACKAGES, "the run does not reveal its capabilities"))
     ctx = detached(ctx, messages=list(ctx.messages))
-    # In older versions, `before_model_request` runs the processors.
+    # Run the history processors here, except in older versions of Pydantic AI, whose `before_model_request` runs them.
     if has_processors(ctx) and not hasattr(root, "_before_model_request_step"):
         ctx.messages[:] = await root.process_history(ctx, list(request.messages))
         request.messages = list(ctx.messages)

@@ -95,7 +95,8 @@ class Outgoing(NamedTuple):
 
     messages: list[m.ModelMessage]
     own: m.ModelMessage
-    # The storable parts of the last message, and copies of the storable parts of all messages, before the hooks.
+    # Snapshots from before the hooks ran. `last_parts` lists the last message's parts that belong in the log, and
+    # `parts` contains copies of such parts from all messages.
     last_parts: list[object]
     parts: list[object]
 
@@ -126,7 +127,7 @@ class RunHistory(AbstractCapability[Any]):
         self.busy = asyncio.Lock()
         self.is_running = self._is_nested = False
         self._messages: list[m.ModelMessage] = []
-        # The request in progress before the hooks, and its messages after them.
+        # `_outgoing` is the current model request before the hooks run. `_prepared` contains its messages afterwards.
         self._outgoing: Outgoing | None = None
         self._prepared: list[m.ModelMessage] | None = None
         # Set after the provider has rejected the request: how the retry's window differs from the rejected window.
@@ -149,7 +150,8 @@ class RunHistory(AbstractCapability[Any]):
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
         # Do not store the messages of an agent that runs inside a tool, even if it uses its caller's conversation.
         is_inside_tool = any(caller.is_running and caller.chat_id == self.chat_id for caller in callers.get())
-        # Also skip a second copy of these hooks, which an agent has if it is built from another's `root_capability`.
+        # Store nothing for an agent inside a tool, or if another copy of these hooks already stores this run. An agent
+        # has two copies if it is built from another agent's `root_capability`.
         if is_inside_tool or run_key(ctx) in self._setup.runs:
             self._is_nested = True
             return await handler()
@@ -211,7 +213,7 @@ class RunHistory(AbstractCapability[Any]):
             earlier = await self._do(self._recorder.earlier_parts())
             ctx.messages[:0] = [m.ModelRequest(earlier)] if earlier else []
         if ctx.messages and not given and ctx.agent is not None:
-            # Pydantic AI adds system prompts only to an empty history.
+            # Add the agent's system prompts to the loaded history. Pydantic AI adds them only to an empty history.
             ctx.messages.insert(0, m.ModelRequest(await ctx.agent.system_prompt_parts(deps=ctx.deps, usage=ctx.usage)))
         return replace(node, deferred_tool_results=without(answers, turn.answered)) if answers is not None else node
 
@@ -254,7 +256,10 @@ class RunHistory(AbstractCapability[Any]):
     async def prepare_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext
     ) -> ModelRequestContext:
-        """Runs after all history processors and guards, and again for each fallback model."""
+        """Stores the run's input, and completes the request with excerpts, times, role order and cache settings.
+
+        Pydantic AI calls this hook after all history processors and guards, and again for each fallback model.
+        """
         if self._outgoing is None:
             return request_context
         offered = self._recorder.offered
@@ -271,7 +276,8 @@ class RunHistory(AbstractCapability[Any]):
             may_repeat = is_replaced or self._chat.has_trials
             request_context = await self._with_last_window(ctx, request_context, drift, may_repeat)
             self._prepared = request_context.messages
-        # Check for references first, because `_do` costs a task or a thread, and most requests contain none.
+        # Replace references to other chats with excerpts. Skip `_do` if there are no references, as in most requests,
+        # because it costs a task or a thread.
         sent = await self._do(expansion.of(self._prepared)) if expansion.references(self._prepared) else self._prepared
         sent = with_times(sent, self._recorder.window.events)
         request_context.messages = without_old_removals(sent, offered)
@@ -313,8 +319,8 @@ class RunHistory(AbstractCapability[Any]):
                 # The hooks may not run again, so keep their output, which contains their masks, and add the new user
                 # messages. If that request is too long, the retry uses the new window.
                 request.messages = [*request.messages, *self._guards.joined()]
-        # Compare again: the hooks' changes to the new input are stored by now, so they no longer differ
-        # from the window.
+        # Check again whether the request differs from the window. The hooks' changes to the new input are stored by
+        # now, so they no longer count as a difference.
         recorder.window.is_rewritten = not say_the_same(storable(request.messages), expected)
         return request
 
@@ -390,14 +396,15 @@ class RunHistory(AbstractCapability[Any]):
 class ReplyHistory(RunHistory):
     """The hooks of a run inside a reply, which its user can stop at any moment.
 
-    Other runs get no wrapper toolset, because durable execution rejects a run's capability if its class defines one.
+    Only this subclass defines `get_wrapper_toolset`, because Pydantic AI's durable execution rejects a run's capability
+    whose class defines that method.
     """
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
         return CheckedToolset(toolset, self._check_not_stopped)
 
     async def _check_not_stopped(self, ctx: RunContext[Any]) -> None:
-        """Repeats the check of `wrap_tool_execute`, because the user may stop the reply while other hooks run."""
+        """Keeps a tool from starting if the user has stopped the reply while other capabilities' tool hooks ran."""
         if not (self.is_running and framework.has_hooks_before_tools(ctx)):
             return
         try:
@@ -405,7 +412,8 @@ class ReplyHistory(RunHistory):
         except Refused as rejection:
             if rejection.code != "reply_ended":
                 raise
-            # Any other error would reach the application's `on_tool_execute_error` as a failure of its tool.
+            # Report the call as interrupted with `ToolFailed`. Any other exception would reach the application's
+            # `on_tool_execute_error` as a failure of its tool.
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT) from None
 
 

@@ -33,7 +33,7 @@ def loaded(ctx: RunContext[Any]) -> Json:
 
 
 async def last_loaded(chat: Chat, window: list[Json]) -> Json:
-    """Returns the last run's record of what it had loaded. `window` may be empty."""
+    """Returns the record of the tools and capabilities that the previous run had loaded. `window` may be empty."""
     events = window[-1:]
     if not (events and events[0]["metadata"].get(FRAMEWORK, {}).get(ENDS_RUN)):
         events = await since(chat, lambda event: FRAMEWORK in event["metadata"], page=2)

@@ -145,7 +145,7 @@ def converted(events: list[Json]) -> list[m.ModelMessage]:
 
 
 def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
-    """Sorts each round's results by their calls. The log has them in the order in which the tools finished."""
+    """Sorts tool results into the order of their calls. The log stores them in the order that the tools finished."""
     places = []
     # Maps each call ID to the index of its response, and to the call's number within that response.
     calls: dict[str | None, tuple[int, int]] = {}
@@ -182,7 +182,8 @@ def to_message(event: Json, role: str, parts: list[Json]) -> m.ModelMessage | No
 
 
 def parsed(original: Json) -> m.ModelMessage:
-    # Pydantic AI accepts a number as a run's `conversation_id`, but not in a message that it reads.
+    # Convert a numeric `conversation_id` to a string. Pydantic AI accepts a number for a run, but rejects it when
+    # parsing a message.
     if isinstance(original.get("conversation_id"), int):
         original = original | {"conversation_id": str(original["conversation_id"])}
     return m.ModelMessagesTypeAdapter.validate_json(json.dumps([original]))[0]
@@ -276,7 +277,8 @@ def merged(messages: Sequence[m.ModelMessage]) -> list[m.ModelMessage]:
 def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -> list[m.ModelMessage]:
     """Adds the parts of the run's messages that are never stored, such as system prompts.
 
-    Each stays after the response or the prompt that it followed, or moves to the start if that has left the window.
+    Each such part stays after the response or prompt that it followed. If that message has left the window, the part
+    moves to the start.
     """
     present = timestamps(stored)
     after: dict[datetime | None, list[m.ModelRequestPart]] = {}
@@ -338,7 +340,10 @@ def copies(parts: list[Any]) -> list[Any]:
 
 
 def say_the_same(parts: list[Any], others: list[Any]) -> bool:
-    """Compares parts without what an edit changes as a side effect: timestamps, and whether JSON is stored as text."""
+    """Whether two lists of parts have the same content.
+
+    Ignores the side effects of an edit: new timestamps, and JSON results that are stored as text.
+    """
 
     def plain(part: Any) -> object:
         if isinstance(part, m.ToolReturnPart) and not part.files:

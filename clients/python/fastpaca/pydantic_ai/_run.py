@@ -84,8 +84,8 @@ class Recorder:
 
     async def earlier_parts(self) -> list[m.ModelRequestPart]:
         """Returns the parts that restore what earlier runs have loaded, and the state that the model still sees."""
-        # The window shows both the loaded tools and the state. Read it for the previous model call, if known, so that
-        # the first request can probably reuse it.
+        # Read the window early, to find the tools and the state that earlier runs have loaded. Size it for the previous
+        # model call, so that this run's first request can probably reuse it.
         if not self.writer.turn.history and (guess := self._chat.last_call()):
             self.window.read_for = guess
             await self.writer.read_window()
@@ -100,7 +100,7 @@ class Recorder:
         return [*load_parts(names), *(clone(part) for part in data if part.timestamp not in given)]
 
     async def resume(self, response: m.ModelResponse) -> None:
-        """Claims the turn, so that this run can supply the results for an earlier run's tool calls."""
+        """Locks the conversation, so that only this run supplies the results for an earlier run's tool calls."""
         await self.writer.write(self.unsaved.pop())
         round = self.unsaved.round
         round.resume(response)
@@ -109,7 +109,7 @@ class Recorder:
         round.has_crashed = await self.writer.were_started(round.called_at)
 
     async def before_tool(self, messages: list[m.ModelMessage], call: m.ToolCallPart, is_early: bool) -> bool:
-        """Stores the call. Returns false if its tool may have run before."""
+        """Stores a tool call before its tool starts. Returns false if a crashed process may have run the tool."""
         if self._failure is not None:
             raise self._failure
         unsaved = self.unsaved
@@ -124,7 +124,7 @@ class Recorder:
                 await self.writer.write([unsaved.round.as_piece(piece)])
                 unsaved.round.add_early(call)
         except Exception as error:
-            # The calls are not in the log, so neither this tool nor the others of its round may run.
+            # Remember the error, so that no tool of this response runs: the calls could not be stored.
             self._failure = error
             raise
         await self._run.check(None if is_early else probed)
@@ -134,7 +134,7 @@ class Recorder:
         return not round.has_crashed
 
     async def after_tool(self, call: m.ToolCallPart, result: m.ModelRequest) -> None:
-        """Stores the result before any guard of the next request has seen it, because the process may die first."""
+        """Stores a tool's result at once, before the next request's guards check it, so that a crash cannot lose it."""
         content = prompts_of([result])
         events = self.unsaved.events([result], content)
         round = self.unsaved.round
@@ -167,7 +167,8 @@ class Recorder:
         if unsaved.taken is None:
             if unsaved.round.resumed is None:
                 self.changes.note(messages)
-            # Always take the last message, because the run's first request may come from the given history.
+            # Start at the run's first own message, but always include the last message, because the run's first request
+            # may come from the `message_history` that the application has passed.
             unsaved.taken = min(unsaved.start(messages), len(messages) - 1)
         if unsaved.take(messages):
             await self.writer.write(unsaved.pop(unsaved.response_end))
@@ -236,7 +237,7 @@ class Recorder:
             start = after_last_response(request)
             request[start:] = convert.merged(request[start:])
         if isinstance(last := messages[-1], m.ModelResponse):
-            # The provider has suspended this response, and continues it now.
+            # End the request with the response that the provider has suspended, so that the provider continues it.
             return [*request, last]
         lost = convert.lost_state(request, messages)
         if request and isinstance(outgoing := request[-1], m.ModelRequest):
@@ -244,7 +245,7 @@ class Recorder:
         return [*request, replace(last, parts=lost)]
 
     async def close(self, messages: list[m.ModelMessage], error: BaseException | None, source: Source) -> None:
-        """Stores what is left when the run ends, however it ends."""
+        """Stores the run's remaining messages and unlocks the conversation, after success, failure or cancellation."""
         writer = self.writer
         has_begun = self.unsaved.take(messages) or writer.has_written or writer.is_claimed
         try:
@@ -258,8 +259,8 @@ class Recorder:
                 await self.changes.store(HookOutput(messages))
                 is_reader = is_blocked and source is not Source.HOOK
                 if is_reader and self.changes.has_new_results and isinstance(error, Exception):
-                    # Block all results of the round. The error came from code that reads the event stream, so no trial
-                    # can find out which result caused it.
+                    # Block all tool results of the last response. The error came from code that reads the event stream,
+                    # which cannot be called again to find out which result caused the error.
                     self.changes.blocked = {call.tool_call_id: guards.Stop(error) for call in self.unsaved.round.calls}
             await self.changes.withhold()
         finally:
@@ -301,7 +302,7 @@ class Recorder:
         new = [without(each, lambda part: is_input(part) and part.timestamp in known) for each in newest_first][::-1]
         events = unsaved.events(new)
         if not (adopts or after_last_response(new)):
-            # A result that a processor has dropped is stored all the same, since its tool has run.
+            # Store the tool results that a history processor has dropped, because their tools have run.
             events[:0] = unsaved.result_events()
         is_as_given = storable(new if events else []) == storable(unsaved.messages)
         unsaved.messages = []
@@ -353,7 +354,8 @@ class Recorder:
         is_cut = end > 0 and unsaved.messages[end - 1].state == "interrupted"
         has_reached_tools = is_cut or self.writer.is_claimed or end < len(unsaved.messages)
         if (is_failure and not has_reached_tools) or (is_blocked and end > 0):
-            # A validator or a guard has rejected the output, if there is any. No tool of an unsaved response has run.
+            # Discard the last unsaved response, if any, because a validator or a guard has rejected it. Discarding is
+            # safe, because a response's tools run only after the response is stored.
             del unsaved.messages[max(0, end - 1) :]
             end = len(unsaved.messages)
             is_cut = False
@@ -371,5 +373,5 @@ class Recorder:
 
 
 def without(message: m.ModelMessage, is_dropped: Callable[[Any], bool]) -> m.ModelMessage:
-    """Drops some parts of a request."""
+    """Returns a request without the parts that satisfy `is_dropped`. Returns a response unchanged."""
     return replace(message, parts=[*filterfalse(is_dropped, message.parts)]) if message.kind == "request" else message

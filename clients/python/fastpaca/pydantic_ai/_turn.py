@@ -54,12 +54,13 @@ async def find_turn(
     if not history:
         return await turn_from_log(chat, id, has_prompt, has_answers)
 
-    # A stream that fails before its first token leaves an empty response, which is not stored.
+    # Drop the empty response that a stream leaves when it fails before its first token. The log does not contain it.
     history = [
         message for message in history if message.parts or message.state != "interrupted" or message.kind == "request"
     ]
     own = [at for at, message in enumerate(history) if message.conversation_id == id]
-    # A trailing request without a prompt is the run's input.
+    # Find where the history ends and the input begins. If the run has neither a prompt nor deferred results, the
+    # requests after the last response are its input.
     end = len(history) if has_prompt or has_answers else after_last_response(history)
     if not own:
         return Turn(history, adopted=[] if await since(chat, lambda _: True) else history[:end])
@@ -88,7 +89,7 @@ async def turn_from_log(chat: Chat, id: str | None, has_prompt: bool, has_answer
 async def regenerated(chat: Chat, request: m.ModelMessage) -> Json | None:
     """Returns the first event that a regenerate replaces, for a history without a response.
 
-    The user message must match a stored one.
+    Returns `None` if no stored user message matches the last prompt in `request`, or if no turn has finished since.
     """
     said = list(map(prompt_parts, prompts_of([request])))
 
@@ -219,7 +220,7 @@ async def open_round(chat: Chat, id: str | None, asked_id: str | None, sent: lis
 
 
 def resumed(events: list[Json], id: str | None) -> Turn:
-    """Continues the turn that the log ends with."""
+    """Builds the `Turn` with which a run continues `events`, the last turn in the log."""
     history = to_messages(events, id)
     last = history[max(0, after_last_response(history) - 1) :]
     open_calls = unanswered(last)
@@ -240,7 +241,7 @@ def first_finished(events: list[Json], by_anyone: bool) -> Json | None:
     """Returns the first event of the first finished turn in `events`, from which the run will rewind, or `None`.
 
     Without `by_anyone`, only turns that a Pydantic AI run has finished count. The application never received the
-    messages of failed runs, stopped runs or other writers, so their absence from its history is no request to rewind.
+    messages of failed runs, stopped runs or other writers, so a history that omits them does not ask for a rewind.
     """
     starts = [at for at, event in enumerate(events) if at == 0 or is_user(event)]
     for start, end in zip(starts, [*starts[1:], None], strict=False):
@@ -260,7 +261,7 @@ def is_finished(last: Json) -> bool:
     if last["metadata"].get(FRAMEWORK, {}).get(ENDS_RUN):
         return True
     if last["role"] == "tool":
-        # Earlier releases did not mark the end of a run with an output tool.
+        # Recognise a finished run by its output tool's fixed result, because earlier releases did not set `ENDS_RUN`.
         return any(part.get("text") == FINAL_RESULT for part in parts_of(last))
     return last["role"] == "assistant" and not has_calls(last) and not has_failed(last)
 

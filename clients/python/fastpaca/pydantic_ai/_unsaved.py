@@ -25,7 +25,7 @@ class Round:
     calls: list[m.ToolCallPart] = field(default_factory=list)
     # The timestamp of the response that contains the calls.
     called_at: str = ""
-    # The IDs of the calls whose results the log lacks.
+    # The IDs of the tool calls that have no stored result yet.
     open: set[str] = field(default_factory=set)
     # The `content` that the tools have returned, which is stored with their results.
     stored_content: list[object] = field(default_factory=list)
@@ -79,7 +79,8 @@ class Unsaved:
     def __init__(self, run_id: str | None, window: LastWindow) -> None:
         self._run_id = run_id
         self._window = window
-        # `taken` counts the run's messages that `take` has already seen. `messages` are the seen ones still to store.
+        # `taken` counts the run's messages that `take` has processed. `messages` lists the processed messages that are
+        # not stored yet.
         self.taken: int | None = None
         self.messages: list[m.ModelMessage] = []
         self.round = Round()
@@ -147,7 +148,7 @@ class Unsaved:
         if not results_of([request]):
             return []
         if request.run_id is None:
-            # Pydantic AI has merged the results with the next run's prompt.
+            # Exclude the last prompt. It is the next run's user message, which Pydantic AI has merged with the results.
             return prompts[:-1]
         if request.run_id != self._run_id or self._has_response:
             return prompts

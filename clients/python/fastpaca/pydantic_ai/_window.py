@@ -50,7 +50,8 @@ class LastWindow:
 
     def conceal_errors(self, response: m.ModelResponse) -> None:
         """Removes the details of failed attempts from a response, because they may quote excerpts of other chats."""
-        # Older versions of Pydantic AI have no `failed_attempts`.
+        # Keep only the text before the first colon of each error. Older versions of Pydantic AI have no
+        # `failed_attempts`.
         if self._chat.has_sent_excerpts and (attempts := getattr(response, "failed_attempts", None)):
             attempts[:] = [replace(each, error=each.error and each.error.partition(":")[0]) for each in attempts]
 
@@ -66,7 +67,10 @@ class LastWindow:
         return [x for x in self.events if not self.replaced or (x.get("to_seq") or x["seq"]) < self.replaced["seq"]]
 
     def kept(self) -> list[m.ModelMessage]:
-        """Returns the window's messages. Other reads share them, so the framework may only receive `clones`."""
+        """Returns the window's messages, except for any that the run is about to rewind.
+
+        The messages are cached and shared between reads, so pass only copies from `clones` to the framework.
+        """
         if (events := self.kept_events()) != self._converted[0]:
             self._converted = events, converted(events)
         return self._converted[1]

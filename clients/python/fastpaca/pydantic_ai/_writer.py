@@ -57,7 +57,7 @@ class Writer:
         self._note_written()
 
     async def write_and_release(self, events: list[Json]) -> None:
-        """Writes the events and releases the turn in one request. If that is not possible, only writes them."""
+        """Writes the events and unlocks the conversation in one request. If that is impossible, only writes them."""
         if await self.run.unlock_with(events):
             self.is_claimed = False
         else:

@@ -31,7 +31,8 @@ class HookOutput(NamedTuple):
     own: Messages
     window: Sequence[Json] = ()
     lists: Sequence[Messages] = ()
-    # For each result that the window has shortened, by call ID: the whole result after its trial.
+    # The replacements of tool results that the window has shortened, by call ID. Each replacement comes from an extra
+    # call of the hooks on the full-length result.
     whole: Mapping[str, Replacement] = {}
     # The IDs of the calls whose original results must not be redacted, because the change may not be a guard's.
     doubted: Collection[str] = ()
@@ -42,7 +43,8 @@ class Changes:
         self._chat = chat
         self._run_id = run_id
         self._window = window
-        # For each piece, the digests of the versions that need no edit, such as the stored one and a shortened one.
+        # For each response, prompt and tool result, the digests of the versions that do not count as a hook's change,
+        # such as the stored version and the window's shortened version.
         self._known: dict[Key, set[str]] = {}
         self._stored: set[Key] = set()
         # Whether the log contains tool results that have not yet passed the hooks before a model request.
@@ -65,8 +67,8 @@ class Changes:
         oldest = min((time for (time, _), _ in found if time), default=None)
         events = await since(self._chat, lambda x: guards.is_from_model(x) and not (oldest and time_of(x) > oldest))
         log = Logged(events)
-        # The run's messages may contain the whole of a text that the window has shortened. That difference is not a
-        # change.
+        # Record the stored versions as unchanged. The run's messages may contain the full text of a message that the
+        # window has shortened, and that difference must not count as a hook's change.
         self.note(log.messages)
         # Another writer's edit takes precedence over the run's messages, and over the hooks' changes to an older
         # window.
@@ -98,8 +100,8 @@ class Changes:
         if not self.blocked:
             return
         log = Logged(turn := await guards.last_turn(self._chat))
-        # Without trials, the cause of a block is certain only if there was a single new result, and the hooks saw all
-        # of it.
+        # With `trials=False`, the hooks are not called again to find the offending result. So the cause of a block is
+        # certain only if there was a single new result, and the window has not shortened it.
         is_certain = self._chat.has_trials or not (guards.unseen(turn)[1:] or self._window.shortened_calls())
         notices = {}
         for call, old in log.results.items():
@@ -113,8 +115,8 @@ class Changes:
         return [each for messages in lists for each in pieces(self._recent(messages)) if self._is_change(*each)]
 
     def _is_change(self, key: Key, piece: Piece) -> bool:
-        # A window omits a shortened result's extra `content`, which shifts positions. So ignore a key by position if
-        # the piece is known by its timestamp.
+        # Ignore a key that identifies a tool's extra `content` by position if the content's timestamp identifies it
+        # too. Positions are unreliable, because a window omits the extra content of a shortened result.
         is_misplaced = isinstance(key[1], int) and (piece.timestamp, "") in self._stored
         return key in self._stored and not is_misplaced and form(piece) not in self._known[key]
 
@@ -141,7 +143,7 @@ def replacement(
     if isinstance(shown, m.ToolReturnPart):
         masked = only(masked, masked.parts[0])
     if whole and (whole.stop or not (shown and skips_mask(whole.message, shown, masked))):
-        # If the trial has cut the result but the real run has changed nothing, the cause may be a size limit. The
-        # verdict is then uncertain.
+        # Mark the replacement as uncertain, which prevents a redaction, if the hooks have truncated the full-length
+        # result but left the shortened result unchanged. The cause may then be a size limit instead of a guard.
         return whole._replace(is_certain=bool(whole.stop) or masked is not old or not is_cut(old, whole.message))
     return None if masked is old else Replacement(masked, is_certain=not shown)

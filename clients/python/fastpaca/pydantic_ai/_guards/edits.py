@@ -17,7 +17,11 @@ from .pieces import Key, pieces, words_of
 
 
 class Replacement(NamedTuple):
-    """A stored message after the hooks' changes. `stop` and `is_certain` mean the same as in a `Verdict`."""
+    """A stored message with the hooks' changes.
+
+    `stop` is set if the hooks have blocked the message. `is_certain` is false if the change may also remove harmless
+    text, in which case the original is not redacted.
+    """
 
     message: m.ModelMessage
     stop: guards.Stop | None = None
@@ -58,8 +62,8 @@ class Logged:
             if event["seq"] in self.foreign_seqs:
                 yield from self._of_foreign(event, olds, new)
             elif olds and (found := new.get(id(old := olds[0]))):
-                # Requests count as this run's own even if an earlier run stored them, because the hooks check their
-                # results and prompts only now.
+                # Decide whether this run may redact the original. It may redact its own messages, and also a request
+                # that an earlier run has stored, because the hooks check that request's results and prompts only now.
                 is_own = old.run_id == run_id or isinstance(old, m.ModelRequest)
                 edit = edit_of(event, found.message)
                 yield guards.Verdict(event["seq"], edit, "ai-sdk", found.stop, is_own, found.is_certain)
@@ -69,7 +73,7 @@ class Logged:
     ) -> Iterator[guards.Verdict]:
         """Yields the edit of another writer's event.
 
-        Only its unseen tool results change, and the original is never redacted.
+        The edit changes only the tool results that no model has seen, and the original is never redacted.
         """
         results = [old for old in olds if call_of(old)]
         found = [new.get(id(old)) if self.results.get(call_of(old) or "") is old else None for old in results]

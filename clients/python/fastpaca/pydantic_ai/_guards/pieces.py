@@ -20,8 +20,9 @@ from .._messages import prompt_parts, response_parts, result_parts
 
 Text = m.ToolReturnPart | m.UserPromptPart
 Piece = m.ModelResponse | Text
-# Identifies a piece. A response or a prompt has its own timestamp. A result has its response's timestamp and its call
-# ID. A tool's extra `content` has its response's timestamp and its position in the round.
+# Identifies a response, a prompt or a tool result. A response or a prompt is identified by its own timestamp, and a
+# result by its response's timestamp and its call ID. A tool's extra `content` is also identified by its response's
+# timestamp and its position after that response.
 Key = tuple[datetime | None, str | int | None]
 # Matches a word. JSON's punctuation separates words too, because compact JSON has no spaces.
 WORD = re.compile(r"[^\s\\,{}\[\]]+")
@@ -48,9 +49,9 @@ def pieces(messages: Sequence[m.ModelMessage]) -> Iterator[tuple[Key, Piece]]:
 
 
 def with_pieces(message: m.ModelMessage, new: dict[int, Piece]) -> m.ModelMessage:
-    """Returns the message with the pieces in `new`, keyed by the `id()` of the old ones.
+    """Returns the message with its response, prompts or tool results replaced by their versions in `new`.
 
-    Returns the same object if nothing differs.
+    `new` is keyed by the `id()` of the objects to replace. Returns `message` itself if nothing differs.
     """
     if isinstance(message, m.ModelResponse):
         other = new.get(id(message), message)
@@ -80,7 +81,7 @@ def content_of(piece: Piece) -> list[Json]:
 
 
 def form(piece: Piece) -> str:
-    """Returns a digest of a piece's content."""
+    """Returns a digest of the content of a response, a prompt or a tool result."""
     return shared.digest(content_of(piece))
 
 
@@ -100,7 +101,7 @@ def is_cut(result: m.ModelMessage, left: m.ModelMessage) -> bool:
 def is_nearer(piece: Piece, one: Piece, other: Piece) -> bool:
     """Whether `piece` is closer in size to `one` than to `other`.
 
-    This guesses which of the two a hook has started from.
+    Callers use the size to guess whether a hook has changed the shortened or the full version of a text.
     """
     size, *sizes = (len(json.dumps(content_of(each))) for each in (piece, one, other))
     return abs(size - sizes[0]) < abs(size - sizes[1])

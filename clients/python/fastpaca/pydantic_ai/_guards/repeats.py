@@ -26,7 +26,10 @@ Messages = Sequence[m.ModelMessage]
 
 
 def drop_repeats(messages: Messages, waiting: list[Json], has_prompt: bool) -> None:
-    """Removes a prefix or suffix that hooks have added to a waiting message both in its trial and in the real run."""
+    """Removes the second copy of a prefix or suffix that hooks have added twice to a queued or appended message.
+
+    The hooks process such a message twice: in an extra check, whose changes are stored, and in the real run.
+    """
     if not waiting:
         return
     texts = [text_of(event["parts"]) for event in waiting]
@@ -51,7 +54,7 @@ def unwrap_repeats(messages: Messages, given: Messages) -> None:
 
 
 async def taken_for_repeats(trial: Trial, round: LastRound, left: Messages) -> set[str]:
-    """Returns the calls of a failed run whose results a hook may have replaced as duplicates, not masked."""
+    """Returns the call IDs of a failed run's tool results that a hook may have replaced only for being duplicates."""
 
     def stand_in(result: m.ToolReturnPart, text: str) -> m.ModelMessage:
         return m.ModelRequest([replace(result, content={"text": text} if isinstance(result.content, dict) else text)])

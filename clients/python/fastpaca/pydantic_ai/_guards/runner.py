@@ -1,6 +1,8 @@
-"""Decides which texts need a trial at each point of a run, and corrects the transcript by the verdicts.
+"""Runs *trials* at each point of a run, and corrects the transcript if the hooks mask or block a text.
 
-With `trials=False`, the verdicts come only from what the hooks do in the real run.
+A trial is an extra call of the agent's hooks on a stored text, without a model call.
+
+With `trials=False`, corrections are based only on what the hooks do in the real run.
 """
 
 from __future__ import annotations
@@ -37,7 +39,10 @@ Do = Callable[[Work[Any]], Awaitable[Any]]
 
 
 class GuardRunner:
-    """Runs the trials of one run. The run calls the public methods in the order in which they are defined."""
+    """Makes the extra calls of an agent's hooks that check stored texts, such as queued messages, during one run.
+
+    The run calls the public methods in the order in which they are defined.
+    """
 
     def __init__(self, writer: Writer, changes: Changes, request_for: Callable[[Messages], Messages], do: Do) -> None:
         self._writer = writer
@@ -46,20 +51,22 @@ class GuardRunner:
         self._changes = changes
         self._request_for = request_for
         self._do = do
-        # The identities of the waiting messages that have passed their trial, and need no second one.
+        # The digests of the queued or appended messages that the hooks have accepted, which need no second check.
         self._passed: set[str] = set()
-        # The waiting messages that the `wrap_run` hooks have passed too. These hooks can be tried only before the run
-        # begins.
+        # The digests of the queued or appended messages that the `wrap_run` hooks have accepted. They are tracked
+        # separately, because `wrap_run` hooks can check a message only before the run begins.
         self._admitted: set[str] = set()
-        # The calls whose results a trial has checked for the request in progress, and may have changed.
+        # The IDs of the tool calls whose results the hooks have already checked, and perhaps changed, in an extra call
+        # for the current request.
         self._tried: set[str] = set()
         # Whether the current request follows an earlier run's tool results, which that run's hooks may already have
         # changed.
         self._has_earlier_results = False
-        # How many waiting messages from other writers the current request contains.
+        # The number of user messages in the current request that other writers have queued or appended, and that have
+        # no reply yet.
         self._foreign_count = 0
-        # Used when trials are off: the request's newest prompts before the hooks, and the changed prompts by their old
-        # `form`.
+        # With `trials=False`, these fields detect masking in the real run. `_given` contains the request's newest
+        # prompts from before the hooks ran. `_masks` maps the old digest of each changed prompt to its new version.
         self._given: list[m.UserPromptPart] = []
         self._masks: dict[str, m.UserPromptPart] = {}
         # Whether the hooks have returned both original and new prompts. A new prompt may then be a summary,
@@ -67,12 +74,12 @@ class GuardRunner:
         self._has_added = False
 
     async def before_run(self, ctx: Context) -> None:
-        """Runs a trial of the waiting messages with all hooks, including `wrap_run` and `before_run`."""
+        """Checks queued or appended messages with an extra call of all hooks, including `wrap_run` and `before_run`."""
         if not ((hooks := self._hooks(ctx)) and self._unpassed(turn := await self._last_turn())):
             return
         if ctx.prompt is None and self._writer.run.is_conditional:
-            # Take the lock before the trial. Workers compete for it with `if_version`, which would fail after the trial
-            # has edited a message.
+            # Take the lock before checking the messages. Workers compete for the lock with `if_version`, which would
+            # fail once the check has edited a message.
             await self._do(self._writer.run.lock())
         window = (await self._do(self._chat.guess_window()))["messages"]
         found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self._unpassed(turn))
@@ -80,8 +87,8 @@ class GuardRunner:
         self._admitted |= found.passed
         await self._do(guards.carry_out(self._chat, found.verdicts))
         if found.undecided:
-            # A request's hooks may have failed because the run's settings do not exist yet. So try only `wrap_run` now,
-            # and the others at the first request.
+            # Repeat the check with only the `wrap_run` hooks, and leave the remaining hooks until the first model
+            # request. They may have failed only because the run's settings do not exist yet.
             waiting = self._unadmitted(ctx, await self._last_turn())
             found = await Trial(ctx, around_run=hooks).of_messages(window, waiting)
             self._admitted |= found.passed
@@ -90,7 +97,10 @@ class GuardRunner:
             raise stop.error or guards.nothing_left(self._chat)
 
     async def before_hooks(self, ctx: Context, request: ModelRequestContext) -> None:
-        """Runs trials of the unchecked texts that a hook would miss if it reads only the request's newest part."""
+        """Checks queued or appended messages, and a failed run's tool results, with extra calls of the hooks.
+
+        A hook that reads only the request's newest part would otherwise miss these texts.
+        """
         self._tried = set()
         self._has_earlier_results = self._follows_earlier_results()
         if self._has_lost_results() and self._hooks(ctx):
@@ -127,7 +137,7 @@ class GuardRunner:
     ) -> HookOutput:
         """Collects the hooks' changes to the request's messages, `given`, and to the run's messages, `own`.
 
-        Also runs a trial of each shortened tool result at its full length.
+        Also calls the hooks again with the full text of each tool result that the window has shortened.
         """
         window = self._window
         trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
@@ -151,7 +161,8 @@ class GuardRunner:
     async def before_model(self, ctx: Context, request: ModelRequestContext) -> bool:
         """Checks the messages that were appended while the hooks ran. Returns whether the window has changed."""
         has_changed = await self._follow_masks(ctx) or await self._try_waiting(ctx, request)
-        # Confirm with the log, because an accepted message looks new if the window has shortened it.
+        # Reject the run if a user message has arrived that the `wrap_run` hooks have not checked. Confirm with the log,
+        # because an accepted message looks new if the window has shortened it.
         if self._unadmitted(ctx, self._window.events) and self._unadmitted(ctx, await self._last_turn()):
             message = f"a message has joined {self._chat.id!r} that `wrap_run` has not seen"
             raise Refused(409, {"error": "moved_on", "message": f"{message}. Run the agent again without input"})
@@ -171,7 +182,7 @@ class GuardRunner:
         return to_messages(self._foreign()[self._foreign_count :], None)
 
     async def _try_waiting(self, ctx: Context, request: ModelRequestContext) -> bool:
-        """Runs trials of waiting messages, such as those that arrived during the run.
+        """Runs the hooks on unchecked queued or appended messages, such as messages that arrived during the run.
 
         Returns whether the window has changed.
         """
@@ -191,7 +202,10 @@ class GuardRunner:
         return bool(found.verdicts)
 
     async def _follow_masks(self, ctx: Context) -> bool:
-        """Edits the waiting messages that the real hooks have changed. Returns whether there were any."""
+        """Stores the changes that the hooks have made to queued or appended messages in a run with `trials=False`.
+
+        Returns whether any message was edited.
+        """
         masks, self._masks = self._masks, {}
         turn = await self._last_turn() if masks else []
         verdicts = []
@@ -207,7 +221,7 @@ class GuardRunner:
         return bool(verdicts)
 
     async def _follow_block(self, ctx: Context, error: Exception) -> None:
-        """Handles one of `guard_errors` outside a trial.
+        """Handles one of `guard_errors` with `trials=False`, when the hooks cannot be called again to find the cause.
 
         The offending text is unknown, so all new tool results count as blocked.
         """
@@ -218,7 +232,10 @@ class GuardRunner:
         await self._do(guards.remove_blocked(self._chat, FRAMEWORK, error, has_input=has_input, is_whole=is_whole))
 
     async def _carry_out(self, ctx: Context, turn: list[Json], verdicts: list[guards.Verdict]) -> guards.Stop | None:
-        """Edits or removes waiting messages. Returns a `Stop` if the message that this run replies to was blocked."""
+        """Edits or removes the queued or appended messages that the hooks have masked or blocked.
+
+        Returns a `Stop` if the message that this run replies to was blocked.
+        """
         if not verdicts:
             return None
         await self._do(guards.carry_out(self._chat, verdicts))
@@ -232,9 +249,9 @@ class GuardRunner:
         self._changes.blocked = await trial.of_results(round, are_new=self._changes.has_new_results)
 
     async def _try_lost_results(self, ctx: Context, request: ModelRequestContext) -> None:
-        """Runs a trial of a failed run's last tool results.
+        """Checks a failed run's last tool results with an extra call of the hooks.
 
-        A new prompt follows them, so a guard that checks only the newest part would miss them.
+        A new prompt follows those results, so a guard that checks only the newest part would miss them.
         """
         window = self._window
         trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
@@ -255,7 +272,7 @@ class GuardRunner:
             made = HookOutput([], window.events, [with_results_of(calls - set(blocked), left)], whole, doubted)
             await self._do(self._store_tried(ctx, given, made, blocked))
             self._tried |= calls
-            # Update the timestamp of the run's prompt, because an edit gives all later messages new ones.
+            # Update the timestamp of the run's prompt, because an edit changes the timestamps of all later messages.
             follow_verdicts(ctx.messages[-1], before, window.events, [])
 
     async def _store_tried(
@@ -269,9 +286,9 @@ class GuardRunner:
             await self._writer.read_window()
 
     async def _try_whole(self, trial: Trial, round: LastRound, left: Messages) -> dict[str, Replacement]:
-        """Runs a trial of the round's shortened results at their full length.
+        """Runs the hooks on the full text of the round's tool results that the window has shortened.
 
-        `left` is the shortened round after the hooks.
+        `left` contains the messages that the hooks have returned for the shortened results.
         """
         calls = self._window.shortened_calls() - self._tried
         passed = {x.tool_call_id: x for x in results_of(left[after_last_response(left) :]) if x.tool_call_id in calls}
@@ -296,7 +313,7 @@ class GuardRunner:
         return self._has_earlier_results and any(FRAMEWORK in x["metadata"] for x in self._window.waiting_results())
 
     def _hooks(self, ctx: Context) -> list[Guard]:
-        """Returns the capabilities that trials may call, which are none if trials are off."""
+        """Returns the capabilities whose hooks may be called again to check a text, or `[]` with `trials=False`."""
         return guards_of(ctx) if self._chat.has_trials else []
 
     async def _last_turn(self) -> list[Json]:
@@ -318,7 +335,7 @@ def newest_prompts(messages: Messages) -> list[m.UserPromptPart]:
 
 
 def masks_of(given: list[m.UserPromptPart], messages: Messages, *, is_end: bool = False) -> dict[str, m.UserPromptPart]:
-    """Returns the prompts that hooks have changed, by the `form` that each had in `given`.
+    """Returns the prompts that hooks have changed, each keyed by the digest of its original in `given`.
 
     With `is_end`, `messages` may contain only the last of the given prompts.
     """
@@ -352,7 +369,7 @@ def with_results_of(calls: set[str], messages: Messages) -> Messages:
 def follow_verdicts(
     request: m.ModelMessage, old: list[Json], new: list[Json], verdicts: list[guards.Verdict]
 ) -> guards.Stop | None:
-    """Copies the edited text and timestamp of a waiting message into `request`, if that message is the run's prompt.
+    """Copies the edited text and timestamp of a queued or appended message into `request`, if it is the run's prompt.
 
     `old` and `new` are the events before and after the edits. Returns a `Stop` if the message was blocked.
     """

@@ -29,13 +29,13 @@ from .._messages import call_of, merged, prompt_parts, prompts_of, results_of, t
 from .._turn import after_last_response
 
 Guard = AbstractCapability[Any]
-# The exceptions with which a hook responds in place of the model. The prompt stays in the history, so a trial continues
-# with the other hooks.
+# The exceptions with which a hook responds in place of the model. They do not count as blocking the prompt, which stays
+# in the history, so the remaining hooks must still check it.
 RESPONSES = (SkipModelRequest, ModelRetry)
 
 
 class Passed(BaseException):
-    """Ends a trial that all hooks have passed.
+    """Raised in place of the model call, to end an extra call of the hooks once all of them have accepted the text.
 
     It is not an `Exception`, which a wrapping hook might catch and retry.
     """
@@ -44,7 +44,8 @@ class Passed(BaseException):
 class LastRound:
     """Splits a request into its history, the tool results after its last response, and the prompts that follow them.
 
-    If that response is stored as several events, `back` counts how many of them to go back.
+    If that response is stored as several events, `back` selects the event whose results to use: 0 is the last event, 1
+    the event before it, and so on.
     """
 
     def __init__(self, request: list[m.ModelMessage], window: list[m.ModelMessage], back: int = 0) -> None:
@@ -144,7 +145,8 @@ class Trial:
 
     async def ask(self, history: list[m.ModelMessage], message: m.ModelMessage) -> m.ModelMessage | Stop:
         given = prompts_of([message])[0]
-        # Give the prompt a unique timestamp by which to find it afterwards. The messages of one append share theirs.
+        # Give the prompt a unique timestamp by which to find it in the hooks' output. Messages that were appended
+        # together share one timestamp.
         own = replace(given, timestamp=given.timestamp + timedelta(microseconds=1))
         messages = clone([*merged(history), m.ModelRequest([own])])
         ctx = detached(self.ctx, prompt=given.content, messages=messages, run_step=1)
@@ -185,7 +187,7 @@ class Trial:
             model_settings=None if callable(settings) else settings,
             model_request_parameters=ModelRequestParameters(),
         )
-        # A hook may change the settings in place.
+        # Pass a copy of the model settings, because a hook may change them in place.
         await handler(replace(request, messages=list(ctx.messages), model_settings=copy.copy(request.model_settings)))
 
     async def _before_request(self, ctx: RunContext[Any], request: ModelRequestContext) -> NoReturn:

@@ -1,6 +1,7 @@
-"""Runs a trial of each new tool result that the window has shortened, since the real hooks see only its start and end.
+"""Runs the hooks on the full text of each new tool result that the window has shortened.
 
-A summary or a larger window could later show a model the middle. So the transcript needs the masks of the whole result.
+In the real run, the hooks see only the start and the end of such a result. A summary or a larger window could later
+show the middle to a model, so the whole result must be masked in the transcript.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ Results = dict[str, m.ModelMessage]
 
 
 class WholeResults:
-    """The trial of one round's long results.
+    """Runs the hooks on the full text of one round's tool results that the window has shortened.
 
     `passed` contains their shortened versions after the hooks. `are_new` is false if they come from a failed run, whose
     hooks may already have changed them.
@@ -59,20 +60,21 @@ class WholeResults:
     async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:
         """Returns the IDs of the calls whose results the hooks have cut for their size or as duplicates.
 
-        Such a cut does not depend on the content, so the test is whether the hooks also cut a harmless stand-in.
+        Such a cut does not depend on the content, so the test is whether the hooks also cut a harmless text of the same
+        length.
         """
         losses = {call: loss for call, x in masked.items() if (loss := length(self._whole[call]) - length(x)) > 0}
         if not losses:
             return set()
-        # Try twice, since one stop may be a timeout. Then give up, since a hook that parses results rejects every
-        # stand-in.
+        # Run the hooks on the harmless substitute texts at most twice. One failure may be a timeout, but a hook that
+        # parses tool results rejects the substitutes every time.
         for _ in range(2):
             if not isinstance(left := await self._ask(blocked | set(losses)), Stop):
                 return {id for id, loss in losses.items() if length(self._stand_ins[id]) - length(left[id]) > loss / 2}
         return set()
 
     async def _ask(self, replaced: set[str]) -> Results | Stop:
-        """Runs the hooks on the whole results, with stand-ins for those in `replaced`.
+        """Runs the hooks on the full-length tool results, with harmless text substituted for the calls in `replaced`.
 
         Returns the results after the hooks.
         """
@@ -94,9 +96,9 @@ class WholeResults:
 
 
 def stand_in(passed: m.ToolReturnPart, whole: m.ModelMessage) -> m.ModelMessage:
-    """Returns an accepted text, repeated to the whole result's length.
+    """Builds a harmless substitute for a long tool result, by repeating its accepted short text to the full length.
 
-    If the hooks reject it too, they object to the size.
+    If the hooks reject the substitute too, they object to the result's size and not to its content.
     """
     words = words_of(passed) or " "
     size = length(whole)
