@@ -9,7 +9,8 @@ import { partsOf } from "./parts.js";
 import { pendingApprovals } from "./sdk.js";
 
 /**
- * Restores the name, input and ID of each approved call from `stored`, in case the server shortened or repaired them.
+ * Restores the name, input and ID of each approved tool call in the request from the stored message, because the server
+ * may have shortened or repaired these fields when it built the request.
  */
 export function restoreApproved(messages: ModelMessage[], stored: UIMessage): void {
   const parts: any[] = messages.flatMap(partsOf);
@@ -37,7 +38,10 @@ function swapIds(parts: any[], given: unknown, own: unknown): void {
   }
 }
 
-/** Puts the user's reason into the result of each denied call. The SDK does not do so if a user message follows. */
+/**
+ * Puts the user's reason for denying a tool call into that call's result. The SDK does not add the reason if a user
+ * message follows the denial.
+ */
 export function explainDenials(parts: any[]): void {
   const approvalOf = new Map(
     parts.filter(({ type }) => type === "tool-approval-request").map((part) => [part.toolCallId, part.approvalId]),

@@ -16,9 +16,12 @@ export interface Branches<Message> {
   messages: { parentId: string | null; message: Message }[];
   /** The ID of the last message in the current branch, or `null` for an empty chat. */
   headId: string | null;
-  /** The chat's version when it was read. Pass it to `resume`. */
+  /** The chat's version when it was read. Pass it to `resume`, so that a reply that has ended since is replayed. */
   version: number;
-  /** Identifies the server's history. It changes with a restore from backup, after which version numbers are reused. */
+  /**
+   * An ID that changes when the server is restored from a backup. A restored server reuses version numbers, so two
+   * values of `version` are comparable only if this ID is the same.
+   */
   history?: string;
 }
 
@@ -53,18 +56,20 @@ export async function branches<Message = any>(
   };
 
   /**
-   * Adds the transcript to the tree, or else the branch that starts at the seq `branch`. Returns its last message's ID.
+   * Adds one branch's messages to the tree, and returns the ID of the branch's last message. `branch` is the seq at
+   * which the branch starts. If `branch` is omitted, adds the current transcript.
    */
   const add = async (parentId: string | null, branch?: number): Promise<string | null> => {
     const read = await readEvents(client, id, branch ?? 1, { media, branch, versions: true });
-    // Skip everything up to the parent. A branch switch copies messages, so the parent may have a later seq than
-    // `branch`.
+    // Skip the events up to and including the parent message, which are already in the tree. The read can return them
+    // because a branch switch copies messages, which may give the parent a later seq than `branch`.
     const events = read.events.slice(read.events.findIndex(({ message }) => message.id === parentId) + 1);
     for (const [at, event] of events.entries()) {
       const isRepeated = nodes.has(event.message.id);
       if (isRepeated && branch === undefined) continue;
-      // Stop at the old text of an edited message, unless the edit kept the later messages. In that case, read on,
-      // because their other versions are found only on this branch.
+      // Stop reading this branch at the old text of an edited message, whose ID is already in the tree. Continue only
+      // if the edit kept the later messages, because the other versions of those messages are found only on this
+      // branch.
       if (isRepeated && !isKnown(event) && !isKnown(events[at + 1])) return parentId;
       seqs.add(event.seq);
       for (const seq of event.versions ?? []) if (!seqs.has(seq)) unread.set(seq, parentId);

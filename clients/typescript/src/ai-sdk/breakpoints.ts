@@ -20,11 +20,11 @@ export interface Holder {
 }
 
 /**
- * Moves the breakpoint at the end of the window to the end of the messages.
+ * Moves the prompt cache breakpoint from the end of the window (the stored messages) to the end of the request.
  *
  * @param windowEnd The position of the window's last message.
  * @param previousEnd The position of the previous request's last message.
- * @param others The instructions and tools, whose breakpoints count too.
+ * @param others The instructions and tools, whose breakpoints also count towards Claude's limit.
  */
 export function withBreakpoints(
   given: ModelMessage[],
@@ -45,12 +45,13 @@ export function withBreakpoints(
     if (isFull() && markOf(messages[first])) set(first);
     if (!isFull()) set(previousEnd, mark);
   }
-  // Keep a breakpoint on the first message. That message survives a cut of the window, so its cache stays useful.
+  // If the window ends at its first message, keep the cache breakpoint on that message. The first message stays in the
+  // request when the window is cut later, so its cache entry remains useful.
   if (first === windowEnd && !isFull()) set(first, mark);
   return messages;
 }
 
-/** Whether a message, a part or a tool has a breakpoint for any provider. */
+/** Whether a message, a part or a tool has a prompt cache breakpoint for any provider. */
 export function hasMark({ providerOptions = {} }: Holder): boolean {
   return Object.values(providerOptions).some(
     (options) => options?.cacheControl ?? options?.cache_control ?? options?.cachePoint,
@@ -58,8 +59,9 @@ export function hasMark({ providerOptions = {} }: Holder): boolean {
 }
 
 /**
- * Returns the object that carries a message's breakpoint: a part that already has one, or else the message. For a tool
- * message with several results it is the last result, because OpenRouter would copy a message's breakpoint to each.
+ * Returns the object on which a message's cache breakpoint is set: the last part that already has a breakpoint, or else
+ * the message itself. For a tool message with several results, returns the last result instead of the message, because
+ * OpenRouter would copy the message's breakpoint to every result.
  */
 function holderIn(message: ModelMessage): Holder {
   const results =

@@ -17,9 +17,10 @@ export interface Newest {
 }
 
 /**
- * Throws if the window omits the newest message without a reason.
+ * Throws if the window omits the newest message, unless the server reports that it left out or changed that message on
+ * purpose.
  *
- * @param explained Reads the same window with the server's reasons. It is called only if something is missing.
+ * @param explained Reads the same window with the server's explanations. Called only if content is missing.
  */
 export async function checkWindow(
   window: NextRequest,
@@ -66,7 +67,8 @@ function hasTexts(messages: ModelMessage[], { parts }: UIMessage): boolean {
 }
 
 /**
- * Whether the request contains all of the message's tool results. IDs match by prefix, since reused IDs get a suffix.
+ * Whether the request contains all of the message's tool results. Call IDs are compared by prefix, because the server
+ * appends a suffix to a reused ID.
  */
 function hasResults(messages: ModelMessage[], { parts }: UIMessage): boolean {
   const sent = resultIds(messages);

@@ -1,5 +1,6 @@
-// Replaces references to other chats with their excerpts, for each model call of a turn. This happens in a wrapper
-// around the model, so the SDK's steps, the stream and the log contain only the references.
+// Inserts excerpts of the user's other chats into each model call of a turn. The tool `recall_other_chats` returns only
+// references to the excerpts. A wrapper around the model replaces the references with their text, so the SDK's steps,
+// the stream and the log never contain that text.
 
 import { Others, UNEXPANDED } from "../recall/other-chats.js";
 import { referenceOf, referencesIn } from "../recall/references.js";
@@ -9,13 +10,22 @@ import { Chunk, Model, ModelCall, resolved, Step, Tools, withMethods } from "./s
 type Prompt = ModelCall["prompt"];
 
 export class Excerpts {
-  /** Whether any model call received different excerpts than the turn's receipt records. */
+  /**
+   * Whether the excerpts of other chats have changed since the turn began, for example because one became unavailable.
+   * If so, the stored receipt no longer describes what the model received.
+   */
   hasChanged = false;
   /** The window that was read last. */
   private window?: NextRequest;
-  /** Identifies the excerpts that were unavailable when the turn began, and in the newest model call. */
+  /**
+   * Identifies which excerpts of other chats could not be loaded: `first` at the start of the turn, and `newest` for
+   * the most recent model call.
+   */
   private readonly lacks: { first?: string; newest?: string } = {};
-  /** The reasoning parts to omit, because their signatures cover excerpts that have changed during the turn. */
+  /**
+   * The reasoning parts to omit from later model calls. Their signatures are no longer valid, because the excerpts of
+   * other chats in the prompt have changed since the model produced the reasoning.
+   */
   private readonly stale = new Set<string>();
   private readonly failed = new Set<string>();
   private hasFallback = false;
@@ -29,7 +39,8 @@ export class Excerpts {
   ) {}
 
   /**
-   * Reads a window without expanding its references. The receipt records the excerpts unavailable at the turn's start.
+   * Reads a window, and leaves its references to other chats unexpanded. Every read tells the server which excerpts
+   * were unavailable at the start of the turn, so that the window's receipt records them.
    */
   readonly read = async (query: RequestOptions, tools?: Tools): Promise<NextRequest> => {
     const read = (lacks?: string) => this.readWindow({ ...query, lacks }, tools);
@@ -46,7 +57,10 @@ export class Excerpts {
     return window;
   }
 
-  /** Returns the result of the application's `prepareStep`, with its model wrapped to expand references. */
+  /**
+   * Returns the result of the application's `prepareStep`. If the option `others` is set, wraps the step's model so
+   * that references to other chats are replaced with their excerpts.
+   */
   async prepare(step: Step, own?: { model?: Step["model"] }): Promise<object | undefined> {
     return this.others.isGiven
       ? { ...own, model: this.wrap(await resolved(own?.model ?? step.model, step.model)) }
@@ -54,21 +68,25 @@ export class Excerpts {
   }
 
   /**
-   * Wraps a model so that it expands references. `isPlain` returns whether a fallback has turned tool results into
-   * text.
+   * Wraps a model so that references to other chats in its prompt are replaced with their excerpts. `isPlain` returns
+   * whether a fallback step has rewritten tool results as plain text.
    */
   wrap(model: Model, isPlain = () => false): Model {
     if (!this.others.isGiven) return model;
     const expanding = (method: "doStream" | "doGenerate") => async (call: ModelCall) => {
       const prompt = await this.expand(call.prompt, isPlain());
       const result = await model[method]({ ...call, prompt });
-      // Drop the provider's request from the result. It contains the excerpts, and the SDK would keep it in the step.
+      // Remove the provider's raw request from the result if the request contains excerpts of other chats, because the
+      // SDK would keep that request in the step's result.
       return prompt === call.prompt ? result : { ...result, request: undefined };
     };
     return withMethods(model, { doStream: expanding("doStream"), doGenerate: expanding("doGenerate") });
   }
 
-  /** Warns if the model received an unexpanded reference, which happens when the application bypasses the wrapper. */
+  /**
+   * Warns if the model received a reference to other chats instead of the excerpts. This happens if the application
+   * omits the option `others`, or overrides the `prepareStep` that `turn` returns.
+   */
   check({ type, output }: Chunk): void {
     this.hasReferences ||= referenceOf(output) !== undefined;
     if (type !== "start-step" || !this.hasReferences || this.hasBeenCalled) return;

@@ -32,13 +32,14 @@ export function userMessage({ id, role, parts, metadata }: UIMessage, convert?: 
   };
 }
 
-/** Like `userMessage`, for the message that the user has just sent. With a time zone, it also gets the current time. */
+/** Copies the allowed fields of a newly sent user message. If `time_zone` is set, also records the current time. */
 export function newUserMessage(
   sent: UIMessage,
   { convertDataPart, time_zone }: { convertDataPart?: ConvertDataPart; time_zone?: string | null },
 ): UIMessage {
   const message = userMessage(sent, convertDataPart);
-  // Metadata that is not an object must reach the server unchanged, so that the server rejects it.
+  // Add the time only if the metadata is an object or absent. Any other metadata is invalid, and must reach the server
+  // unchanged so that the server rejects it.
   const isValid = typeof (message.metadata ?? {}) === "object" && !Array.isArray(message.metadata);
   return isValid ? timed(message, time_zone) : message;
 }
@@ -59,7 +60,8 @@ const FIELDS = [
 
 /** Removes the reserved fields of `metadata.window`. Returns `undefined` if no other metadata remains. */
 export function withoutWindow(metadata: any): any {
-  // Remove an empty `window` too. The server leaves one behind when it hides these fields from a browser token.
+  // Also remove `metadata.window` if it is an empty object. The server returns an empty object when it hides the
+  // reserved fields from a client that uses a browser token.
   const isEmpty = JSON.stringify(metadata?.window) === "{}";
   if (!isEmpty && !FIELDS.some((name) => metadata?.window?.[name] !== undefined)) return metadata;
   const { window, ...rest } = metadata;
@@ -69,7 +71,8 @@ export function withoutWindow(metadata: any): any {
 }
 
 /**
- * Converts a data part for the model. The result is stored, so that windows and summaries include it, but never shown.
+ * Converts a data part to a text or file part for the model. The converted part is stored, so that windows and
+ * summaries include it, but is never shown on a page.
  */
 function converted(part: Part, convert?: ConvertDataPart): Part[] {
   const result = part.type.startsWith("data-") ? convert?.(part) : undefined;
@@ -110,7 +113,10 @@ export function callsOf(parts: Part[]): Part[] {
   return parts.filter((part) => part?.toolCallId !== undefined && part.state !== "input-streaming");
 }
 
-/** Whether a reply contains nothing but reasoning and markers. The server uses the same rule. */
+/**
+ * Whether a reply contains only reasoning, empty text, and `step-start` or `custom` parts. The server uses the same
+ * definition of an empty reply.
+ */
 export function isEmptyReply({ parts }: UIMessage): boolean {
   return parts.every((part) => ["step-start", "reasoning", "custom"].includes(part?.type) || part?.text === "");
 }
@@ -124,7 +130,8 @@ export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
   const calls = callsOf(stored.parts);
   const responses = callsOf(sent.parts);
   const parts = stored.parts.map((call) => {
-    // Some providers use the same IDs in every step, so the nth call with an ID gets the nth response.
+    // Pair the nth stored tool call with a given ID with the browser's nth response with that ID, because some
+    // providers reuse the same call IDs in every step.
     const hasItsId = ({ toolCallId }: Part) => toolCallId === call.toolCallId;
     const own = calls.filter(hasItsId);
     // If there are more responses than calls with this ID, use the last responses. The earlier ones are copies:
@@ -146,7 +153,8 @@ function withApproval(call: Part, response: Part): Part {
 function withResult(call: Part, { state, output, errorText }: Part): Part {
   const isOpen =
     call.state === "input-available" || (call.state === "approval-responded" && Object(call.approval).approved);
-  // Accept an error in place of a decision. This is how a page cancels an approval that the user has ignored.
+  // Accept an error result for a tool call that still awaits approval. A page sends such an error to cancel an approval
+  // request that the user has ignored.
   if (call.state === "approval-requested" && state === "output-error")
     return { ...call, state, approval: undefined, errorText: String(errorText) };
   if (!isOpen || call.providerExecuted) return call;

@@ -16,7 +16,10 @@ export interface WindowFields {
   model_id?: string;
   /** Set if the reply responds to a queued message. Only this package reads it. */
   from_queue?: true;
-  /** The token of the hook's request. `null` clears a continued message's token. Only this package reads it. */
+  /**
+   * The random token of the `useStoredChat` request that began the reply, by which a tab recognises its own replies.
+   * `null` clears the earlier token of a continued message. Only this package reads the field.
+   */
   requester?: string | null;
 }
 
@@ -30,7 +33,7 @@ export async function* withWindow(
 ): AsyncGenerator<Chunk> {
   let written = "{}";
   for await (const chunk of chunks) {
-    // Deltas are most of the chunks, and change none of the fields.
+    // Skip computing the metadata fields for delta chunks, which are the most frequent chunks and never change them.
     const window = chunk.type.endsWith("-delta") ? undefined : fieldsBefore(chunk);
     if (window && chunk.type !== "start" && JSON.stringify(window) !== written) {
       written = JSON.stringify(window);
@@ -40,7 +43,10 @@ export async function* withWindow(
   }
 }
 
-/** Copies each new `requester` token into a separate chunk, because `forPage` removes it from the metadata. */
+/**
+ * Emits an extra chunk with the `requester` token, which identifies the request that began the reply, whenever that
+ * token changes. The hook needs the token, but `forPage` removes it from the message's metadata.
+ */
 export async function* withRequester(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
   let named: string | null = null;
   for await (const chunk of chunks) {

@@ -12,11 +12,14 @@ import { Model, ModelCall, modelPrompt, withMethods } from "./sdk.js";
 export interface Retries {
   /** The messages of the first attempt. */
   messages: ModelMessage[];
-  /** Builds the next request according to the server's advice. */
+  /** Builds the request for a retry, with the shorter or simpler window that the server advised after the rejection. */
   refit(): Promise<Prompt>;
-  /** Builds a shorter request, if this one exceeds a size limit that an earlier model call of the run ran into. */
+  /**
+   * Builds a shorter request if the rejected request exceeds a size limit that was inferred from an earlier rejection
+   * in the same `streamText` call. Otherwise, resolves to `undefined`.
+   */
   withinLimit(isAdvised: boolean): Promise<Prompt | undefined>;
-  /** Yields simplified requests, to try once the server has no further advice. */
+  /** Yields increasingly simplified requests, which are tried once the server suggests no further retry. */
   lastResorts(): Iterator<Prompt, void>;
 }
 

@@ -4,7 +4,10 @@
 import { callsOf, toolNameOf, UIMessage } from "./message.js";
 import { Chunk, modelOutputOf, Tools } from "./sdk.js";
 
-/** Lists the tools with a `toModelOutput`. The server hides their results from recall unless that text was stored. */
+/**
+ * Lists the names of the tools that define `toModelOutput`. The server hides a result of such a tool from the recall
+ * tool, unless the output of `toModelOutput` was stored with the result.
+ */
 export function converting(tools: Tools = {}): { converted?: string } {
   const names = Object.keys(tools).filter((name) => Object(tools[name]).toModelOutput);
   return names.length > 0 ? { converted: names.join(",") } : {};

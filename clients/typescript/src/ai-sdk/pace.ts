@@ -13,8 +13,9 @@ export class Pace {
   constructor(readonly batchMs = BATCH_MS) {}
 
   /**
-   * Returns whether a chunk must be stored immediately, and schedules when the page receives it. Call this as each
-   * chunk arrives. A tool's result is urgent, because a stop would otherwise lose it.
+   * Returns whether a chunk must be stored immediately instead of with the next batch, and schedules when the page
+   * receives the chunk. Call this method as each chunk arrives. The first token is urgent, and so is a tool's result,
+   * which would be lost if the user stopped the reply before the next batch.
    */
   isUrgent(chunk: Chunk): boolean {
     if (!chunk.type.endsWith("-delta")) return closesCall(chunk);

@@ -26,9 +26,12 @@ type Event = FormattedEvent<UIMessage>;
 export interface History<Message> {
   /** The transcript as `UIMessage`s, oldest first. */
   messages: Message[];
-  /** The chat's version when it was read. Pass it to `resume`. */
+  /** The chat's version when it was read. Pass it to `resume`, so that a reply that has ended since is replayed. */
   version: number;
-  /** Identifies the server's history. It changes with a restore from backup, after which version numbers are reused. */
+  /**
+   * An ID that changes when the server is restored from a backup. A restored server reuses version numbers, so two
+   * values of `version` are comparable only if this ID is the same.
+   */
   history?: string;
   /** The user messages that wait for the current turn to end. To cancel one, pass its `queued` number to `withdraw`. */
   queued?: { queued: number; message: Message }[];
@@ -54,13 +57,19 @@ export interface History<Message> {
 
 /** The options of `history`. */
 export interface HistoryOptions extends ShowOptions, OwnerOptions {
-  /** The most events to read, counted from the newest. By default, the whole chat is read. */
+  /**
+   * The maximum number of events (stored messages) to read, counted back from the newest. Events that a page does not
+   * show, such as redacted messages, count too. By default, the whole chat is read.
+   */
   limit?: number | undefined;
-  /** The `cursor` of an earlier result, to read the messages older than that result. By default, reads the newest. */
+  /**
+   * Reads the next page of older messages: pass the `cursor` from the previous result of `history`. By default, reading
+   * starts at the newest message.
+   */
   cursor?: number | undefined;
   /**
-   * The first seq to read. Pass an earlier result's `cursor` to reload its messages and all newer ones. The default is
-   * 1.
+   * The sequence number (seq) of the oldest event to read. The default is 1, the start of the chat. Pass an earlier
+   * result's `cursor` to reload that result's messages and all newer messages.
    */
   from_seq?: number | undefined;
 }
@@ -82,7 +91,8 @@ export async function history<Message = any>(
     const { events, cursor = from_seq } = await readEvents(client, id, from_seq, options);
     const shown = events.filter(isShown);
     const details = shown.filter(({ message }) => message.id).map((event) => [event.message.id, detailsOf(event)]);
-    // Omit any message that moved from the queue to the transcript between the two reads.
+    // Omit from the queued messages any message that moved to the transcript after the queue was read, so that the
+    // message does not appear twice.
     const waiting = queued.filter(({ message }) => !shown.some((event) => event.message.id === message.id));
     return {
       messages: shown.map(asShown) as Message[],
@@ -186,7 +196,8 @@ export function asShown({ message }: Pick<Event, "message">): UIMessage {
 }
 
 /**
- * Removes the metadata that the server added. The live stream omits it too, and it may contain a provider's error text.
+ * Removes the metadata that the server added to a message. That metadata may contain a provider's error text, and the
+ * live stream of a reply omits it too.
  */
 function removeServerFields(message: UIMessage, hasReport: boolean): void {
   if (hasReport) delete message.metadata.reply;
@@ -209,12 +220,13 @@ export function isShown({ erased, message }: FormattedEvent): boolean {
 }
 
 /**
- * Returns the response for `useChat({ resume: true })`: a stream of the open reply from its start, or 204 if none is
- * open.
+ * Returns the response for `useChat({ resume: true })`: a stream of the running reply from its start, or status 204 if
+ * no reply is running.
  *
- * @param afterVersion The `version` of the page's `history`. With it, a reply that has ended since is replayed too.
- * @param lastMessageId The ID of the page's last message, or "" for an empty page. With it, a reply is streamed only if
- *   it follows or continues that message.
+ * @param afterVersion The `version` that `history` returned for the page. If given, a reply that has ended since that
+ *   version is replayed too. By default, only a running reply is streamed.
+ * @param lastMessageId The ID of the page's last message, or "" for an empty page. If given, a reply is streamed only
+ *   if it follows or continues that message. By default, the page's last message is not checked.
  */
 export async function resume(
   client: Fastpaca,
@@ -282,8 +294,8 @@ async function belongsOnPage(
     }
     return last === messageId;
   }
-  // The page has sent only its version, so assume that an open reply is its own. Replay a finished reply only if no
-  // user message was added since that version.
+  // The page sent its version but not its last message's ID, so assume that any running reply belongs on the page.
+  // Replay a finished reply only if no user message was added since that version.
   const { replies } = await client.http.json<{ replies: unknown[] }>("GET", path(id, "/replies"));
   const { version: current } = await client.get(id);
   if (replies.length > 0 || Number(version) >= current) return true;

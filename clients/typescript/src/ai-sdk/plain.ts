@@ -6,7 +6,11 @@ import type { ModelMessage, ToolResultPart } from "ai";
 import { isEqual } from "../data/json.js";
 import { ModelPart, partsOf, withEachPart } from "./parts.js";
 
-/** Returns the messages after each fallback step (`clean`, `files`, `text`), skipping steps that change nothing. */
+/**
+ * Returns up to three increasingly simple versions of the messages, one for each fallback step: without reasoning and
+ * provider-specific data (`clean`), without the files of the model and its tools (`files`), and with tool calls
+ * rewritten as text (`text`). Skips any step that changes nothing.
+ */
 export function plainerForms(messages: ModelMessage[]): ModelMessage[][] {
   const clean = cleaned(messages);
   const files = clean.map((message) => (message.role === "user" ? message : withEachPart(message, withoutFiles)));
@@ -62,8 +66,8 @@ function withoutFiles(part: ModelPart): ModelPart {
 }
 
 /**
- * Rewrites tool calls and results as user text. If it were assistant text, the model would imitate it and not call
- * tools.
+ * Rewrites tool calls and results as text in user messages. If the text were in assistant messages, the model would
+ * imitate the text instead of calling tools.
  */
 function asRecords(messages: ModelMessage[]): ModelMessage[] {
   const own = new Set(callIds(messages));

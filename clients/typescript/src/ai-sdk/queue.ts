@@ -9,7 +9,8 @@ import { checkLinks, isMessage, messagesOf, TurnBody } from "./store.js";
 import type { TurnOptions } from "./turn.js";
 
 /**
- * Metadata keys that a browser may not set. A Python adapter would assume that its guards had checked such a message.
+ * The metadata keys that are reserved for the Python adapters, and that a browser may not set. An adapter would assume
+ * that a message with its key had already passed the application's guards.
  */
 const ADAPTER_KEYS = ["langchain", "openai_agents", "pydantic_ai"];
 

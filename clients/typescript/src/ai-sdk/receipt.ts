@@ -1,7 +1,7 @@
-// Chooses the receipt to store with a reply. All model calls of a reply become one message, with the receipt of the
-// first request. Signed reasoning is valid only after the exact prompt that produced it. So if a later call reasons
-// after a prompt that future windows will not reproduce, the receipt is marked as changed, and the server omits that
-// reasoning.
+// Chooses the receipt to store with a reply. A *receipt* is the server's identifier for a request that it built. All
+// model calls of a reply become one message, which is stored with the receipt of the first request. Signed reasoning is
+// valid only after the exact prompt that produced it. So if a later model call produces reasoning from a prompt that
+// future windows will not reproduce, the receipt is marked as changed, and the server omits that reasoning.
 
 import type { ModelMessage, ToolResultPart } from "ai";
 
@@ -15,7 +15,7 @@ import { Chunk, isRunningResult, Tools } from "./sdk.js";
 export interface Sent {
   /** The receipt and the billed tokens of the first request. */
   first: WindowFields;
-  /** The receipt of the newest request, if that was a fallback. */
+  /** The receipt of the newest request, if the server simplified that request with a fallback step. */
   fallback?: string;
   /** The messages of the newest request. */
   messages: ModelMessage[];
@@ -46,8 +46,8 @@ export class MessageReceipt {
     const sent = this.sent(chunk);
     if (type === "reasoning-start" && sent.first.receipt !== undefined)
       this.hasChanged ||= sent.hasChanged || !this.willRepeat(sent);
-    // Store the receipt of a fallback that a later model call needed, so that the server applies it in future turns
-    // too.
+    // If a model call other than the message's first needed a fallback step (a simplified request), mark the receipt as
+    // changed. The stored receipt then names that fallback step, so the server applies the step in future turns too.
     if (sent.fallback && (this.continued || sent.fallback !== sent.first.receipt)) this.hasChanged = true;
     return {
       ...(this.continued ? {} : sent.first),
@@ -74,7 +74,10 @@ export class MessageReceipt {
     return isInCallOrder && results.every((result) => isRunningResult(result) || this.isStored(result, tools));
   }
 
-  /** Whether a result is stored as the model read it. Error texts may be masked, and the server rewords denials. */
+  /**
+   * Whether a tool result is stored exactly as the model received it. The two can differ, because the stream may mask
+   * an error's text, and the server rewords the result of a denied call.
+   */
   private isStored({ toolCallId, toolName, output }: ToolResultPart, tools: Tools = {}): boolean {
     if (output.type === "execution-denied") return false;
     const isConverted = Object(tools[toolName]).toModelOutput && !output.type.startsWith("error");

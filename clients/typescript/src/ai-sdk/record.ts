@@ -11,10 +11,16 @@ const CONVERTED_CHARACTERS_MAX = 300;
 /** The input tokens of one model call. `null` means that the figure is unknown. */
 type Tokens = [billed: number | null, cached: number | null];
 
-/** The stored record. The server merges updates field by field, so clearing a field takes an explicit `null`. */
+/**
+ * The token usage of a reply's model calls, as stored in `metadata.window.steps`. The server merges updates field by
+ * field, so clearing a field requires an explicit `null`.
+ */
 export interface StoredSteps {
   count: number;
-  /** One entry for every `span` consecutive steps: the tokens of the step that was billed the most. */
+  /**
+   * The billed and cached input tokens of the model calls. Each entry covers `span` consecutive calls, and contains the
+   * figures of the call with the most billed tokens.
+   */
   tokens: Tokens[];
   span: number;
   /** The comma-separated names of the last step's tools with a `toModelOutput`, or `null` if the list is too long. */
@@ -27,7 +33,7 @@ export interface StoredSteps {
 export interface StepRequest {
   /** The receipt of the call's window. It is absent if the adapter did not prepare the request. */
   receipt?: string;
-  /** How many of the immediately preceding steps the request contained in full. */
+  /** How many of the reply's most recent steps (model responses with their tool results) were sent unshortened. */
   wholeSteps: number;
   /** The names of the tools that have a `toModelOutput`. */
   converted?: string;
@@ -43,7 +49,9 @@ export class StepRecord {
   /** How many of `requests` already have their billed tokens recorded in `tokens`. */
   private billed = 0;
 
-  /** @param requestOf Describes a step of this reply, counted from 0, when it begins. */
+  /**
+   * @param requestOf Returns the request of this reply's nth model call, counted from 0. Called as that call begins.
+   */
   constructor(
     private readonly requestOf: (step: number) => StepRequest,
     continued?: UIMessage,
@@ -97,7 +105,8 @@ function higher(one: Tokens, other?: Tokens): Tokens {
 }
 
 /**
- * Returns a step's billed input tokens, unless the provider ran tools, in which case the bill covers several requests.
+ * Returns the input tokens that the provider billed for a model call. Returns `undefined` if the provider ran tools
+ * itself, because the reported figure is then the sum of several requests.
  */
 export function billed(step?: Step["steps"][number]): number | undefined {
   return step?.content.some((part) => Object(part).providerExecuted) ? undefined : step?.usage.inputTokens || undefined;

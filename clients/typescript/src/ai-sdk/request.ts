@@ -12,9 +12,12 @@ import { isRunningResult, modelOutputOf, Tools } from "./sdk.js";
 import { cutOutput } from "./shorten.js";
 import type { Stored } from "./store.js";
 
-/** How the server marks a text that it has shortened. */
+/** Matches the marker that the server inserts where it has shortened a text. */
 const SHORTENED = /\[\.\.\. \d+ characters omitted \.\.\.\]/;
-/** A tool result that the server shortened to this length or less also loses its files, since they would not fit. */
+/**
+ * If the server has shortened a tool result to this many characters or fewer, the files that `toModelOutput` returns
+ * for that result are replaced with placeholders, because they would not fit the context.
+ */
 const CUT_CHARACTERS_MAX = 512;
 
 export interface Prompt {
@@ -43,7 +46,10 @@ export async function readWindow(
   return window;
 }
 
-/** Reads a window as a delta. The server sends `[position, count]` for messages that the cached window contains. */
+/**
+ * Reads a window, and downloads only the messages that have changed since the previous read. The server sends
+ * `[position, count]` in place of messages that can be copied from the cached previous window.
+ */
 async function readChanges(client: Fastpaca, id: string, query: RequestOptions): Promise<NextRequest> {
   const { delta = "start", messages: known = [] } = client.recent.get(id).window ?? {};
   const changes = { ...query, format: "ai-sdk", delta } as const;
@@ -64,7 +70,8 @@ export function promptOf(window: NextRequest, given?: Instructions): Prompt {
   const instructions = normalised("ai-sdk", given);
   if (instructions) return withInstructions("ai-sdk", window, instructions);
   if (!request.system) return request;
-  // Pass summaries as messages. In `system`, they would replace the call's instructions, or be replaced by an agent's.
+  // Move the window's system text, such as summaries, into `messages`. If that text were passed as `system`, it would
+  // replace the call's own instructions, or be replaced by an agent's instructions.
   const system = typeof request.system === "string" ? { role: "system", content: request.system } : request.system;
   return { messages: [system, ...request.messages].flat(), allowSystemInMessages: true };
 }
@@ -139,7 +146,8 @@ async function applyToModelOutput(
 }
 
 /**
- * Returns a cache key for each result. A result with a reused call ID gets none, because its suffix varies by window.
+ * Returns a cache key for each tool result. Skips results with a reused call ID, because the suffix that the server
+ * appends to such an ID can differ from one window to the next.
  */
 function keysOf(results: any[], parts: any[]): Map<object, string> {
   const calls = new Map(parts.filter(({ type }) => type === "tool-call").map((call) => [call.toolCallId, call]));

@@ -8,8 +8,8 @@ import { partsOf } from "./parts.js";
 import { Call, loadedTools } from "./sdk.js";
 
 /**
- * Describes everything in a call that takes context besides the window. `added` are the application's unstored
- * messages.
+ * Describes everything in a model call that uses context tokens apart from the stored messages: the instructions, the
+ * tools, the output schema, and any unstored messages that the application has `added`.
  */
 export async function roomOf(call: Call, added: ModelMessage[] = []): Promise<Room> {
   const { model, instructions = [], activeTools, toolsContext, experimental_sandbox } = call;
@@ -33,7 +33,8 @@ export function nameOf(model?: string | { modelId: string }): string | undefined
 }
 
 /**
- * Converts a message to system messages for counting: one with its text, and an empty one for each extra breakpoint.
+ * Converts a message to system messages, so that the server can count its tokens and its cache breakpoints. The first
+ * system message contains all the text. An empty system message follows for each breakpoint after the first.
  */
 function blocksOf(given: string | ModelMessage): object[] {
   const message: ModelMessage = typeof given === "string" ? { role: "system", content: given } : given;
@@ -75,7 +76,7 @@ async function describe(
     inputSchema: await jsonSchemaOf(inputSchema),
     inputExamples,
     providerOptions,
-    // A deferred tool is sent to the provider, but takes no context until the model loads it.
+    // Mark a deferred tool. Its definition is sent to the provider, but uses no context until the model loads the tool.
     defer_loading: Object.values(providerOptions ?? {}).some((options: any) => options?.deferLoading) || undefined,
   };
 }

@@ -27,16 +27,25 @@ import { contentOf, roomOf } from "./room.js";
 import { Call, inCallOrder, resolved, Step, Tools } from "./sdk.js";
 import { shortenTo, withoutReasoning } from "./shorten.js";
 
-/** The usable share of the context, and the default reserve for output. Both match the server's values. */
+/**
+ * `CONTEXT_SHARE` is the fraction of the model's context that input and output together may use. `OUTPUT_TOKENS_MAX`
+ * caps the tokens that are reserved for output by default. Both match the server's values.
+ */
 const CONTEXT_SHARE = 0.95;
 const OUTPUT_TOKENS_MAX = 4_096;
 /** Caps the ratio of billed to estimated tokens. A higher ratio indicates uncounted input, such as a linked file. */
 const RATIO_MAX = 2;
 /** A context size in which anything fits, for requests that only count tokens. */
 const COUNT_TOKENS_MAX = 1e9;
-/** The most characters sent for counting, to stay within the server's body limit. The rest is extrapolated. */
+/**
+ * The maximum number of characters that are sent to the server for counting tokens, to stay within its body limit. The
+ * token count of a longer text is extrapolated.
+ */
 const COUNT_CHARACTERS_MAX = 1_000_000;
-/** The estimated tokens of a file (a large image) and of a message's delimiters, until billed tokens correct them. */
+/**
+ * Fixed token estimates for content that is not counted as text: one file (assumed to be a large image), and the
+ * delimiters of one message.
+ */
 const FILE_TOKENS = 1_600;
 const MESSAGE_TOKENS = 10;
 
@@ -63,35 +72,45 @@ export type Added = [before: ModelMessage[], after: ModelMessage[]];
 export class Run {
   /** The request of each step that has begun. */
   readonly requests: StepRequest[] = [];
-  /** How many of the earliest steps may have been shortened or dropped in `tail`. */
+  /** How many of this run's steps, counted from the first, may have been shortened or dropped from the request. */
   private reducedSteps = 0;
   /** The instructions as the application gave them, and as they were last sent. */
   private instructions: { given?: Step["instructions"]; sent?: Step["instructions"] } = {};
-  /** The messages of this run as they were last sent, and their token count. */
+  /** The messages that this run's earlier steps generated, as last sent to the model, and their token count. */
   private tail = { messages: [] as ModelMessage[], tokens: 0 };
-  /** Which of the SDK's messages are already in `tail`. The SDK repeats steering messages after an interrupted step. */
+  /**
+   * Tracks which of the SDK's messages have been copied to `tail`, so that none is added twice: the number of response
+   * messages, and the set of steering messages, which the SDK passes again after an interrupted step.
+   */
   private readonly taken = { responses: 0, steering: new Set<ModelMessage>() };
   /** The newest messages of `tail`, which `tail.tokens` does not include yet. */
   private uncounted: ModelMessage[] = [];
   /** How many messages of `tail` are new since the previous request. */
   private fresh = 0;
-  /** Predicts the billed tokens: about `ratio` times our estimate, plus `unseen` tokens that we cannot count. */
+  /**
+   * Converts a token estimate to the number that the provider is expected to bill: `ratio` times the estimate, plus
+   * `unseen` tokens of input that the adapter cannot count.
+   */
   private scale = { ratio: 1, unseen: 0 };
   /** The largest request that the provider accepts, in estimated tokens, as learned from its rejections. */
   private limit = Infinity;
   /**
-   * The request size, in tokens, that the provider accepted when halving the window first fixed a rejection. That
-   * rejection may have been transient, so this size becomes `limit` only after a second rejection.
+   * A suspected limit on the request size, in tokens. It is set the first time that the provider accepts a rejected
+   * request after the window was halved. One rejection may be transient, so the size is enforced as `limit` only after
+   * a second rejection.
    */
   private liftedLimit?: number;
   /**
-   * The query parameters with which a retry read its window. Later reads repeat these parameters, because the server
-   * does not apply them until the reply is stored.
+   * The query parameters with which the window was read for a retry after a rejection. Later reads in this run repeat
+   * the parameters, because the server does not apply them on its own until the reply is stored.
    */
   private retry: Recovery["query"] = {};
   /** The retry state of the newest step. */
   private recovery?: Recovery;
-  /** The newest step's rejected window and its parameters, from before the server's fallback changed them. */
+  /**
+   * The window that the provider rejected in the newest step, and the query parameters with which it was read. Both are
+   * restored if the server's simplified windows do not help.
+   */
   private rejected?: { window: NextRequest; retry: Recovery["query"] };
   private isPlain = false;
   private first: WindowFields = {};
@@ -112,13 +131,14 @@ export class Run {
   ) {}
 
   get sent(): Sent {
-    // Report billed tokens only for the first request. It alone consists of stored messages, which the server can
-    // count.
+    // Report billed tokens only for the first model call. Only that call's request consists entirely of stored
+    // messages, so only its billed tokens can be compared with the server's own count.
     const billed_tokens = this.first.reserved_tokens === undefined ? undefined : billed(this.results[0]);
     const first = billed_tokens
       ? { ...this.first, billed_tokens, cached_tokens: cached(this.results[0]) }
       : { receipt: this.first.receipt };
-    // Messages that the application added after the window count as a change, because future requests will omit them.
+    // Also set `hasChanged` if the application added its own messages after the window. Those messages are not stored,
+    // so future requests cannot reproduce this prompt.
     return {
       first: { ...first, model_id: this.servedBy },
       fallback: this.window.fallback && this.window.receipt,
@@ -132,11 +152,12 @@ export class Run {
     const at = this.results.length;
     this.requests[at] = { receipt: CHANGED, wholeSteps: 0, ...converting(this.tools), result: () => this.results[at] };
     const fresh = this.take(step);
-    // Check only the new steps. Earlier ones were checked before, and may have been dropped to fit since.
+    // Verify that the tool results of the newly finished steps are in the request. Earlier steps were verified before,
+    // and may since have been dropped to fit the context.
     if (this.added) checkSteps(fresh, this.results.slice(this.checked));
     this.checked = this.results.length;
-    // AI SDK 7 passes on the previous step's instructions, including our cache breakpoint. Start from the original
-    // ones.
+    // Recover the application's original instructions. AI SDK 7 passes on the instructions that the previous step sent,
+    // which include the cache breakpoint that this adapter added.
     const current = "instructions" in step ? step.instructions : this.call.instructions;
     const instructions = current === this.instructions.sent ? this.instructions.given : current;
     const own = await this.context.options.prepareStep?.({ ...step, instructions });
@@ -195,7 +216,7 @@ export class Run {
       this.first = { receipt: window.receipt, reserved_tokens: this.hasTail ? undefined : window.reserved_tokens };
     const wholeSteps = this.results.length - this.reducedSteps;
     Object.assign(this.requests[this.results.length], { receipt: window.receipt, wholeSteps });
-    // Some models accept only one system message, so their summaries go into the instructions.
+    // Merge the chat's summaries into the instructions if the model accepts only one system message.
     const joined = window.roles && instructions ? promptOf(window, instructions) : undefined;
     const system = joined?.system ?? (instructions && marked("ai-sdk", instructions, window.instructions_breakpoint));
     const head = [...before, ...(joined ?? promptOf(window)).messages];
@@ -210,7 +231,8 @@ export class Run {
   private async fit(room: Room, fresh: ModelMessage[]): Promise<void> {
     this.limit = this.recovery?.overflow?.max_tokens ?? this.limit;
     if (this.rejected && this.window.fallback === "half") {
-      // The server's budget covers only the window, so add the instructions, the tools and the tail.
+      // Compute the size limit of the whole request. The server's budget covers only the stored messages, so add the
+      // tokens of the instructions, the tools and this run's earlier steps.
       const limit = (this.window.reserved_tokens ?? 0) + (this.window.budget_tokens ?? Infinity) + this.tail.tokens;
       if (this.liftedLimit === undefined) this.liftedLimit = limit;
       else this.limit = limit;
@@ -221,8 +243,9 @@ export class Run {
     if (!isSameRoom || !this.surelyFits(fresh, bill)) await this.countTail();
     if (this.uncounted.length === 0) this.learn(bill);
     this.tail = { ...this.tail, messages: [...this.tail.messages, ...fresh] };
-    // Let the server return a probe: a request that omits the chat's fallback steps, to test whether they are still
-    // needed. A probe is safe only from here on, because the model will be wrapped to retry a rejection.
+    // On the first step, allow the server to return a probe: a request without the simplifications that earlier
+    // rejections caused, which tests whether they are still needed. The earlier read in `turn` must not return a probe,
+    // because only a model call that is prepared here is retried after a rejection.
     if (isFirst) this.retry = firstQuery(this.context.options);
     if (!isSameRoom || (isFirst && this.retry.probe && this.window.fallback)) await this.readAgain(room);
     if (isFirst) await this.announceProbe();
@@ -266,7 +289,8 @@ export class Run {
   }
 
   /**
-   * Runs a read, and repeats it once the server is back after an outage. The reply's writer waits for the server too.
+   * Runs a read. After a transient failure, waits until the server is reachable again, and repeats the read once. The
+   * reply can survive such an outage, because the code that stores its chunks also waits for the server.
    */
   private async retryAfterOutage<T>(read: () => Promise<T>): Promise<T> {
     try {
@@ -283,18 +307,21 @@ export class Run {
     return { ...this.context.options.tools, ...this.call.tools };
   }
 
-  /** Returns a digest of everything before the tail: the instructions, the tools and the window. */
+  /** Returns a digest of the prompt's prefix: the instructions, the tools and the window of stored messages. */
   private prefix(): string {
     return digest([this.room.instructions, this.room.tools, this.window.request]);
   }
 
   /**
-   * Drops the tail's reasoning if its signatures cover the old prefix. The server does the same for stored messages.
+   * Records that the prompt's prefix (instructions, tools or stored messages) has changed during the run. If the
+   * model's signed reasoning is valid only after the original prefix, also removes the reasoning of this run's earlier
+   * steps. The server does the same for stored messages.
    */
   private async notePrefixChanged(): Promise<void> {
     this.hasChanged = true;
     const { client, id } = this.context;
-    // Ask about the model that actually responded. Until a reply is stored, the server knows only the request's alias.
+    // Look up the reasoning rules by the model name in the provider's response. The request may have used an alias, and
+    // the server does not learn the real name until a reply is stored.
     const model = this.window.roles === "joined" ? this.servedBy : undefined;
     const { binds_reasoning } = model
       ? await this.retryAfterOutage(() => client.window(id, { model, at_version: 0 }))
@@ -324,7 +351,8 @@ export class Run {
   }
 
   /**
-   * Shortens a rejected request that exceeds `liftedLimit`. If the server advises a retry, that is tried once first.
+   * Shortens a rejected request that exceeds `liftedLimit`, the size limit suspected from an earlier rejection. Returns
+   * `undefined` if the request is within that limit, or if the first retry that the server advises has not been tried.
    */
   private async withinLiftedLimit(instructions: Step["instructions"], isAdvised: boolean): Promise<Prompt | undefined> {
     const { liftedLimit = Infinity, rejected } = this;
@@ -339,7 +367,8 @@ export class Run {
   }
 
   /**
-   * Yields requests with an ever simpler tail. Changing the window has not helped, so the tail may cause the rejection.
+   * Yields requests in which the messages of this run's earlier steps are increasingly simplified. These requests are
+   * the last resort: simplifying the stored messages has not helped, so this run's messages may cause the rejection.
    */
   private *withPlainerTail(instructions: Step["instructions"]): Generator<Prompt, void> {
     for (const messages of plainerForms(this.tail.messages)) {
@@ -355,15 +384,17 @@ export class Run {
 
   private async readAgain(room: Room): Promise<void> {
     const before = this.results.length > 0 && this.prefix();
-    // Once there is a tail, read at the same version, so that no newer message appears between the window and the tail.
+    // Once this run has generated messages, read the window at the same chat version as before, so that no newly stored
+    // message appears between the window and the generated messages.
     this.window = await this.read({ ...room, at_version: this.hasTail ? this.window.version : undefined });
     this.room = room;
     if (before && this.prefix() !== before) await this.notePrefixChanged();
   }
 
   /**
-   * Calibrates `scale` from a step's billed tokens. A bill above the context size is ignored, since it must cover
-   * several requests. The ratio never falls below 1, since a low bill may omit cached tokens.
+   * Calibrates the token estimates against `bill`, the input tokens that the provider reported for a step. A figure
+   * above the context size is ignored, because it must be the sum of several requests. Estimates are never scaled down,
+   * because a low figure may exclude cached tokens.
    */
   private learn(bill?: number): void {
     if (bill === undefined || bill > this.context.options.context_tokens) return;
@@ -373,7 +404,7 @@ export class Run {
     this.scale = { ratio, unseen: Math.max(0, bill - ratio * counted) };
   }
 
-  /** Returns how many estimated tokens the window and the tail may use together. */
+  /** Returns how many estimated tokens the stored messages and this run's own messages may use together. */
   private available(): number {
     const { context_tokens } = this.context.options;
     const { output_tokens = Math.min(OUTPUT_TOKENS_MAX, context_tokens / 4) } = this.room;
@@ -382,8 +413,8 @@ export class Run {
   }
 
   /**
-   * Makes the request fit. First shrinks the window to between a quarter and a half of the space, then shortens the
-   * tail.
+   * Makes the request fit the context. First shrinks the window of stored messages to between a quarter and a half of
+   * the available tokens. Then shortens the messages of this run's earlier steps, if they still do not fit.
    */
   private async cut(): Promise<void> {
     const available = this.available();

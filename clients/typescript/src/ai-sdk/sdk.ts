@@ -1,5 +1,6 @@
-// What the adapter assumes about the AI SDK beyond its messages, and how its versions differ. Each assumption is
-// checked where it is used, so an untested version either works or gets an error that names the supported ones.
+// Collects what the adapter assumes about the AI SDK beyond its message formats, and how the SDK's versions differ.
+// Each assumption is checked where it is used, so an untested version either works or fails with an error that names
+// the supported versions.
 
 import type { LanguageModel, ModelMessage, PrepareStepFunction, ToolSet } from "ai";
 
@@ -13,7 +14,7 @@ export type Step = Parameters<PrepareStepFunction<ToolSet>>[0];
 
 export type Tools = Record<string, unknown>;
 
-/** The settings of `streamText` that take room in the context. */
+/** The settings of `streamText` that affect how many tokens of the model's context are left for messages. */
 export interface Call {
   operationId?: string;
   model?: any;
@@ -21,7 +22,7 @@ export interface Call {
   tools?: Tools;
   activeTools?: readonly string[];
   toolChoice?: any;
-  /** The context for each tool, by its name. It is absent until the call has begun. */
+  /** The SDK's `toolsContext`: the application's data for each tool, by tool name. Absent until the call has begun. */
   toolsContext?: any;
   experimental_sandbox?: unknown;
   output?: any;
@@ -42,7 +43,10 @@ export interface Chunk {
   errorText?: string;
 }
 
-/** The chunks that the server assembles, apart from `data-*`. The tests compare them with the SDK's types. */
+/**
+ * The types of stream chunks that the server can assemble into a message, apart from `data-*`. The tests compare this
+ * list with the SDK's types.
+ */
 export const CHUNK_TYPES = [
   "start",
   "finish",
@@ -106,7 +110,7 @@ export async function isAccepted(chunk: object): Promise<boolean> {
   return result?.success ?? true;
 }
 
-/** Calls a tool's `toModelOutput`, which gets only the output in version 5. */
+/** Calls a tool's `toModelOutput`. AI SDK 5 expects only the output as the argument, later versions the whole call. */
 export async function modelOutputOf(
   tool: unknown,
   call: { toolCallId?: string; input: unknown; output: unknown },
@@ -134,7 +138,8 @@ export function stepOf(step: Step): Step {
   if (step.initialMessages && step.responseMessages) return step;
   if (Object(model).specificationVersion !== "v3" || !messages)
     throw unsupported("`prepareStep` does not tell the new messages");
-  // Two tool messages at the end mean that the SDK has added the results of approved calls. Those count as a response.
+  // Detect whether the SDK has appended the results of approved tool calls, in which case the list ends with two tool
+  // messages. The appended message belongs to `responseMessages`, not to `initialMessages`.
   const hasResults = messages.at(-1)?.role === "tool" && messages.at(-2)?.role === "tool";
   const count = initialCounts.get(steps) ?? messages.length - Number(hasResults);
   initialCounts.set(steps, count);
@@ -143,8 +148,8 @@ export function stepOf(step: Step): Step {
 }
 
 /**
- * Sorts tool results into the order of their calls. Older SDKs list them in order of completion, whereas later turns
- * use the order of the calls, which would change the cached prefix.
+ * Sorts tool results into the order of their calls, which is the order in which later turns send them. Older SDKs list
+ * results in order of completion, and a change of order between turns would invalidate the prompt cache.
  */
 export function inCallOrder(messages: ModelMessage[]): ModelMessage[] {
   return messages.map((message, at) => {
@@ -159,7 +164,7 @@ export function inCallOrder(messages: ModelMessage[]): ModelMessage[] {
   });
 }
 
-/** Whether a result only says that an asynchronous tool is running. The call gets its real result in a later step. */
+/** Whether a tool result is only a notice that an asynchronous tool is running. The real result follows later. */
 export function isRunningResult(part: ModelPart): boolean {
   return part.type === "tool-result" && part.providerOptions?.anthropic?.status === "running";
 }
@@ -190,7 +195,8 @@ export async function resolved(chosen: LanguageModel, own: LanguageModel): Promi
   const { gateway, wrapLanguageModel } = await import("ai");
   const provider = globalThis.AI_SDK_DEFAULT_PROVIDER ?? gateway;
   const model = typeof chosen === "string" ? provider.languageModel(chosen) : chosen;
-  // AI SDK 6 needs no adapter, because it sends the same prompt to models with an older interface.
+  // Wrap the model to upgrade its interface version, except in AI SDK 6 (interface `v3`), which sends the same prompt
+  // to models with an older interface.
   return (specificationVersion === "v3" ? model : wrapLanguageModel({ model, middleware: {} })) as Model;
 }
 

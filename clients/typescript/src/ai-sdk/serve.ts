@@ -11,7 +11,7 @@ import type { EventPage, FormattedEvent } from "../types.js";
 import type { UIMessage } from "./message.js";
 import { history, HistoryOptions, resumeFor, State, stateOf } from "./page.js";
 
-/** How many of a page's newest messages are looked up in the log. */
+/** The maximum number of message IDs that one poll looks up in the log, to check whether their messages are stored. */
 const LOOKUPS_MAX = 100;
 const ABSENT: State = { version: 0, queued: [] };
 
@@ -21,11 +21,15 @@ type Read = (range: HistoryOptions) => Promise<Loaded<any>>;
 /** The options of `serveChat`. */
 export interface ServeOptions extends OwnerOptions {
   /**
-   * The function that loads the chat. Use the same one as for the hook's `stored`, such as `branches`. The default is
-   * `history`. If you wrap `history`, pass `range` on to it, or else `loadOlder` fails.
+   * The function that loads the chat's messages, such as `branches`. The default is `history`. Use the same function
+   * that produces the `stored` option of `useStoredChat`. If you wrap `history`, pass `range` on to `history`, or else
+   * `loadOlder` fails.
    */
   load?: ((client: Fastpaca, id: string, range: HistoryOptions) => Promise<Loaded<unknown>>) | undefined;
-  /** How many messages a page loads at first, and with each `loadOlder`. By default, all. */
+  /**
+   * The maximum number of messages that the route returns for a page's first load, and for each `loadOlder`. By
+   * default, the whole chat is loaded at once.
+   */
   limit?: number | undefined;
   /**
    * Turns on long polling: an idle page's request waits up to this many seconds for a change, so changes appear
@@ -35,8 +39,9 @@ export interface ServeOptions extends OwnerOptions {
 }
 
 /**
- * Responds to the `GET` and `DELETE` requests of `useStoredChat`. Pass `owned_by`, or check the owner first: the caller
- * can read ratings and stop replies. A `Refused` becomes a response with its status, and its code as the body.
+ * Responds to the `GET` and `DELETE` requests of `useStoredChat`. Pass `owned_by`, or check first that the user owns
+ * the chat, because these requests can read its messages and ratings, and stop its replies. A `Refused` error is
+ * returned as a response with the error's status, and the error's code as the body.
  */
 export async function serveChat(
   client: Fastpaca,
@@ -77,8 +82,9 @@ async function updateFor(
   wait_seconds?: number,
 ): Promise<Update<unknown, Loaded<unknown>>> {
   const { version, queued, due, history } = await stateOf(client, id).catch(ifAbsent(ABSENT));
-  // After a restore from backup, an equal version may have different messages. Older pages and servers send no
-  // `history`.
+  // Detect whether the server was restored from a backup since the page loaded the chat, which changes the `history`
+  // ID. After a restore, the same version number may refer to different messages. Older pages and servers send no such
+  // ID.
   const isRestored = history !== undefined && query.has("history") && query.get("history") !== history;
   const isCurrent = query.get("version") === String(version) && !isRestored;
   const stored = isCurrent ? undefined : await readFrom(Number(query.get("from")), read);
@@ -88,10 +94,11 @@ async function updateFor(
     requester: query.has("have") ? await requesterOf(client, id, stored) : undefined,
     history,
   };
-  // Read the open replies after the messages, so that the page never resumes a reply that `stored` already contains.
+  // Read the running replies only after loading the messages, so that the page never resumes a reply that the loaded
+  // messages already contain.
   const replies = await repliesOf(client, id);
   const hasQueue = query.get("queued") === numbersOf(queued) && !isRestored;
-  // Offer long polls only for a chat that exists, because the server cannot follow any other.
+  // Offer long polls only if the chat exists, because the server cannot watch a nonexistent chat for changes.
   const mayWait = version > 0;
   return { ...changes, ...replies, due, ...(!hasQueue && { queued }), ...(mayWait && { wait_seconds }) };
 }
@@ -99,7 +106,7 @@ async function updateFor(
 /** Reloads the whole range that the page has loaded, so that the page learns of a change to any of its messages. */
 async function readFrom(from_seq: number, read: Read): Promise<Loaded<any>> {
   const stored = from_seq > 0 ? await read({ from_seq, limit: undefined }) : undefined;
-  // If a rewind or a restore has emptied that range, load the newest messages instead.
+  // If a rewind or a restore has removed all messages in the page's range, load the newest messages instead.
   return stored?.messages.length ? stored : read({});
 }
 
@@ -116,7 +123,10 @@ async function repliesOf(
   return { replying: true, progress: replies.map((reply) => `${reply.id}:${reply.next}`).join() };
 }
 
-/** Looks up the page's messages that the load omits, to tell those that were removed from those that never arrived. */
+/**
+ * Looks up the page's message IDs that are missing from the loaded chat, to distinguish messages that were stored and
+ * then removed from messages that never reached the server.
+ */
 async function lookUp(
   client: Fastpaca,
   id: string,
@@ -134,7 +144,8 @@ async function lookUp(
 }
 
 /**
- * Reads the requester token of the last reply, which `load` omits. The page needs it only if the reply has tool calls.
+ * Reads the token of the request that produced the last reply, which the loaded messages omit. The token decides which
+ * tab runs the reply's tools, so it is read only if the reply contains tool calls.
  */
 async function requesterOf(client: Fastpaca, id: string, stored: Loaded<any>): Promise<string | undefined> {
   const last = endOf(stored);
@@ -177,7 +188,7 @@ async function untilChanged(
       if (frame.version !== version || frame.type === "reset" || hasReply) return;
     }
   } catch (error) {
-    // Ignore a rejection here, because the reads that follow will report it.
+    // Ignore an error response from the server while waiting. The poll reads the chat next, and handles the error then.
     if (!(error instanceof Refused)) throw error;
   } finally {
     clearTimeout(timer);

@@ -24,7 +24,8 @@ export class Shortcut {
       options: { create, rewind, estimator },
     } = this;
     const { end, wasOvertaken } = client.recent.get(body.id);
-    // Skip the fast path if other processes write to this chat, and the body has no list to show which reply came last.
+    // Skip the fast path (appending without reading the chat first) if another process has recently written to this
+    // chat, and the body contains only the new message, so it does not show which reply came last.
     if (body.message && wasOvertaken) return undefined;
     const sent = messagesOf(body);
     const last = sent.at(-1);
@@ -50,10 +51,11 @@ export class Shortcut {
   }
 
   /**
-   * Remembers how the chat ends, so that the next turn can take the fast path.
+   * Caches the chat's version and the ID of its last reply, so that the next turn can append its message without
+   * reading the chat first.
    *
-   * @param replyId Absent if the reply has open tool calls. The next request may carry their results, so it needs
-   *   `Store`.
+   * @param replyId Absent if the reply has tool calls without results. Nothing is cached then, because the next request
+   *   may contain the results, which only `Store` can save.
    */
   remember(stored: Stored, { status, version }: Outcome, replyId?: string): void {
     const {

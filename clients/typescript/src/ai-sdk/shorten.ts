@@ -12,8 +12,9 @@ const CUT_CHARACTERS = 256;
 const CHARACTERS_PER_TOKEN = 4;
 
 /**
- * Shortens messages to `max` tokens. It shortens old tool results, then drops old rounds, and shortens the newest round
- * only if necessary. It frees more than is needed, so that the next steps can reuse the prompt cache.
+ * Shortens messages to `max` tokens. A round is one model response with its tool results. This function shortens old
+ * tool results, then drops old rounds, and shortens the newest round only if necessary. It frees more tokens than
+ * needed, so that the next steps can reuse the prompt cache.
  */
 export async function shortenTo(
   max: number,
@@ -24,8 +25,8 @@ export async function shortenTo(
   const whole = rounds.pop() ?? [];
   const old = rounds.map((round) => shortened(round, CUT_CHARACTERS));
   let used = await count(old.flat());
-  // Drop old rounds, but keep the first round. The first round may contain the result of a stored tool call, or the
-  // reasoning that Claude requires.
+  // Drop old rounds (model responses with their tool results) until they use at most a quarter of `max`. Always keep
+  // the first round, which may contain the result of a stored tool call, or the reasoning that Claude requires.
   while (used > max / 4 && old.length > 1) {
     old.splice(1, Math.floor(old.length / 2));
     used = await count(old.flat());
@@ -63,10 +64,14 @@ export function withoutReasoning(messages: ModelMessage[]): ModelMessage[] {
     .filter(({ content }) => content.length > 0);
 }
 
-/** Shortens a round's tool inputs and results to `length`. Tools that the provider ran stay whole, as it requires. */
+/**
+ * Shortens the tool inputs and results of one model response to `length` characters each. Calls that the provider
+ * executed itself are not shortened, because the provider requires them unchanged.
+ */
 function shortened(round: ModelMessage[], length: number): ModelMessage[] {
-  // References to other chats cannot be shortened. Keep the first ones that fit into `length` together, and omit the
-  // rest.
+  // Track how many characters remain for excerpts of other chats. A tool result contains only a reference to its
+  // excerpts, and cannot be shortened. So keep such results until their excerpts exceed `length` in total, and replace
+  // the later results with a placeholder.
   let left = length;
   const cutResult = ({ toolName, output }: any) => {
     const reference = toolName === OTHERS_TOOL ? referenceOf(output.value) : undefined;
@@ -89,7 +94,7 @@ function shortened(round: ModelMessage[], length: number): ModelMessage[] {
   );
 }
 
-/** Estimates how many characters a reference's excerpts contain. */
+/** Estimates the length, in characters, of the excerpts of other chats that will replace a reference. */
 function lengthOf(reference: string): number {
   return CHARACTERS_PER_TOKEN * statedTokens(reference);
 }

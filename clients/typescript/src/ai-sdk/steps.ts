@@ -19,9 +19,12 @@ import { Added, Run, RunContext } from "./run.js";
 import { Call, callOf, Chunk, isVersion5, Step, stepOf, Tools } from "./sdk.js";
 
 export interface Callbacks {
-  /** Tells the adapter the call's instructions and tools. Do not override it: pass your own `onStart` to `turn`. */
+  /**
+   * The callback through which the adapter learns the call's instructions and tools. Do not override it in
+   * `streamText`. Pass your own `onStart` to `turn` instead.
+   */
   onStart?: (call: any) => any;
-  /** The name of `onStart` in AI SDK 6. */
+  /** The same callback as `onStart`, under the name that AI SDK 6 uses. */
   experimental_onStart?: (call: any) => any;
   /** Fits each model call to the context. Do not override it: pass your own `prepareStep` to `turn`. */
   prepareStep?: (step: any) => any;
@@ -34,14 +37,20 @@ export interface Calls {
   prompt: Prompt & Callbacks;
   excerpts: Excerpts;
   sentBefore(chunk: Chunk): Sent;
-  /** Describes the step that the reply's stream has just begun, counted from 0. */
+  /** Returns the request of the model call that has just begun in the reply's stream. `step` is counted from 0. */
   requestOf(step: number): StepRequest;
-  /** The context size, instructions and tools of the reply's last step. Summaries are planned to fit beside them. */
+  /**
+   * The context size, instructions and tools of the reply's last model call. They determine how much context is left
+   * for messages, and so whether the chat needs a summary after the turn.
+   */
   room: Room;
   tools?: Tools;
 }
 
-/** Reads the window for a turn without `context_tokens`. Its steps are neither counted nor fitted. */
+/**
+ * Reads the window for a turn without the option `context_tokens`. The model calls of such a turn are not counted or
+ * shortened to fit the model's context.
+ */
 export async function unfitted(
   { prepareStep, onStart, cache_ttl, ...call }: Call & Callbacks & { cache_ttl?: string },
   { read, excerpts }: Pick<RunContext, "read" | "excerpts">,
@@ -75,7 +84,8 @@ function sentWith({ receipt, fallback, request }: NextRequest, { tools }: Call):
 }
 
 /**
- * Describes a step that our `prepareStep` did not prepare. It has no receipt, since its messages may have been changed.
+ * Describes a model call that the adapter's `prepareStep` did not prepare. The description contains no receipt, because
+ * the application may have changed the messages that the server returned.
  */
 function unseen({ tools }: Call): StepRequest {
   return { wholeSteps: 0, ...converting(tools) };
@@ -90,8 +100,9 @@ export class Steps implements Calls {
   private readonly given: ModelMessage[];
 
   /**
-   * Reads a first window from the options of `turn`, because the SDK needs its approvals before the first step. The
-   * callbacks read it again if the actual call has other instructions or tools.
+   * Reads an initial window, using the options of `turn`. The read cannot wait for `prepareStep`, because the SDK
+   * processes the tool approvals in the messages before the first step. The window is read again if the actual call
+   * uses different instructions or tools.
    */
   static async read(context: RunContext): Promise<Steps> {
     const { options } = context;
@@ -103,8 +114,8 @@ export class Steps implements Calls {
     try {
       return new Steps(context, room, await context.read(room));
     } catch (error) {
-      // If the tools do not all fit, read without them. The call may activate only a few, and its first step is
-      // refitted.
+      // If the tool definitions do not all fit the context, read the window without counting them. The call may
+      // activate only a few tools, and the window is read again with the active tools before the first step.
       if (!room.tools || !isRefused(error, "over_budget", "invalid_request")) throw error;
       const withoutTools = { ...room, tools: undefined };
       return new Steps(context, withoutTools, await context.read(withoutTools));
@@ -156,12 +167,13 @@ export class Steps implements Calls {
 
   requestOf(step: number): StepRequest {
     const [run, second] = this.streams;
-    // With two streaming calls, the step could belong to either, so its request is unknown.
+    // If the route made several streaming calls with this turn's `request`, report the step's request as unknown,
+    // because the step could belong to any of the calls.
     if (second) return { receipt: CHANGED, wholeSteps: 0 };
     return run?.requests[step] ?? unseen(this.context.options);
   }
 
-  /** The calls that may write to the reply. */
+  /** The runs of the SDK calls that may stream into the reply: all calls except those of `generateText`. */
   private get streams(): Run[] {
     return [...this.runs.values()].filter(({ call }) => call.operationId !== "ai.generateText");
   }

@@ -19,7 +19,7 @@ import {
   withResponses,
 } from "./message.js";
 
-/** The most messages that are searched for one that the page and the transcript have in common. */
+/** The maximum number of messages to examine in a search, as for a message that the page and the log both contain. */
 const LOOKUPS_MAX = 100;
 const REQUESTER = /^[\w-]{1,64}$/;
 
@@ -27,9 +27,15 @@ const REQUESTER = /^[\w-]{1,64}$/;
 export interface TurnBody {
   /** The chat's ID. It comes from the browser, so pass `owned_by` or check the owner yourself. */
   id: string;
-  /** The page's `UIMessage`s, oldest first. Only new user messages, approvals and tool results are taken from them. */
+  /**
+   * The page's `UIMessage`s, oldest first. Only new user messages, approvals and tool results are stored from this
+   * list. It can be omitted if `message` is set.
+   */
   messages?: unknown[] | undefined;
-  /** The page's last message, for a transport that sends only that one. It takes precedence over `messages`. */
+  /**
+   * The page's last message, for a transport that does not send the whole list. If set, `messages` is ignored. If
+   * omitted, the last entry of `messages` is used.
+   */
   message?: unknown;
   /**
    * What the request asks for: `submit-message` (the default) or `regenerate-message` as in `useChat`, `reply-to-queue`
@@ -41,13 +47,15 @@ export interface TurnBody {
    */
   messageId?: string | undefined;
   /**
-   * The IDs of the messages that the page has shown, including those that it has since removed. With them, `turn`
-   * rejects a stale page instead of rewinding messages that its user never saw. The hook always sends them.
+   * The IDs of all messages that the page has shown, including messages that it has since removed. `turn` uses the IDs
+   * to reject a stale page with status 409, instead of rewinding messages that the user never saw. If omitted, this
+   * check is skipped. `useStoredChat` always sends the field.
    */
   seen?: string[] | undefined;
   /**
-   * The hook's random token for this request. It is stored with the reply, so that only the requesting tab runs its
-   * tools.
+   * A random token that identifies this request. The token is stored with the reply, so that only the requesting tab
+   * runs the reply's client-side tools. `useStoredChat` sends it if the option `post` is set. If omitted, each tab
+   * infers from message IDs whether it requested the reply.
    */
   fastpaca_requester?: string | undefined;
 }
@@ -102,7 +110,8 @@ export class Store {
     if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
     const event = await this.find(last);
     const known = event?.taken_back ? undefined : event;
-    // Reject a redacted message. A sync would rewind to it, and leave the model nothing to reply to.
+    // Reject the request if its last message has been redacted. A sync would rewind the chat to that message, and leave
+    // the model nothing to reply to.
     if (known?.erased) throw movedOn("the message was redacted");
     // Check for a stale page, unless the request only continues a stored message, which rewinds nothing.
     if (!known || last.role === "user" || trigger === "regenerate-message") await this.checkSeen();
@@ -138,15 +147,18 @@ export class Store {
     const { http } = this.client;
     const { id } = this.body;
     const { queue, messages } = await this.queue();
-    // After a restore, messages can be in the queue with nothing to wait for. Move them to the transcript.
+    // Move queued messages to the transcript if they no longer have a turn to wait for (the state `due`). Messages can
+    // be left in the queue in this state after a restore.
     if (queue === "due" && messages.length > 0) await http.json("POST", path(id, "/queue/take"), {});
-    // Use the version from before these reads, so that the reply begins only if nothing has changed since.
+    // Use the chat's version from before the queue was read, so that the reply begins only if nothing has changed
+    // since.
     const version = this.conversation?.version;
     if (version === undefined) throw changed();
     const isPartOfTurn = ({ erased, message }: Event) => !erased && message.role !== "system" && !isNote(message);
     const newest = await this.newest(isPartOfTurn);
-    // Require a user message that awaits its reply. The queue's state `due` shows that, except for a message that
-    // joined the transcript without waiting. So also accept a message whose reply has failed or has not begun.
+    // Require the transcript to end with a user message that still needs a reply. The server reports this as the queue
+    // state `due`, but not for a message that was appended without waiting in the queue. So also accept a user message
+    // whose reply has failed or has not begun.
     if (newest?.message.role !== "user" || !(queue === "due" || (await this.lastAttempt()) !== "begun"))
       throw movedOn("no queued message awaits a reply");
     const message = { ...newest.message, parts: newest.message.parts ?? [] };
@@ -157,7 +169,8 @@ export class Store {
    * Handles a user message whose ID is already stored: an edit, a regenerate, or a retry that still needs its reply.
    */
   private async repeat(known: Event, sent: UIMessage): Promise<Stored> {
-    // Only an edit gets the new time, because a sync leaves an unchanged message as it is stored.
+    // Build the message as if it were new, with the current time. The new time is stored only for an edit, because a
+    // sync does not rewrite a message whose content is unchanged.
     const list = [newUserMessage(sent, this.options)];
     if (this.body.trigger !== "regenerate-message") {
       try {
@@ -165,7 +178,8 @@ export class Store {
         return (await this.queue()).queue === "due" ? { ...stored, fromQueue: true } : stored;
       } catch (error) {
         if (!isRefused(error, "moved_on")) throw error;
-        // A conflict at this very message means that its text was edited. A later conflict means that it has a reply.
+        // Decide whether the request is an edit. If the sync conflicts at the posted message itself, its text was
+        // edited. A conflict at a later seq means that the text is unchanged, and that the message already has a reply.
         const isEdit = error.details.seq === known.seq || (await this.isSavedUnchanged(known));
         if (!isEdit) throw error;
       }
@@ -187,8 +201,8 @@ export class Store {
   }
 
   /**
-   * Calls `add`, and retries without any earlier unstored message that is too large. `useChat` posts such a message
-   * again with every new message, so it would otherwise block the chat.
+   * Stores a new user message with `add`. If an earlier unstored message in the list is too large, retries without that
+   * message. `useChat` posts a rejected message again with every new message, which would otherwise block the chat.
    */
   private async addWhatFits(sent: UIMessage[]): Promise<Stored> {
     const lost: UIMessage[] = [];
@@ -204,7 +218,10 @@ export class Store {
     }
   }
 
-  /** Stores a new user message, after any earlier ones whose requests were lost. Those are also pushed onto `lost`. */
+  /**
+   * Stores a new user message, preceded by any earlier user messages that are unstored because their requests failed.
+   * Also adds those earlier messages to the array `lost`.
+   */
   private async add(sent: UIMessage[], lost: UIMessage[]): Promise<Stored> {
     const rewind = this.options.rewind && !this.body.message;
     const rest = [newUserMessage(sent[sent.length - 1], this.options)];
@@ -245,7 +262,8 @@ export class Store {
   }
 
   /**
-   * Finds the newest message that the page never loaded. A page that deletes all its messages rewinds only to there.
+   * Finds the newest stored message that the page never loaded. If the page has deleted all its messages, the chat is
+   * rewound only as far as this message, so that the older, unloaded messages are kept.
    */
   private async newestUnseen(): Promise<Event | undefined> {
     if (this.body.seen === undefined || this.conversation === undefined) return undefined;
@@ -270,8 +288,8 @@ export class Store {
   }
 
   /**
-   * Handles a list that ends with an unstored assistant message, which a reply leaves if it fails before its first
-   * token.
+   * Retries a reply that failed before its first token. After such a failure, the page's list ends with an assistant
+   * message that was never stored.
    */
   private async retry(sent: UIMessage[], failed: UIMessage, rewound?: Event): Promise<Stored> {
     if (rewound) throw movedOn("the page has a message that was rewound");
@@ -302,11 +320,12 @@ export class Store {
       throw movedOn("an approved tool was interrupted, and may have run");
     }
     if (message.parts.every((part, at) => part === stored.parts[at])) {
-      // Do not continue a stopped reply. `sendAutomaticallyWhen` reposts a message that ends in tool calls, even after
-      // a stop.
+      // Reject a request to continue a reply that the user has stopped. Such a request can be unintended, because
+      // `sendAutomaticallyWhen` reposts a message that ends in tool calls even after a stop.
       if (interrupted === "stopped" && !isEmptyReply(stored)) throw movedOn("the reply was stopped");
       if (callsOf(sent.parts).length < callsOf(stored.parts).length) throw movedOn("this message was continued before");
-      // If queued messages have joined after this message, reply to them. Continuing it would move it behind them.
+      // If queued user messages were appended after this assistant message, begin a new reply to them. Continuing the
+      // assistant message would move it after the user messages in the transcript.
       if (await this.isFollowedByDue(known)) return this.awaitingReply();
     }
     const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
@@ -314,7 +333,10 @@ export class Store {
     return { version, seq: appended[0] ?? known.seq, message, continues: true, messageId: stored.id };
   }
 
-  /** Whether only queued messages follow an event, and await a reply. */
+  /**
+   * Whether the event is followed only by user messages that still need a reply, because they came from the queue or
+   * because their reply failed.
+   */
   private async isFollowedByDue({ seq }: Event): Promise<boolean> {
     if (seq >= this.lastSeq) return false;
     const later = await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false, media: "link" });
@@ -355,9 +377,9 @@ export class Store {
   }
 
   /**
-   * Returns the stored messages to keep, from just before the page's first deletion up to the seq `end`. The list is
-   * empty if nothing was deleted. Messages before the page's first one do not count as deleted, since they may not be
-   * loaded.
+   * Applies the page's deletions to the stored messages before the seq `end`. Returns the remaining messages, starting
+   * just before the first deleted message, or an empty list if the page deleted nothing. Messages older than the page's
+   * first message do not count as deleted, because the page may not have loaded them.
    */
   private async keptBefore(end: number): Promise<UIMessage[]> {
     const { id } = this.body;
@@ -381,7 +403,8 @@ export class Store {
     let isGone = false;
     for await (const event of this.client.events<Event>(id, from, end - 1, query)) {
       const { message } = event;
-      // An interrupted reply is deleted together with its user message.
+      // Drop each message that the page has deleted. Also drop an interrupted reply to a deleted message, unless the
+      // page still shows that reply.
       isGone = isDeleted(message) || (isGone && message.metadata?.interrupted && !ids.has(message.id));
       if (fitsList(event) && !isGone) kept.push(message);
     }
@@ -447,7 +470,10 @@ export function messagesOf({ message, messages }: TurnBody): UIMessage[] {
   return (message ? [message] : Array.isArray(messages) ? messages : []) as UIMessage[];
 }
 
-/** Returns the requester token to store with the reply, or `null` to clear an earlier one from a continued message. */
+/**
+ * Returns the token that identifies the browser's request, to store with the reply. If the body contains no valid
+ * token, returns `null` to clear the earlier token of a continued message, or `undefined` if there is none to clear.
+ */
 export function requesterOf(body: TurnBody, continued?: UIMessage): string | null | undefined {
   const requester = body.fastpaca_requester;
   if (typeof requester === "string" && REQUESTER.test(requester)) return requester;

@@ -5,7 +5,10 @@ import { Http, isFinal, path, randomId, segment, sleep } from "../http/transport
 import type { Reply } from "../reply.js";
 import { Chunk, isAccepted } from "./sdk.js";
 
-/** The most consecutive attempts to reconnect to a reply's stream. The reply's writer retries for about as long. */
+/**
+ * The maximum number of consecutive attempts to connect to a reply's stream. The attempts last about as long as the
+ * process that writes the reply keeps retrying during an outage.
+ */
 const RECONNECTS_MAX = 20;
 const DRAIN_MAX_MS = 1_000;
 /** The chunk types and fields that may be dropped if an older SDK rejects them. */
@@ -38,7 +41,10 @@ export async function* framed(
   if (!hasEnded && !hasFailed) yield { type: "finish" };
 }
 
-/** Reads a stopped stream to its end, because only then does the SDK run its callbacks. Cancels it after a second. */
+/**
+ * Reads a stopped stream to its end, because only then does the SDK run its callbacks. Cancels the stream if it has not
+ * ended after one second.
+ */
 export async function drain(reader: ReadableStreamDefaultReader<Chunk>): Promise<void> {
   const deadline = Date.now() + DRAIN_MAX_MS;
   const cancel = () => void reader.cancel().catch(() => {});
@@ -107,7 +113,9 @@ export async function* withoutAutoSend(chunks: AsyncIterable<Chunk>, continuedId
  */
 export async function* forInstalledVersion(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
   const knowsResponses = await isAccepted({ type: "tool-approval-response", approvalId: "", approved: true });
-  // If an approval's response must be dropped, drop its request too. Otherwise the page would ask the user again.
+  // Holds back an approval request until the next chunk arrives, if the installed SDK rejects approval responses. If
+  // that next chunk is the response, both are dropped, because the request alone would make the page ask the user
+  // again.
   let request: Chunk | undefined;
   for await (const chunk of chunks) {
     if (request && chunk.type !== "tool-approval-response") yield request;

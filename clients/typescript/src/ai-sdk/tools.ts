@@ -8,7 +8,7 @@ import type { Metadata } from "../types.js";
 import { converting } from "./outputs.js";
 import { Tools, unsupported } from "./sdk.js";
 
-/** The key under which `execute` finds all tools of its turn in its options. */
+/** The key under which all of the turn's tools are added to the options argument of each tool's `execute`. */
 const TOOLS = Symbol.for("fastpaca.tools");
 
 /**
@@ -34,7 +34,10 @@ export function recallOthersTool(
   return client.conversation(id, { ...scope, format: "ai-sdk" }).recallOthersTool({ max_tokens });
 }
 
-/** Throws if `recallOthersTool` is registered under another name, because its results would then not be expanded. */
+/**
+ * Throws if `recallOthersTool` is registered under a name other than `recall_other_chats`. The references that the tool
+ * returns are replaced with excerpts only under that name.
+ */
 export function checkNames(tools?: Tools): void {
   const { name, description } = OTHERS_DEFINITION;
   for (const [given, tool] of Object.entries(tools ?? {}))

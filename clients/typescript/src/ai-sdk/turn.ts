@@ -25,25 +25,32 @@ import { Streamed, Writer } from "./writer.js";
 /** The most attempts at a turn that conflicts with concurrent writes. */
 const ATTEMPTS_MAX = 8;
 
-/** The options of `turn`. Settings also update an existing chat, but `metadata` only adds keys that the chat lacks. */
+/**
+ * The options of `turn`. Conversation settings, such as `policy`, apply to a new chat and also update an existing chat.
+ * There are two exceptions: `metadata` only adds missing keys, and `expires_at` never replaces an existing expiry date.
+ */
 export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format" | keyof Room> {
   /**
-   * The model's context size in tokens. Every model call is fitted to it, and a new chat gets it as its token budget,
-   * with the policy `auto`. By default, only the chat's own budget applies, and only to the stored messages.
+   * The size of the model's context, in tokens. The request of every model call is shortened to fit this size. For a
+   * new chat, `token_budget` then defaults to this size, and `policy` to `auto`. If omitted, only the chat's own token
+   * budget applies, and it limits only the stored messages, not the instructions, the tools or the reply's own steps.
    */
   context_tokens?: number | undefined;
   /**
-   * How many of `context_tokens` to reserve for the model's output. The default is the call's `maxOutputTokens`, or
-   * else 4,096, but at most a quarter of the context.
+   * How many tokens of `context_tokens` to reserve for the model's output. The default is the `maxOutputTokens` that
+   * you pass to `streamText`. If that is not set either, the default is 4,096 or a quarter of `context_tokens`,
+   * whichever is smaller. Has no effect without `context_tokens`.
    */
   output_tokens?: number | undefined;
   /**
-   * The model that you pass to `streamText`, or its name. It selects the tokenizer and the provider's rules, and saves
-   * a second read of the window when the call begins. The default is the model of `agent`.
+   * The model that you pass to `streamText`, or its name. It selects the tokenizer and the provider's rules for
+   * requests. The default is the model of `agent`, if any. If no model is given but `context_tokens` is set, the
+   * adapter detects the model when the call begins, which costs a second read of the window.
    */
   model?: string | { modelId: string } | undefined;
   /**
-   * The model's family, for a name that does not reveal it, such as an alias. By default, it is inferred from the name.
+   * The model's family, such as `claude` or `gemma`, which selects the rules that requests must follow. Set it if the
+   * model's name is an alias that does not reveal the family. By default, the family is inferred from the model's name.
    */
   family?: Room["family"] | undefined;
   /**
@@ -52,44 +59,50 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
    */
   old_reasoning?: Room["old_reasoning"] | undefined;
   /**
-   * The `ToolLoopAgent` to which you pass `request`, if you use one. It supplies the defaults of `model`, `tools`,
-   * `activeTools` and `prepareStep`.
+   * The `ToolLoopAgent` to which you pass `request`. The agent's settings become the defaults of the options `model`,
+   * `tools`, `activeTools` and `prepareStep`. By default, there is no agent: omit the option if you call `streamText`.
    */
   agent?: {
     /** The settings with which the agent was created. */
     settings: {
-      /** The agent's system prompt. If it has none, the agent receives the `instructions` of `turn`. */
+      /** The agent's system prompt. If omitted, the agent receives the `instructions` that you pass to `turn`. */
       instructions?: unknown;
-      /** The agent's model. */
+      /** The agent's model. `turn` uses it if its own option `model` is omitted. */
       model?: string | { modelId: string };
-      /** The agent's tools. */
+      /** The agent's tools. `turn` uses them if its own option `tools` is omitted. */
       tools?: Tools | undefined;
-      /** The names of the tools that the agent offers to the model. */
+      /** The names of the tools that the agent offers to the model. By default, the agent offers all its tools. */
       activeTools?: readonly string[] | undefined;
-      /** The agent's callback before each model call. */
+      /** The agent's callback before each model call. `turn` uses it if its own option `prepareStep` is omitted. */
       prepareStep?: Callbacks["prepareStep"];
     };
   };
   /**
-   * Your own `prepareStep` callback, if any. Pass it here instead of to `streamText`: with `context_tokens` or
-   * `others`, `request` contains a `prepareStep`, which calls yours.
+   * Your own `prepareStep` callback, which the SDK runs before each model call. Pass it here instead of to
+   * `streamText`, because with `context_tokens` or `others`, `request` contains the adapter's `prepareStep`, which
+   * calls yours. The default is the `prepareStep` of `agent`, or else no callback.
    */
   prepareStep?: Callbacks["prepareStep"] | undefined;
   /**
-   * Your own `onStart` callback, if any. Pass it here instead of to `streamText`: with `context_tokens`, `request`
-   * contains an `onStart`, which calls yours.
+   * Your own `onStart` callback, which the SDK runs when `streamText` begins. Pass it here instead of to `streamText`,
+   * because with `context_tokens`, `request` contains the adapter's `onStart`, which calls yours. By default, none.
    */
   onStart?: Callbacks["onStart"] | undefined;
-  /** The system prompt, which is not stored. Pass it either here or to `streamText` or the agent, but not to both. */
+  /**
+   * The system prompt. It is sent to the model, but not stored in the chat. Set it in only one place: here, in
+   * `streamText`, or on the agent. By default, `turn` adds no system prompt.
+   */
   instructions?: Instructions | undefined;
   /**
-   * All tools of the call. `request` contains wrapped copies, which run only once their call is stored. Each tool's
-   * `toModelOutput` is also applied to its results from earlier turns. The default is the tools of `agent`.
+   * The tools that the model can call, by name. `request` contains wrapped copies, which run only after their tool call
+   * is stored. Each tool's `toModelOutput` is also applied to that tool's results from earlier turns. The default is
+   * the tools of `agent`, or else no tools.
    */
   tools?: T | undefined;
   /**
-   * The names of the tools that the model may use. By default, all. Only these count against the context. With early
-   * releases of AI SDK 6, pass the option here, because the adapter cannot see what you pass to `streamText`.
+   * The names of the tools that the model may use. Only these tools count against `context_tokens`. The default is the
+   * `activeTools` of `agent`, or else all tools. With early releases of AI SDK 6, pass the option here, because the
+   * adapter cannot see what you pass to `streamText`.
    */
   activeTools?: readonly string[] | undefined;
   /**
@@ -97,8 +110,9 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
    */
   if_replying?: "reject" | "stop" | undefined;
   /**
-   * Lets a page remove messages from the transcript by leaving them out of its list, as assistant-ui does for edits.
-   * They remain stored as another branch. A page without the hook should send `seen` too. The default is `false`.
+   * Lets a page remove messages from the transcript by leaving them out of the list that it posts, as assistant-ui does
+   * for edits. The removed messages remain stored as another branch. The default is `false`. A page that does not use
+   * `useStoredChat` should also send `seen` in the body, so that a stale tab cannot remove newer messages.
    */
   rewind?: boolean | undefined;
   /**
@@ -109,8 +123,9 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
   /** Generates the reply's message ID. The default is the ID in the stream's `start` chunk, or else a random ID. */
   generateMessageId?: (() => string) | undefined;
   /**
-   * After how many seconds without a heartbeat from this process the server ends the reply, as after a crash. A slow
-   * model does not trigger it. The default is 30.
+   * How many seconds the server waits without a heartbeat from this process before it ends the reply as abandoned, for
+   * example after a crash. Heartbeats are automatic, so a slow model does not cause this timeout. The value must be
+   * from 5 to 600, and the default is 30.
    */
   idle_seconds?: number | undefined;
   /**
@@ -123,7 +138,8 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
 /** The result of `turn`: the model's request, and the function that stores its reply. */
 export interface Turn<T extends Tools | undefined = undefined> {
   /**
-   * The messages, instructions and tools to spread into `streamText`, or to pass to an agent. A stop aborts its signal.
+   * The messages, instructions and tools to spread into `streamText`, or to pass to an agent. Also contains an
+   * `abortSignal`, which aborts the model call when the reply is stopped.
    */
   request: Prompt & Callbacks & { abortSignal: AbortSignal } & (T extends Tools ? { tools: T } : unknown);
   /**

@@ -27,7 +27,7 @@ export type Streamed<C> = ReadableStream<C> | (() => ReadableStream<C> | Promise
 export class Writer {
   private provide!: (stream: Streamed<Chunk>) => void;
   private readonly provided = new Promise<Streamed<Chunk>>((resolve) => (this.provide = resolve));
-  /** The IDs of the tool calls that have been passed to the reply, and whose tools have not started. */
+  /** The IDs of the tool calls that have been handed to the reply for storing, and whose tools have not started. */
   private readonly calls = new Set<string | undefined>();
   /** The IDs of the tool calls that have no result yet. */
   private readonly open = new Set<string | undefined>();
@@ -96,7 +96,8 @@ export class Writer {
 
   async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {
     const calledAt = Date.now();
-    // Keep waiting while chunks flow, because a transform such as `smoothStream` may still be emitting earlier text.
+    // Keep waiting for the tool call to appear in the stream as long as other chunks arrive, because a transform such
+    // as `smoothStream` may still be emitting earlier text.
     const mayCome = () => !reply.signal.aborted && Date.now() < Math.max(calledAt, this.readAt) + CALL_MAX_MS;
     while (!this.calls.delete(toolCallId) && mayCome()) await sleep(CALL_POLL_MS);
     await reply.flush();
