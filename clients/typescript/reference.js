@@ -72,19 +72,32 @@ function printTags(node) {
   }
 }
 
-/** Lists the options of a function, except those of an exported interface, which has its own section. */
+/**
+ * Returns an option's comment. If both types of `A & B` describe the option, returns only the comment in `B`, which
+ * narrows the option. TypeScript itself would join both comments.
+ */
+function commentOfOption(option) {
+  if (option.declarations.length === 1) return commentOf(option);
+  const comments = option.declarations.map((node) => commentOf(checker.getSymbolAtLocation(node.resolve().name)));
+  return comments.findLast(Boolean) ?? "";
+}
+
+/**
+ * Lists the options of a function, except those of an exported interface, which has its own section. An option of
+ * several overloads is listed once, as the last and most general overload describes it.
+ */
 function printOptions(signatures) {
-  const entries = new Set();
+  const entries = new Map();
   for (const parameter of signatures.flatMap((signature) => signature.getParameters())) {
     const type = checker.getNonNullableType(checker.getTypeOfSymbol(parameter));
     const hasSection = exportedNames.has(type.getSymbol()?.name);
     for (const option of optionsOf(type)) {
-      const comment = commentOf(option);
+      const comment = commentOfOption(option);
       if (!comment) undescribed.add(`${placeOf(option)}: ${option.name}`);
-      if (!hasSection) entries.add(`- \`${option.name}\`: ${oneLine(comment)}`);
+      if (!hasSection) entries.set(`${parameter.name}.${option.name}`, `- \`${option.name}\`: ${oneLine(comment)}`);
     }
   }
-  print([...entries].join("\n"));
+  print([...entries.values()].join("\n"));
 }
 
 function printFunction(heading, symbol, signatures) {
