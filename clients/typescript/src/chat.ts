@@ -67,7 +67,7 @@ import type {
   WindowOptions,
 } from "./types.js";
 
-/** How often `stop` looks for a reply that has not begun yet. */
+/** The interval at which `stop` polls the server while it waits for a reply to begin. */
 const STOP_POLL_MS = 100;
 
 /**
@@ -86,30 +86,30 @@ interface SeqBounds {
 }
 
 interface ToolFormat {
-  /** The provider format of the tool's definition. The default is the handle's `format`. */
+  /** The provider format of the tool's definition. The default is the `format` passed to `conversation()`. */
   format?: Format;
 }
 
 export interface CompleteOptions extends RequestOptions {
   /**
-   * Rejects the call, and prevents further attempts, when it is aborted. Pass it to your model call too. None by
-   * default.
+   * Aborting this signal rejects the promise of `complete`, and prevents further attempts. To cancel a running model
+   * call, pass the signal to your provider's SDK too. None by default.
    */
   signal?: AbortSignal | null | undefined;
 }
 
 export interface StopOptions {
   /**
-   * If no reply is open, waits this many seconds for one to begin, since a browser's stop can arrive before the request
-   * that it stops. The default is 0.
+   * How many seconds to wait for a reply to begin, and then stop it, if no reply is open yet. This helps if a browser's
+   * stop request arrives before the request that begins the reply. The default is 0, which does not wait.
    */
   wait_seconds?: number | undefined;
 }
 
 /**
- * The options of a handle. The `Settings` apply only when the conversation is created. If an existing conversation has
- * other settings, a warning is logged, and `update` changes them. The options of `Room` apply to every read of the
- * window.
+ * The options of `Fastpaca.conversation`. The `Settings` apply only when the conversation is created. If an existing
+ * conversation has different settings, it keeps them and a warning is logged: call `update` to change them. The `Room`
+ * options, such as `context_tokens`, apply to every read of the window.
  */
 export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestOptions, "cache_ttl"> {
   /**
@@ -118,8 +118,8 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
    */
   format?: Format | undefined;
   /**
-   * Writes a summary with your model. It is called in the background whenever a summary is due. By default, nothing is
-   * summarised.
+   * Your function that summarises older messages with a model. It is called in the background whenever a read of the
+   * window reports that a summary is needed (`compaction_due`). By default, nothing is summarised.
    */
   summarise?: Summarise | undefined;
   /**
@@ -128,8 +128,9 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
    */
   fallback?: boolean | undefined;
   /**
-   * The user's IANA time zone, such as `Europe/Berlin`. The model then reads when each new user message was sent, in a
-   * line that no page shows. An unknown zone throws a `TypeError`. By default, the model reads no times.
+   * The user's IANA time zone, such as `Europe/Berlin`. If it is set, new user messages are timestamped, and model
+   * requests include a line with the local time at which each was sent. Chat pages do not show that line. An unknown
+   * zone throws a `TypeError`. By default, no times are added.
    */
   time_zone?: string | null | undefined;
 }
@@ -151,8 +152,9 @@ export class Chat {
   private readonly receipts = new Receipts();
   private readonly base = new SyncBase(this.receipts);
   /**
-   * Counts the running callbacks of `complete`, and records whether the provider's SDK runs the last request's tools
-   * itself. `recallOthers` warns in either case.
+   * Tracks whether a tool may be running inside a model call: `running` counts the active callbacks of `complete`, and
+   * `runsTools` is set if the provider's SDK runs tools itself. `recallOthers` then warns that the model will not
+   * receive the excerpts of other chats.
    */
   private readonly calls = { running: 0, runsTools: false };
 
@@ -213,7 +215,8 @@ export class Chat {
   ): Promise<ChatSynced> {
     if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
     const send = (list: readonly object[], options: SyncOptions) => {
-      // Only the last message can have been sent just now. If it is stored already, it keeps its date.
+      // Timestamp only the last message, because the earlier messages were sent at unknown times. If the last message
+      // is already stored, the server keeps its original timestamp.
       const dated = list.map((message, at) =>
         at === list.length - 1 ? timed(message, this.options.time_zone) : message,
       );
@@ -222,10 +225,7 @@ export class Chat {
     return unlessAborted(this.checked(this.base.sync(messages, options, send)), options.signal);
   }
 
-  /**
-   * The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. By default, the handle's `model`
-   * selects it, or else the server.
-   */
+  /** The name of the token estimator for the handle's current model, or `undefined` to use the server's default. */
   private get estimator(): string | undefined {
     return estimatorFor(this.room.model ?? this.options.model);
   }
@@ -236,7 +236,10 @@ export class Chat {
     return written;
   }
 
-  /** Appends data that no model sees, such as a handover, as an event with one part of the type `data-KIND`. */
+  /**
+   * Appends a note: application data that is never sent to a model, such as a record of a handover to a person. The
+   * note is stored as an event with one part, whose type is `data-` followed by `kind`.
+   */
   note(kind: string, data: unknown, options: Omit<AppendOptions, "format"> = {}): Promise<Appended> {
     return this.client.append(
       this.id,
@@ -245,7 +248,10 @@ export class Chat {
     );
   }
 
-  /** Merges keys, such as a rating, into the metadata of a message, named by its seq or its ID; `null` removes one. */
+  /**
+   * Merges keys, such as a rating, into the metadata of the message with this seq or ID. A `null` value removes its
+   * key.
+   */
   patchEvent(event: number | string, metadata: Metadata): Promise<Patched> {
     return this.client.patchEvent(this.id, event, metadata);
   }
@@ -285,7 +291,8 @@ export class Chat {
   ): Promise<T> {
     const { format = this.format } = options;
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
-    // A call of the AI SDK may have many steps, and a retry would run their tools again.
+    // Reject the AI SDK's format. One AI SDK call may run tools between several model calls, so a retry would run those
+    // tools again.
     if (format === "ai-sdk") throw new TypeError("with the AI SDK, use turn() of fastpaca/ai-sdk");
     let receipt: string | undefined;
     const recovery = new Recovery(this.caller, () => ({ receipt }));
@@ -336,16 +343,18 @@ export class Chat {
   }
 
   /**
-   * Reads the request for a model call that may be retried. If the provider's SDK runs the tools itself, the call is
-   * never retried, so the read omits `query`, which could select a probe (see `model-call/recovery.ts`).
+   * Reads the request for a model call that may be retried, adding the retry parameters in `query`. Omits `query` if
+   * the provider's SDK runs the tools itself: such a call is never retried, and `query` could select a probe, which is
+   * a test request that the provider may reject (see `model-call/recovery.ts`).
    */
   private async repeatableRequest(options: RequestOptions, query: RetryQuery | undefined) {
     const tools = options.tools ?? this.options.tools;
     this.calls.runsTools = areRunnable(tools);
     const retry = this.calls.runsTools ? undefined : query;
     let read = await this.requestWithReceipt({ ...options, ...retry });
-    // Announce a probe only once, even if a reply reads its request twice. The server would conclude from a second
-    // announcement that the first probe had failed.
+    // Tell the server only once that a probe (a test request without fallback steps) is about to be sent, even if a
+    // reply reads its request twice. The server would conclude from a second announcement that the first probe had
+    // failed.
     const { repeatable } = this.receipts;
     const isAnnounced = repeatable?.probe && repeatable.query === retry;
     const skipping = isAnnounced ? undefined : await announceProbe(this.caller, read, retry);
@@ -422,8 +431,9 @@ export class Chat {
   }
 
   /**
-   * Runs a call of `recall_other_chats`, given its arguments as an object or as JSON. Store the result unchanged: it has
-   * only a reference, and `request`, `complete` and `reply` replace that with the excerpts.
+   * Runs a call of the tool `recall_other_chats`, given the model's arguments as an object or as JSON. Append the
+   * returned string unchanged as the tool's result. The string contains only a reference to the excerpts, which
+   * `request`, `complete` and `reply` replace with their text for each model call.
    */
   recallOthers(input: unknown, options: RecallOthersOptions = {}): Promise<string> {
     if (this.calls.running > 0 || this.calls.runsTools) {
@@ -583,7 +593,10 @@ export class Chat {
     return (await this.client.http.json<{ messages: QueuedMessage[] }>("GET", path(this.id, "/queue"))).messages;
   }
 
-  /** Removes the queued messages with this number. Throws `joined` if they are in the transcript already. */
+  /**
+   * Removes messages from the queue, given the `queued` number that `append` returned for them. Throws `joined` if the
+   * messages have already moved into the transcript.
+   */
   async withdraw(queued: number): Promise<void> {
     await this.client.http.json("DELETE", path(this.id, `/queue/${segment(String(queued))}`));
   }
@@ -594,7 +607,10 @@ export class Chat {
    */
   async takeQueued(
     options: {
-      /** Stops waiting for the results of unfinished tool calls. The default is `false`. */
+      /**
+       * Moves the queued messages into the transcript even if tool calls still await their results, and abandons those
+       * calls. The default is `false`, which throws `awaiting_results` in that case.
+       */
       interrupt?: boolean;
     } = {},
   ): Promise<number[]> {
@@ -602,8 +618,8 @@ export class Chat {
   }
 
   /**
-   * Writes all summaries that are due, and returns their number. If this client is already summarising the
-   * conversation, it waits for that first.
+   * Summarises older messages until the server needs no further summary, and returns how many summaries were stored. If
+   * this client is already summarising the conversation, waits for that job to finish first.
    */
   async summarise(summarise = this.summariser): Promise<number> {
     if (summarise === undefined) throw new TypeError("summaries need a model: conversation(id, { summarise })");
@@ -645,7 +661,10 @@ export class Chat {
     return this.client.follow(this.id, cursor, options);
   }
 
-  /** Takes all events after `toSeq` out of the transcript. The log keeps them. `-N` rewinds the newest N events. */
+  /**
+   * Takes all events after `toSeq` out of the transcript, but keeps them in the log. A negative `toSeq` counts from the
+   * end: -2 rewinds the newest two events.
+   */
   rewind(toSeq: number, options?: RewindOptions): Promise<Rewound> {
     this.receipts.moveOn();
     return this.client.rewind(this.id, toSeq, options);
@@ -685,8 +704,8 @@ export class Chat {
   }
 
   /**
-   * Creates this conversation as a copy of a shared chat, so that a guest can continue it. Copies only what a share
-   * token with these claims shows of `source`.
+   * Creates this conversation as a copy of the shared chat `source`, so that a guest can continue the chat. Copies only
+   * the content that a share token with the same `at_version`, `fingerprint` and `see` would show.
    */
   async continueShared(source: Id, claims: SharedOptions): Promise<Conversation> {
     return this.client.put(this.id, { ...this.create, fork_of: { ...claims, id: conversationId(source) } });
@@ -706,14 +725,14 @@ export class Chat {
   }
 
   /**
-   * Identifies the chat's current messages, for sharing. Store the result with the link, and pass it to `token` for
-   * each guest.
+   * Returns the conversation's current version and a digest of its history, which fix the messages that a share link
+   * shows. Store both values with the link, and pass them to `token` for each guest.
    */
   fingerprint(): Promise<{ at_version: number; fingerprint: string }> {
     return this.client.http.json("GET", path(this.id, "/fingerprint"));
   }
 
-  /** Changes settings, and merges `metadata`. */
+  /** Changes the conversation's stored settings, and merges the keys of `metadata` into its existing metadata. */
   async update({
     metadata,
     touch,
@@ -726,8 +745,8 @@ export class Chat {
      */
     touch?: boolean;
     /**
-     * Creates a missing conversation, as `append` does. By default, a missing one throws `not_found`, so that a late
-     * job cannot bring back a conversation that was erased or has expired.
+     * Creates the conversation if it does not exist, as `append` does. The default is `false`, which throws
+     * `not_found`, so that a delayed job cannot recreate a conversation that was erased or has expired.
      */
     create?: boolean;
   }): Promise<Conversation> {
@@ -760,14 +779,14 @@ export class Chat {
     return this.client.redact(this.id, event);
   }
 
-  /** Makes the conversation read-only. `erase` removes its data. */
+  /** Marks the conversation as deleted, which makes it read-only but keeps its data. Use `erase` to remove the data. */
   delete(): Promise<void> {
     return this.client.delete(this.id);
   }
 
   /**
-   * Permanently erases the conversation. It is unreadable at once, and leaves the disks in the background. Returns the
-   * erasure's number.
+   * Permanently erases the conversation. It becomes unreadable immediately, and its data is deleted from disk in the
+   * background. Returns the number that identifies this erasure.
    */
   erase(): Promise<{ erasure: number }> {
     return this.client.erase(this.id);

@@ -1,4 +1,5 @@
-// The client. It has one method for each request, and `conversation` returns the more convenient `Chat`.
+// Defines the `Fastpaca` client. It inherits one method for each HTTP request from `Endpoints`, and adds
+// `conversation`, which returns a `Chat` handle for one conversation.
 
 import { Chat, ChatOptions } from "./chat.js";
 import type { Id } from "./data/ids.js";

@@ -34,8 +34,9 @@ export interface EmbeddedOptions {
 const opened = new Map<string, Promise<Fastpaca>>();
 
 /**
- * Starts a server with a random key, and returns its client. The server stops with `close()`, or with this
- * process. Without a `path`, its data is then removed. Opening a path again returns the same client.
+ * Starts a local server with a random API key, and returns a client for it. The server stops when you call `close()`,
+ * or when this process exits. `path` is the data directory: without it, the data is temporary, and is removed when the
+ * server stops. Opening the same path again returns the same client.
  */
 export function embedded(path?: string, options: EmbeddedOptions = {}): Promise<Fastpaca> {
   if (path === undefined) return start(undefined, options);

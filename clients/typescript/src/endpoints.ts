@@ -48,7 +48,10 @@ import type {
 const PAGE_MAX = 1_000;
 
 export interface WithFormat {
-  /** The provider format of the messages. */
+  /**
+   * The provider format of the messages that you pass or read, such as `openai-chat`. There is no default: `sync`
+   * requires a format, and a read without a format returns the messages in Fastpaca's stored form.
+   */
   format: Format;
 }
 
@@ -62,7 +65,7 @@ function nodeUrls(given: string | readonly string[]): string[] {
 }
 
 export class Endpoints {
-  /** The first of `urls`. */
+  /** The URL of the first node in `urls`. */
   readonly url: string;
   /** The URLs of the nodes that this client sends requests to. */
   readonly urls: readonly string[];
@@ -93,9 +96,15 @@ export class Endpoints {
       publicUrl,
       ...unknown
     }: {
-      /** The key's name in the server's keys file. Only `token` needs it, and there is no default. */
+      /**
+       * The name under which the API key is listed in the server's keys file. It is needed only to sign browser tokens.
+       * There is no default, so `token` throws a `TypeError` without it.
+       */
       keyName?: string;
-      /** The server's address in links to files, if browsers cannot reach `url`. The default is `url`. */
+      /**
+       * The base URL for links to files. Set it if browsers reach the server at a different address than this client
+       * does. The default is the URL of the node that the client currently uses.
+       */
       publicUrl?: string;
     } = {},
   ) {
@@ -194,7 +203,10 @@ export class Endpoints {
     return watchConversations(this.http, options);
   }
 
-  /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */
+  /**
+   * Merges keys into a conversation's metadata. A `null` value removes its key. Pass `touch: false` to keep the
+   * conversation's position in lists that are sorted by the last change.
+   */
   async patchMetadata(
     conversation: Id,
     metadata: Metadata,
@@ -211,12 +223,15 @@ export class Endpoints {
     return this.http.json("PATCH", path(conversation, "/metadata", options), { metadata });
   }
 
-  /** Merges keys into the metadata of a message, named by its seq or its ID; `null` removes one. */
+  /** Merges keys into the metadata of the message with this seq or ID. A `null` value removes its key. */
   async patchEvent(conversation: Id, event: number | string, metadata: Metadata): Promise<Patched> {
     return this.http.json("PATCH", eventPath(conversation, event, "/metadata"), { metadata });
   }
 
-  /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
+  /**
+   * Appends one message or a list of messages, in your SDK's format, exactly once. If `options` is a string, it is used
+   * as the idempotency key.
+   */
   append(conversation: Id, event: NewEvent | object | object[], options?: string | AppendOptions): Promise<Appended>;
   append(conversation: Id, event: NewEvent | object | object[], options: QueueOptions): Promise<Appended | Queued>;
   async append(
@@ -310,8 +325,9 @@ export class Endpoints {
   }
 
   /**
-   * Replaces all but the newest `keep` events with a summary, if the window needs compaction. `summarise` gets
-   * the current summaries and the events after them. `Chat.summarise` lets the server choose the range instead.
+   * Replaces all but the newest `keep` events in the window with a summary, if the window reports `needs_compaction`.
+   * The callback `summarise` receives the existing summaries and the events to summarise, and returns the new summary.
+   * To let the server choose the range, use `Chat.summarise` instead.
    */
   async compact(conversation: Id, summarise: (events: LogEvent[]) => Promise<string>, keep = 20): Promise<void> {
     for (let stale = 0; ; stale++) {
@@ -341,7 +357,10 @@ export class Endpoints {
     }
   }
 
-  /** Takes all events after `toSeq` out of the transcript. The log keeps them. `-N` rewinds the newest N events. */
+  /**
+   * Takes all events after `toSeq` out of the transcript, but keeps them in the log. A negative `toSeq` counts from the
+   * end: -2 rewinds the newest two events.
+   */
   async rewind(conversation: Id, toSeq: number, options: RewindOptions = {}): Promise<Rewound> {
     const { idempotency_key = randomId(), ...rest } = options;
     return this.http.json("POST", path(conversation, "/rewind"), { ...rest, to_seq: toSeq, idempotency_key });
@@ -387,7 +406,7 @@ export class Endpoints {
     });
   }
 
-  /** Creates the conversation `id` from the first `atSeq` events of another, or from all. */
+  /** Creates the conversation `id` as a copy of the first `atSeq` events of `conversation`, by default all events. */
   async fork(conversation: Id, id: Id, atSeq?: number): Promise<Conversation> {
     const target = conversationId(id);
     const at_seq = atSeq ?? (await this.get(conversation)).last_seq;
@@ -411,14 +430,14 @@ export class Endpoints {
     return this.http.json("DELETE", eventPath(conversation, event));
   }
 
-  /** Makes a conversation read-only. `erase` removes its data. */
+  /** Marks a conversation as deleted, which makes it read-only but keeps its data. Use `erase` to remove the data. */
   async delete(conversation: Id): Promise<void> {
     await this.http.json("DELETE", path(conversation));
   }
 
   /**
-   * Permanently erases the conversation. It is unreadable at once, and leaves the disks in the background. Returns the
-   * erasure's number.
+   * Permanently erases the conversation. It becomes unreadable immediately, and its data is deleted from disk in the
+   * background. Returns the number that identifies this erasure.
    */
   async erase(conversation: Id): Promise<{ erasure: number }> {
     this.recent.forget(conversationId(conversation));

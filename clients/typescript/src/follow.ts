@@ -37,7 +37,8 @@ export async function* follow(
         if (failures > 0) onConnection?.(true);
         failures = 0;
         isWaiting = false;
-        // The first event has only an ID: the version from which a stream without a cursor starts.
+        // Remember the event's ID, which is a conversation version, as the position for reconnecting. The stream's
+        // first event contains only an ID, so a stream that began without a cursor can resume too.
         if (event.id) cursor = Number.parseInt(event.id);
         if (!event.data) continue;
         const frame: Frame | { type: "expired"; history?: string } = JSON.parse(event.data);
@@ -52,8 +53,8 @@ export async function* follow(
       }
     } catch (error) {
       if (isNotRestored(http, history, error)) {
-        // Yield one `reset`, but keep the cursor, so that the server sends another `reset` once the conversation exists
-        // again.
+        // The conversation is missing after a restore from backup. Yield a single `reset` frame while waiting for it.
+        // Keep the old cursor, so that the server sends another `reset` once the conversation exists again.
         if (!isWaiting) yield named({ type: "reset", version: 0 });
         isWaiting = true;
       } else if (isFinal(error)) throw error;

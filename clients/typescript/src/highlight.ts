@@ -1,4 +1,4 @@
-// Prepares a search's snippet for a page.
+// Splits the snippet of a search result into pieces, so that a page can highlight the matches.
 
 import type { Hit } from "./types.js";
 

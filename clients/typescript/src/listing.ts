@@ -14,7 +14,7 @@ const REQUEST_INTERVAL_MS = 500;
 /** The time between two requests when long polls are unavailable, as with servers up to release 0.7.0. */
 const POLL_INTERVAL_MS = 5_000;
 
-/** The filters must include `queue`, or a key of `metadata` that the server indexes. */
+/** The options of `watchConversations`. You must filter by `queue`, or by a `metadata` key that the server indexes. */
 export interface WatchConversationsOptions extends Omit<ListOptions, keyof SearchOptions | "cursor" | "max_results"> {
   /** Sorts by the last change (`updated`, the default) or by creation, newest first, or by ID. */
   order?: ListOptions["order"];
@@ -22,7 +22,7 @@ export interface WatchConversationsOptions extends Omit<ListOptions, keyof Searc
   limit?: number | undefined;
   /** How many seconds each request waits for a change, up to 60. Keep it below your proxy's timeout. The default is 55. */
   wait?: number | undefined;
-  /** Ends the iteration when it is aborted. By default, the iteration continues until you leave the loop. */
+  /** Aborting this signal ends the iteration. By default, the iteration continues until you leave the loop. */
   signal?: AbortSignal | undefined;
 }
 
@@ -62,7 +62,8 @@ export async function* watchConversations(
   let failures = 0;
   let isAtLimit = false;
   while (!signal?.aborted) {
-    // A node that has reached its limit of long polls still serves a listing that does not wait.
+    // Poll without waiting if the node rejected the last request because of a limit. A node that accepts no more long
+    // polls still serves ordinary list requests.
     const waitSeconds = isAtLimit ? 0 : wait;
     const path = listingPath({ ...filters, order, wait: waitSeconds });
     const { node } = http;

@@ -28,8 +28,8 @@ export interface StoredChatHelpers<Message extends UIMessage = UIMessage>
    */
   queueMessage(message: NewMessage<Message>): Promise<void>;
   /**
-   * Sends the given message from `unsent` again. Without an argument, retries whatever is `pending`. A message is never
-   * stored twice, and the promise never rejects.
+   * Sends a message from the `unsent` list again. Without an argument, retries the action that `pending` names.
+   * A message is never stored twice, and the promise never rejects.
    */
   resend(message?: Message): Promise<void>;
   /** Loads the previous page of messages, if `hasOlder` is true. A failure is reported in `error`. */
@@ -50,14 +50,15 @@ export function useStoredChat<Message extends UIMessage = UIMessage, Stored exte
   const tab = useMemo(() => new Tab(options), [id, user]);
   // Update only the current `Tab`. That way, requests still running for a previous chat keep that chat's options.
   tab.options = options;
-  // AI SDK 6 knows only the experimental name.
+  // Pass `throttle` as `experimental_throttle`, because AI SDK 6 supports only that name.
   const helpers = useChat({ chat: tab.chat, experimental_throttle: throttle });
   const { failure, isReplyRunning, ...state } = useSyncExternalStore(tab.subscribe, tab.getState, tab.getState);
   useEffect(() => tab.open(), [tab]);
   useEffect(() => warnIfMissing(options.post), [options.post]);
   const { actions } = tab;
   const error = helpers.error ?? failure;
-  // The SDK is `ready` whenever it has no stream, even if the reply is still running on the server.
+  // Choose the status to report while a reply is running on the server but this tab has no stream. The AI SDK itself
+  // would report `ready` in that case.
   const busyStatus = helpers.messages.at(-1)?.role === "assistant" ? "streaming" : "submitted";
   const status = isReplyRunning && helpers.status === "ready" ? busyStatus : helpers.status;
   return { ...helpers, ...state, ...actions, id, status, error, addToolResult: actions.addToolOutput };

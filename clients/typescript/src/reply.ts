@@ -1,4 +1,5 @@
-// Writes a model's stream to a reply. Writing runs in the background, whether or not anybody reads along.
+// Stores a model's stream on the server as a reply. Writing runs in the background, whether or not the application
+// iterates over the chunks.
 
 import { chunkEncoder } from "./data/json.js";
 import { Reader, readerOf, Stream } from "./data/streams.js";
@@ -25,8 +26,8 @@ import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
  */
 const HEARTBEAT_MAX_MS = 5_000;
 /**
- * The pause before retrying the long poll that detects a stop. Also how long that poll may stay open after the reply
- * has ended.
+ * The pause before retrying a failed long poll of the reply's status, which detects that the reply was stopped. The
+ * same duration limits how long that poll may stay open after the reply has ended.
  */
 const POLL_MS = 1_000;
 /** The server's default for `idle_seconds`. */
@@ -46,38 +47,45 @@ const ERROR_CHARACTERS_MAX = 2_000;
 export type Source<T> = Stream<T> | ((signal: AbortSignal) => Stream<T> | PromiseLike<Stream<T>>);
 
 export interface ReplyOptions {
-  /** The ID by which others can follow or stop the reply. The default is random. */
+  /** The reply's ID, with which other clients can follow or stop the reply. The default is a random ID. */
   id?: string | undefined;
-  /** The format of the stream's chunks. The default is the handle's `format`, or else `text`. */
+  /**
+   * The format of the stream's chunks. The default is the `format` passed to `conversation()`, or `text` (plain
+   * strings) if none was passed.
+   */
   format?: ReplyFormat | undefined;
   /** The metadata of the message that the reply becomes. Empty by default. */
   metadata?: Metadata | undefined;
   /**
-   * What to do if another reply is open: throw `replying` (`reject`, the default), `stop` that reply first, or
-   * `proceed` alongside it.
+   * What to do if another reply is still streaming. `reject` (the default) throws the error `replying`, `stop` stops
+   * the other reply first, and `proceed` lets both replies run at once.
    */
   if_replying?: IfReplying | undefined;
   /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
   /**
-   * The server ends the reply if it hears nothing from this process for this many seconds, from 5 to 600. Heartbeats
-   * cover a slow model. The default is 30.
+   * The server ends the reply as abandoned if it receives nothing from this process for this many seconds, from 5 to
+   * 600. The client sends heartbeats automatically, so a slow model does not cause this timeout. The default is 30.
    */
   idle_seconds?: number | undefined;
   /**
-   * The minimum milliseconds between two writes of chunks, for hosts that limit outgoing requests. It is capped at half
-   * of `idle_seconds`. The default is 0.
+   * How many milliseconds to collect chunks between two writes to the server, capped at half of `idle_seconds`. Raise
+   * it if your host limits the number of outgoing requests. The default is 0, which writes chunks as soon as possible.
    */
   batch_ms?: number | undefined;
   /**
-   * The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. By default, the handle's `model`
-   * selects it, or else the server.
+   * How the reply's tokens are counted, such as `anthropic:claude-sonnet-4-5`. If the `Chat` has a Claude or Gemini
+   * `model`, the default is that model's estimator. Otherwise it is the server's configured estimator.
    */
   estimator?: string | undefined;
-  /** Continues the open reply with this `id`, whose previous writer can then write no more. The default is `false`. */
+  /**
+   * Takes over writing the open reply with this `id`, and continues after its stored chunks. The server rejects further
+   * writes from the previous writer. The default is `false`, so beginning the same reply again throws.
+   */
   take_over?: boolean | undefined;
   /**
-   * Like `take_over`, but for a new model call, whose output replaces the unfinished output. The default is `false`.
+   * Takes over the open reply with this `id` for a new model call, whose output replaces the reply's unfinished output.
+   * Use this option when you retry a job. It has no effect if the reply is new. The default is `false`.
    */
   restart?: boolean | undefined;
   /**
@@ -86,7 +94,8 @@ export interface ReplyOptions {
    */
   continues?: number | undefined;
   /**
-   * @internal Returns whether to write a chunk without waiting for `batch_ms`. By default, only the first is urgent.
+   * @internal Returns whether to write a chunk immediately, instead of waiting for `batch_ms`. By default, only the
+   * reply's first write skips the wait.
    */
   isUrgent?: ((chunk: any) => boolean) | undefined;
 }
@@ -103,8 +112,8 @@ export interface Requests {
  */
 export class Reply<T> implements AsyncIterable<T> {
   /**
-   * All chunks so far, in order. A receipt is stored as a chunk too, but is `undefined` here, so that readers receive
-   * only the model's chunks.
+   * All chunks so far, in order. The receipt, which identifies the model's request, is also written to the server as a
+   * chunk. Its entry here is `undefined`, so that iterating the reply yields only the model's chunks.
    */
   private readonly chunks: (T | undefined)[] = [];
   /** The chunks that the server has not confirmed yet, as JSON. */
@@ -117,7 +126,7 @@ export class Reply<T> implements AsyncIterable<T> {
   readonly outcome: Promise<Outcome>;
   /** The deadline for the next write: 0 to write immediately, or `Infinity` to wait until the batch interval ends. */
   private dueAt = Infinity;
-  /** Requests that must not overlap with a write of chunks. */
+  /** Pending requests, from `takeQueued`, that the write loop runs between two writes of chunks to avoid overlap. */
   private readonly steps: (() => Promise<void>)[] = [];
   /**
    * Whether the model may have received excerpts of other chats. If so, the provider's errors may quote the excerpts.
@@ -259,7 +268,7 @@ export class Reply<T> implements AsyncIterable<T> {
     return seqs;
   }
 
-  /** Resolves when the reply is in the log. If the model's stream threw, the reply fails and this throws too. */
+  /** Resolves with the outcome once the reply has ended and is stored. Rejects if the model's stream threw an error. */
   wait(): Promise<Outcome> {
     this.isObserved = true;
     return this.outcome;
@@ -305,10 +314,11 @@ export class Reply<T> implements AsyncIterable<T> {
 
   private async read(source: Source<T>, { receipts, caller }: Requests): Promise<void> {
     const encode = chunkEncoder();
-    // Holds the current attempt's receipt, which is taken at the attempt's first chunk or error. The receipt may not
-    // exist earlier, because a generator reads its request only once it is iterated.
+    // Holds the receipt that identifies the request of the current model call. The receipt is looked up only at the
+    // call's first chunk or error, because a `source` that is a generator reads its request only once it is iterated.
     let attempt: { receipt?: string } | undefined;
-    // Report no receipt if this attempt has read no request, so that its error is not blamed on an earlier request.
+    // Create the retry state, which reports errors to the server with the receipt (identifier) of the newest request.
+    // Omit the receipt if this attempt read no request, so that its error is not blamed on an earlier request.
     const recovery = new Recovery(caller, () => (attempt && !attempt.receipt ? {} : { receipt: receipts.newest }));
     const open = async (): Promise<Reader<T>> => {
       attempt = undefined;

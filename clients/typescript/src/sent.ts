@@ -3,7 +3,7 @@
 import { eventPath, Http, path } from "./http/transport.js";
 import type { Format, LogEvent, SeqRange } from "./types.js";
 
-/** Consecutive events that were treated alike in a request. */
+/** A range of consecutive events with the same state in a model request, such as sent whole or left out. */
 export interface SentRange extends SeqRange {
   state: "whole" | "reduced" | "summarised" | "left_out" | "unknown";
   reasons: string[];
@@ -30,7 +30,7 @@ export interface Sent {
   preamble_digest: string | null;
   ranges: SentRange[];
   summaries: (SeqRange & { redacted: boolean; messages: LogEvent[] })[];
-  /** The events that were sent, as the log has them now. */
+  /** The events that were sent to the model, with their current content in the log. */
   events: LogEvent[];
   /** The seqs of the sent events that have since been removed from the transcript. */
   removed: number[];
@@ -42,7 +42,10 @@ export interface Sent {
 }
 
 export interface SentOptions {
-  /** Which model call of an AI SDK reply to describe. The default is `first`. */
+  /**
+   * Whether to report on the `first` or the `last` model call of an AI SDK reply that made several calls. The default
+   * is `first`.
+   */
   step?: "first" | "last" | undefined;
 }
 

@@ -6,10 +6,14 @@ import type { Endpoints } from "./endpoints.js";
 import { path, RetryBudget } from "./http/transport.js";
 import type { Conversation, Settings } from "./types.js";
 
-/** The most entries in `client.checked`. The set is cleared at this size, to limit its memory. */
+/**
+ * The maximum size of `client.checked`, the set that records whose settings were already compared with the server's.
+ * The set is cleared at this size, to limit its memory.
+ */
 const CHECKED_MAX = 10_000;
 /**
- * A retry budget without retries. The read serves only a warning, so it must not keep the process alive in an outage.
+ * Allows a single attempt for reading a conversation's stored settings. The read is needed only for a warning, so
+ * retries must not keep the process alive during an outage.
  */
 const ONCE: RetryBudget = { totalMs: 0, attemptMs: 5_000 };
 

@@ -25,7 +25,7 @@ const DATES = 'Replace relative times such as "tomorrow" with dates, using the [
  */
 export type Summarise = (prompt: string, plan: Plan) => string | Promise<string>;
 
-/** Writes and stores summaries until the server reports that none is due. Returns how many summaries were stored. */
+/** Writes and stores summaries until the server plans no further summary. Returns how many summaries were stored. */
 export async function summariseByPlan(http: Http, id: string, summarise: Summarise, room: Room): Promise<number> {
   let last: Plan | undefined;
   let input_tokens: number | undefined;
@@ -40,7 +40,7 @@ export async function summariseByPlan(http: Http, id: string, summarise: Summari
     try {
       summary = await summarise(prompt(plan), plan);
     } catch (error) {
-      // The input may be too large for the summariser, so try about half of it.
+      // Halve the input for the next attempt, because the summarising model may have rejected the prompt as too long.
       input_tokens = Math.floor(Math.min(plan.transcript.length / CHARACTERS_PER_TOKEN, input_tokens ?? 1e6) / 2);
       if (input_tokens < INPUT_TOKENS_MIN || ![400, 413, 422].includes(describe(error)?.status ?? 0)) throw error;
       continue;

@@ -1,4 +1,4 @@
-// Remembers a handle's last sync, so that a long chat sends only what is new.
+// Remembers a handle's last sync, so that the next sync uploads only the new messages instead of the whole list.
 
 import { digest, encode } from "./data/json.js";
 import { isFromModel, withMetadata } from "./data/metadata.js";
@@ -16,20 +16,27 @@ export interface Base {
   count: number;
   /** A hash of the list, which shows whether the next list extends it. */
   digest: string;
-  /** The last point at which the list and the transcript were known to be equal. */
+  /**
+   * The list's length, and the conversation's version and fingerprint, when the list was last known to match the
+   * transcript. If this field is absent, the next sync uploads the whole list.
+   */
   stored?: { count: number; version: number; fingerprint?: string };
 }
 
 export interface ChatSyncOptions extends SyncOptions {
   /**
-   * The `base` that the previous sync of this list returned. Pass it if you create a new handle for each request. The
-   * default is this handle's last base.
+   * The `base` from the result of the previous sync of this list, which lets this sync upload only the new messages.
+   * Pass it if you create a new `Chat` for each request. By default, a `Chat` uses the result of its own previous sync,
+   * and its first sync uploads the whole list.
    */
   base?: Base | undefined;
 }
 
 export interface ChatSynced extends Synced {
-  /** Pass this as `base` to the next sync, if another handle makes it. */
+  /**
+   * Describes the synced list. If a different `Chat` object makes the next sync, pass this value as its `base` option,
+   * so that only new messages are uploaded.
+   */
   base: Base;
 }
 
@@ -71,8 +78,9 @@ export class SyncBase {
       // server either stores the lost messages again or rejects the list.
       return this.sync(list, { ...options, base: extended && { ...extended, stored: undefined } }, send);
     }
-    // Choose the base for the next sync. Keep the old base if others have appended messages that the list omits: the
-    // application may add those messages later, and the list would then match only the old base.
+    // Choose the base, which is the version against which the server compares the next sync. Keep the old base if other
+    // writers have appended messages that the list omits: the application may add those messages later, and the list
+    // would then match only the old base.
     const next =
       isOwn || synced.unseen > 0 || synced.deduped
         ? stored
@@ -86,7 +94,10 @@ export class SyncBase {
     this.base = undefined;
   }
 
-  /** Sends the list, with the receipt of the handle's last request on the first reply at or after the index `added`. */
+  /**
+   * Sends the list to the server. The messages from the index `added` on are new. The first model reply among them is
+   * tagged with the receipt that identifies the handle's last model request.
+   */
   private send(list: readonly object[], added: number, options: SyncOptions, send: Send): Promise<Synced> {
     const fresh = list.slice(added);
     return this.receipts.write(fresh.some(isFromModel), (receipt) =>

@@ -10,8 +10,8 @@ import type { FollowOptions, Frame, LogEvent, Outcome, QueuedMessage, SeqRange, 
 export interface OpenReply {
   id: string;
   /**
-   * The reply's text so far. It is empty if the reader receives a provider's raw chunks, as a key or a token with
-   * `see: "all"` does.
+   * The reply's text so far. The text stays empty if the server sends a provider's raw chunks, which it does to clients
+   * that use an API key or a token with `see: "all"`. Read `chunks` in that case.
    */
   text: string;
   /**
@@ -34,14 +34,14 @@ export interface Transcript {
 }
 
 export interface WatchOptions extends ShowOptions, Pick<FollowOptions, "onConnection"> {
-  /** Begins with at most this many of the newest events. By default, all. */
+  /** Limits the initial transcript to this many of the newest events. By default, all events are loaded. */
   last?: number | undefined;
   /**
-   * If the conversation does not exist yet, yields an empty transcript and waits for its creation. By default, that
-   * throws `not_found`.
+   * If the conversation does not exist yet, yields an empty transcript and waits for its creation. The default is
+   * `false`, so a missing conversation throws `not_found`.
    */
   wait?: boolean | undefined;
-  /** Ends the iteration when it is aborted. None by default. */
+  /** Aborting this signal closes the stream and ends the iteration without an error. None by default. */
   signal?: AbortSignal | undefined;
 }
 
@@ -84,7 +84,8 @@ export async function* watch(client: Endpoints, id: string, options: WatchOption
         yield* emptyUntilCreated(client, id, signal);
         continue;
       }
-      // The conversation was erased while there was no connection.
+      // Report the conversation as erased if it existed earlier in this watch but is now missing. The erasure happened
+      // while the stream was disconnected.
       if (hasBegun && isRefused(error, "not_found")) return yield ERASED;
       // Retry a transient error. Before the first snapshot, retry only if the caller has passed `onConnection`, and so
       // can show that the page is offline.
@@ -116,7 +117,8 @@ async function* fromLog(
   const query = { ...show, order: "desc", include_taken_back: false, limit: last } as const;
   const events: LogEvent[] = [];
   for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
-  // Start again if an edit between the two reads has moved all events to seqs beyond `last_seq`.
+  // Return, so that `watch` reads the log again, if the conversation changed and no events were found. An edit made
+  // after `last_seq` was read may have moved all messages to higher seqs.
   if (events.length === 0 && last_seq > 0 && (await client.get(id)).version !== version) return;
   let transcript: Transcript = { status: status as Transcript["status"], events: events.reverse(), replies: [] };
   let queued = await queuedAt(client, id, version);
@@ -136,7 +138,8 @@ async function* fromLog(
     if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
     if (frame.type === "compaction" && frame.removed) return;
     if (show.branch !== undefined && ["event", "rewind", "rewrite", "metadata"].includes(frame.type)) return;
-    // Read the log again if this change may have brought older events into the newest `last` events.
+    // If only the newest `last` events were loaded, return after an edit, a switch, or a rewind of all loaded events.
+    // `watch` then reads the log again, because older events may now have to be shown.
     if (
       last !== undefined &&
       (frame.type === "rewrite" || (frame.type === "rewind" && rewindsAll(transcript, frame.range)))
@@ -188,7 +191,7 @@ async function rewritten(
   const next = events.filter(({ seq }) => rewound === undefined || seq < rewound.from_seq);
   let missing = appended.from_seq;
   const readUpTo = async (seq: number) => {
-    // Ignore `taken_back`. If these events have been rewound since, a later frame will remove them.
+    // Drop each event's `taken_back` (rewound) flag. If an event has been rewound since, a later frame will remove it.
     for await (const { taken_back: _, ...event } of client.events(id, missing, seq, show)) next.push(event);
   };
   for (const { from_seq, to_seq, was_seq } of show.versions ? [] : kept) {
@@ -233,7 +236,8 @@ function versionReader(client: Endpoints, id: string): (events: LogEvent[]) => P
       }
     }
     const { versions } = Object.assign(newest, ahead.get(newest.seq));
-    // Update the other versions too. Replies that were written concurrently are all in the transcript.
+    // Copy the new `versions` list to the newest event's alternatives too. Alternatives are in the transcript together
+    // if they are replies that were written concurrently.
     return events.map((event) => (versions?.includes(event.seq) ? { ...event, versions } : event));
   };
 }

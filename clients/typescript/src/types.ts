@@ -11,19 +11,19 @@ export type ReplyFormat = Format | "text" | "json";
 export type Metadata = Record<string, any>;
 export type Query = Record<string, string | number | boolean | undefined>;
 /**
- * What a write does while a reply is open: throw `replying` (`reject`, the default), `stop` the reply first, or
- * `proceed` alongside it.
+ * What a write does while a model's reply is still streaming. `reject` (the default) throws the error `replying`,
+ * `stop` stops the reply first, and `proceed` writes while the reply continues.
  */
 export type IfReplying = "reject" | "stop" | "proceed";
 /**
- * What queued messages wait for: the end of a reply, or tool results. `due` means that they wait only for your
- * application to begin a reply.
+ * What queued messages wait for: the end of the open reply (`awaits_reply`), or the result or approval of a tool call
+ * (`awaits_results`). `due` means that the wait is over, and your application should now begin a reply to the messages.
  */
 export type QueueState = "awaits_reply" | "awaits_results" | "due";
 
 /**
- * A system prompt: a string, your provider's blocks, or system messages. Cache breakpoints in it are kept, and count
- * towards the provider's limit.
+ * A system prompt: a string, your provider's content blocks, or system messages. Any cache breakpoints that you set in
+ * the prompt are kept, and count towards the provider's maximum number of breakpoints.
  */
 export type Instructions = string | object | readonly object[];
 
@@ -38,9 +38,9 @@ export interface Part {
 export interface NewEvent {
   /** Who wrote the message, such as `user`, `assistant`, `system` or `tool`. */
   role: string;
-  /** The content as a list of parts. Pass either this or `content`. */
+  /** The content as a list of parts. There is no default: pass either `parts` or `content`. */
   parts?: Part[];
-  /** The content as plain text. Pass either this or `parts`. */
+  /** The content as plain text. There is no default: pass either `content` or `parts`. */
   content?: string;
   /** Your own data about the message, which is never sent to a model. Empty by default. */
   metadata?: Metadata;
@@ -66,17 +66,18 @@ export interface LogEvent {
   /** Whether the event was redacted, so that a placeholder has replaced its content. */
   erased?: boolean;
   /**
-   * The seqs of this message and its alternatives, oldest first. Present if you read with `versions`, and alternatives
-   * exist.
+   * The seqs of this message and its alternatives, such as regenerated replies, oldest first. Present only if you read
+   * with `versions: true` and the message has alternatives.
    */
   versions?: number[];
   /**
-   * The seqs of rewound messages that directly followed this one, for example after a failed regenerate. Present only
-   * on the last event, if you read with `versions`.
+   * The seqs of rewound messages that directly followed this message. A page can use the seqs to offer the old reply
+   * after a regenerate has failed. Present only on the last event, if you read with `versions: true`.
    */
   next_versions?: number[];
   /**
-   * The seq of the original, if a switch has appended this event as a copy. Present only if you read with `versions`.
+   * The seq of the original event, if this event is a copy. Switching to another branch appends copies of that branch's
+   * events to the log. Present only if you read with `versions: true`.
    */
   copy_of?: number;
   /** Where the search matched. Present only in search results. */
@@ -96,52 +97,68 @@ export interface Hit {
 }
 
 export interface SearchOptions {
-  /** Searches for these words, which must all occur. Double quotes make a phrase. By default, nothing is searched. */
+  /**
+   * The search query. A result must contain every word of the query, and words in double quotes must occur as a phrase.
+   * By default, results are not filtered by text.
+   */
   q?: string | undefined;
   /**
    * What `q` searches. `text` (the default) is what the user and the assistant wrote. `all` adds tool calls and
    * results, reasoning, system messages and file names.
    */
   q_in?: "text" | "all" | undefined;
-  /** Whether `q` searches only the transcript (`current`, the default), or every branch (`all`). */
+  /**
+   * Which versions of messages the query `q` searches. `current` (the default) searches only the transcript. `all` also
+   * searches the other branches, such as replies that were replaced by a regenerate.
+   */
   q_versions?: "current" | "all" | undefined;
 }
 
 /** A message of a window: an event of the log, a summary, or a marker for omitted messages. */
 export interface WindowMessage extends LogEvent {
-  /** For a summary or a marker: the last seq of the range that it replaces. */
+  /** If this message is a summary or a marker for omitted messages: the seq of the last event that it stands for. */
   to_seq?: number;
 }
 
 interface WindowSize {
   /** The conversation's version. */
   version: number;
-  /** The tokens of the window's messages. They never exceed the budget. */
+  /** The total number of tokens in the window's messages. The total never exceeds the token budget. */
   used_tokens: number;
   /**
-   * Whether the window is fuller than `trigger_ratio`, or the budget has forced something out. Prefer `compaction_due`.
+   * Whether the messages fill more than `trigger_ratio` of the token budget, or content was dropped or shortened to fit
+   * the budget. Prefer `compaction_due`, because this flag can stay `true` when no summary would help.
    */
   needs_compaction: boolean;
-  /** Whether a summary is due. `Chat.summarise` writes it. */
+  /** Whether the server recommends summarising older messages now. `Chat.summarise` writes the summary. */
   compaction_due?: boolean;
-  /** The number of things that were left out of messages or changed in them. `explain` lists them. */
+  /**
+   * How many changes the server made to messages for this window, such as shortening a tool result or omitting an
+   * image. Absent if there are none. Read with `explain: true` to list the changes.
+   */
   omitted?: number;
   /**
-   * The tokens that remain for messages beside the instructions, tools and output. Present if you pass options of
-   * `Room`.
+   * The number of tokens available for messages, after subtracting the instructions, tools, output and a safety margin
+   * from the context size. Present if you pass `Room` options, such as `context_tokens`.
    */
   budget_tokens?: number;
-  /** The tokens of the instructions, tools and output schema. Present if you pass options of `Room`. */
+  /**
+   * The number of tokens that the instructions, tools and output schema use. Present if you pass `Room` options, such
+   * as `context_tokens`.
+   */
   reserved_tokens?: number;
-  /** An estimate of all input that the provider will bill. Present if you pass options of `Room`. */
+  /**
+   * The estimated number of input tokens that the provider will bill for the whole request. Present if you pass `Room`
+   * options, such as `context_tokens`.
+   */
   input_tokens?: number;
   /** Identifies this request. Pass it to `append` with the model's reply, to record what the model was sent. */
   receipt?: string;
   /** Whether the model rejects its earlier reasoning if anything before that reasoning has changed. */
   binds_reasoning?: boolean;
   /**
-   * Present if the billed input shows that the model's server silently cuts requests. `context_tokens` is its likely
-   * context size.
+   * Present if the provider's token usage suggests that the model's server silently truncates long requests.
+   * `context_tokens` is the likely context size of the model's server.
    */
   truncation?: { sent_tokens: number; billed_tokens: number; context_tokens: number };
   /**
@@ -153,9 +170,15 @@ interface WindowSize {
   family?: string;
   /** Whether the model's provider requires a user message first. Present with `family`. */
   needs_opening?: boolean;
-  /** The fallback step, such as `clean`, that has simplified this window after the provider rejected a request. */
+  /**
+   * The name of the simplification (fallback step), such as `clean`, that the server applied to this window because the
+   * provider rejected an earlier request.
+   */
   fallback?: string;
-  /** Whether this window leaves out the active fallback steps, to test whether they are still needed. */
+  /**
+   * Whether this window is a probe. After a provider rejects a request, the server simplifies later requests. A probe
+   * is built without these simplifications, to test whether they are still needed.
+   */
   probe?: boolean;
   /** The order of roles that the model requires. A request in a provider's format already follows it. */
   roles?: "joined" | "one_system" | "alternating";
@@ -187,7 +210,10 @@ export type ModelRequest<F extends Format> = Format extends F ? any : RequestFie
 export interface NextRequest extends WindowSize {
   /** The seq of the first message after everything that was left out. */
   cut_seq: number;
-  /** The version of the window's last cut. While it stays the same, each request only extends the previous one. */
+  /**
+   * The conversation's version when older content was last cut from the window. While this value stays the same, each
+   * request begins with the messages of the previous request, so the provider's prompt cache stays valid.
+   */
   cut_version: number;
   /** The fields to spread into the model call. They are untyped, so that they fit any provider's SDK. */
   request: any;
@@ -203,22 +229,32 @@ export interface NextRequest extends WindowSize {
 export interface Policy {
   /** The rule's name, such as `auto` or `last_n`. */
   strategy: string;
-  /** The strategy's options, such as `{ limit: 50 }` for `last_n`. Each option has a default. */
+  /** The strategy's options, such as `{ limit: 50 }` for `last_n`. An omitted option uses the strategy's default. */
   config?: Record<string, unknown>;
 }
 
 /** The settings that the server stores with a conversation. */
 export interface Settings {
-  /** The window's maximum size in tokens. The default is 8,000, or a handle's `context_tokens`. */
+  /**
+   * The maximum number of tokens in the window, which is the selection of messages that a model receives. The default
+   * is 8,000. If you pass `context_tokens` to `conversation()`, that value is the default instead.
+   */
   token_budget?: number | undefined;
-  /** The share of the budget beyond which a summary is due, above 0 and up to 1. The default is 0.7. */
+  /**
+   * How full the window may become before the server recommends a summary, as a fraction of the token budget (above 0,
+   * at most 1). The default is 0.7.
+   */
   trigger_ratio?: number | undefined;
-  /** Selects the messages of the window. The default is `last_n`, or `auto` for a handle with `context_tokens`. */
+  /**
+   * The rule that selects which messages a model receives. The default is `last_n`, which keeps the newest messages. If
+   * you pass `context_tokens` to `conversation()`, the default is `auto` instead.
+   */
   policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy | undefined;
   /** Your own data about the conversation, such as its user and title. Empty by default. */
   metadata?: Metadata | undefined;
   /**
-   * Erases the conversation this long after its last change. `null` cancels the expiry. By default, it never expires.
+   * Erases the conversation this many seconds after its last change. `null` cancels the expiry. By default, the
+   * conversation never expires.
    */
   expires_in_seconds?: number | null | undefined;
   /** Erases the conversation at this RFC 3339 time. `null` cancels the expiry. By default, it never expires. */
@@ -227,32 +263,37 @@ export interface Settings {
 
 /** Identifies the messages of a chat that were shared by link. */
 export interface SharedOptions {
-  /** The version of the conversation that was shared, as `Chat.fingerprint` returns it. */
+  /** The conversation's version at the time of sharing, as returned by `Chat.fingerprint`. Required. */
   at_version: number;
   /**
-   * The value that `Chat.fingerprint` returned. It ensures that `at_version` still has the messages that were shared.
+   * The digest that `Chat.fingerprint` returned. The server uses the digest to verify that `at_version` still refers to
+   * the shared messages, even after a restore from backup. Required.
    */
   fingerprint: string;
-  /** How much of each message to copy: the same view as in the share token. The default is `text`. */
+  /**
+   * How much of the shared chat to copy. Pass the same value as in the share token. `text` (the default) copies the
+   * text and files of the user and the assistant, `messages` adds tool calls, results and reasoning, and `all` copies
+   * everything.
+   */
   see?: "text" | "messages" | "all" | undefined;
 }
 
 export interface PutOptions extends Settings {
   /**
-   * Creates the conversation as a copy of another one: up to an event, or as it was shared. By default, it starts
-   * empty.
+   * Creates the conversation as a copy of the conversation `id`. Pass `at_seq` to copy the events up to that seq, or
+   * `SharedOptions` to copy what a share link shows. By default, a new conversation starts empty.
    */
   fork_of?: ({ id: string } & ({ at_seq: number } | SharedOptions)) | undefined;
   /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
   /**
-   * The original creation time of an imported conversation, in RFC 3339. Ignored unless it is earlier than the stored
-   * time. The default is now.
+   * Backdates the creation of an imported conversation to this RFC 3339 time. Ignored unless it is earlier than the
+   * stored time. By default, the server records the time at which it creates the conversation.
    */
   created_at?: string | undefined;
   /**
-   * The original time of an imported conversation's last change, in RFC 3339. Ignored unless it is earlier than the
-   * stored time. The default is now.
+   * Backdates the last change of an imported conversation to this RFC 3339 time. Ignored unless it is earlier than the
+   * stored time. By default, the server records the current time with each change.
    */
   updated_at?: string | undefined;
 }
@@ -260,9 +301,9 @@ export interface PutOptions extends Settings {
 /** A conversation's settings and state. */
 export interface Conversation extends Settings {
   id: string;
-  /** `active`, or `tombstoned` once it is deleted and so read-only. */
+  /** The conversation's status: `active`, or `tombstoned` after `delete` has made the conversation read-only. */
   status: string;
-  /** Increases with every event and every other change. */
+  /** A counter that increases with every appended event and every other change to the conversation. */
   version: number;
   /** The seq of the newest event, or 0 if there is none. */
   last_seq: number;
@@ -276,7 +317,10 @@ export interface Conversation extends Settings {
 export interface ListedConversation extends Conversation {
   /** Whether a reply is being written. */
   replying: boolean;
-  /** What the queued messages wait for. Absent if nothing is queued or due. */
+  /**
+   * What the conversation's queued messages wait for. Absent if the queue is empty and no message from the queue still
+   * needs a reply.
+   */
   queue?: QueueState;
   /** Where the search matched. Present only in search results. */
   hit?: Hit;
@@ -290,19 +334,25 @@ export type MetadataFilter = Record<string, string | number | boolean | (string 
 
 export interface ListOptions extends SearchOptions {
   /**
-   * Sorts by ID, or newest first by the last change or by creation. The default is `id`, or `updated` with `q` or
-   * `queue`.
+   * The sort order: by ID (`id`), most recently changed first (`updated`), or most recently created first (`created`).
+   * The default is `id`. If you pass `q` or `queue`, the default is `updated`.
    */
   order?: "id" | "updated" | "created" | undefined;
   /** Lists only conversations whose ID begins with this string. By default, any ID matches. */
   prefix?: string | undefined;
   /** Lists only `active` or only `tombstoned` (deleted) conversations. By default, lists both. */
   status?: string | undefined;
-  /** Lists only conversations whose queued messages are in this state. By default, the queue does not matter. */
+  /**
+   * Lists only conversations whose queued messages are in this state. For example, `due` finds the conversations in
+   * which your application should now begin a reply. By default, the list is not filtered by queue state.
+   */
   queue?: QueueState | undefined;
-  /** Lists only conversations that have all of these metadata values. By default, metadata does not matter. */
+  /** Lists only conversations whose metadata contains all of these values. By default, no such filter applies. */
   metadata?: MetadataFilter | undefined;
-  /** Another name for `metadata`, which has the same meaning in the Python package. No filter by default. */
+  /**
+   * Lists only conversations whose metadata contains all of these values. This is an alias of `metadata` that matches
+   * the Python package's name. If you pass both, both filters apply. By default, no such filter applies.
+   */
   metadata_contains?: MetadataFilter | undefined;
   /** Leaves out the conversations that have any of these metadata values. By default, none are left out. */
   not_metadata?: MetadataFilter | undefined;
@@ -312,8 +362,8 @@ export interface ListOptions extends SearchOptions {
    */
   limit?: number | undefined;
   /**
-   * Another name for `limit`, which has the same meaning in the Python package. It takes precedence, and is unset by
-   * default.
+   * The maximum number of conversations to return. This is an alias of `limit` that matches the Python package's name,
+   * and overrides `limit` if you pass both. If it is omitted, `limit` applies.
    */
   max_results?: number | undefined;
   /**
@@ -337,10 +387,14 @@ export interface EventPage<Event = LogEvent> extends Pick<ConversationPage, "tri
 }
 
 export interface ReadOptions {
-  /** `linearizable` (the default) reflects every acknowledged write. `local` needs no quorum, but may be stale. */
+  /**
+   * How up to date the read must be. `linearizable` (the default) reflects every acknowledged write. `local` reads the
+   * node's own copy, which works without a quorum of nodes, but may be stale.
+   */
   consistency?: "linearizable" | "local" | undefined;
   /**
-   * Waits up to five seconds until the node has this version of the conversation. By default, the read does not wait.
+   * Waits until the node that serves the read has caught up to at least this version of the conversation. After five
+   * seconds, the node responds with `unavailable`. By default, the read does not wait for a version.
    */
   min_version?: number | undefined;
 }
@@ -355,38 +409,45 @@ export interface Room {
   /** The tokens to keep free for the model's output. The default is a quarter of the context, and at most 4,096. */
   output_tokens?: number | undefined;
   /**
-   * The model's name, which selects how tokens are counted and which of the provider's rules apply. By default, the
-   * server's estimator counts.
+   * The name of the model that you will call, such as `gpt-4o`. The name selects how tokens are counted, and which of
+   * the provider's rules the request follows. By default, no model is assumed, and the server's configured token
+   * estimator is used.
    */
   model?: string | undefined;
   /**
-   * For a `model` that is an alias: its family, such as `claude` or `gemma`, or the real model's name. By default, it
-   * is derived from `model`.
+   * The model's family, such as `claude` or `gemma`, which selects the rules that the request follows. Set it if
+   * `model` is an alias that does not reveal the family. The real model's name works too. By default, the family is
+   * derived from `model`.
    */
   family?: string | undefined;
   /**
-   * Whether the model reads the unsigned reasoning of earlier turns. With `dropped`, that reasoning takes no space in
-   * the window. By default, it is derived from `model`.
+   * States whether the model reads the plain-text (unsigned) reasoning of earlier turns. With `read`, that reasoning is
+   * sent and counted. With `dropped`, it is left out and uses no tokens. The default is `dropped` if `model` is known
+   * to discard such reasoning, and otherwise `read`.
    */
   old_reasoning?: "read" | "dropped" | undefined;
   /** The system prompt, which `Chat.request` adds to the request. It is not stored. None by default. */
   instructions?: Instructions | undefined;
   /**
-   * The tool definitions, with JSON schemas. Their tokens are only counted, so pass them to your provider's SDK too.
-   * None by default.
+   * The tool definitions of your model call, with JSON schemas. Fastpaca only reserves tokens for the definitions and
+   * does not add them to the request, so pass them to your provider's SDK too. None by default.
    */
   tools?: object | undefined;
   /** The tool choice that you pass to the provider. It only affects the token count. None by default. */
   tool_choice?: string | object | undefined;
   /**
-   * The JSON schema of structured output. Its tokens are only counted, so pass it to your provider's SDK too. None by
-   * default.
+   * The JSON schema for the model's structured output. Fastpaca only reserves tokens for the schema and does not add it
+   * to the request, so pass it to your provider's SDK too. None by default.
    */
   output_schema?: object | undefined;
 }
 
 export interface WindowOptions extends ReadOptions, Room {
-  /** The window's maximum size in tokens, for this read only. The default is the conversation's `token_budget`. */
+  /**
+   * The maximum number of tokens in the window's messages, for this read only. The default is the conversation's
+   * `token_budget`. If you pass `context_tokens`, the default is the space that the context leaves for messages, and
+   * this option can only lower that limit.
+   */
   budget_tokens?: number | undefined;
   /** Reads the window as it was at this version. The default is the current version. */
   at_version?: number | undefined;
@@ -395,70 +456,87 @@ export interface WindowOptions extends ReadOptions, Room {
   /** Adds `left_out` and `notes` to a window, which say what was left out and why. The default is `false`. */
   explain?: boolean | undefined;
   /**
-   * Makes the placeholders of omitted content point the model to the recall tool. By default, they do so only if
-   * `tools` contains that tool.
+   * If `true`, the placeholders that replace omitted content tell the model how to fetch that content with the tool
+   * `recall_conversation`. The default is `false`, but the hint is always added if `tools` contains that tool.
    */
   recall?: boolean | undefined;
   /**
-   * The comma-separated names of AI SDK tools that define `toModelOutput`. When the server rewrites their results as
-   * text, as in a retry, it omits any output that has no stored `toModelOutput` text. The AI SDK adapter sets this
-   * itself. None by default.
+   * The comma-separated names of AI SDK tools whose raw output the model must not read, because the tools define
+   * `toModelOutput`. When the server rewrites such a tool's result as text, as for a retry, it uses the stored
+   * `toModelOutput` text, or omits the output if no such text is stored. The AI SDK adapter sets this option
+   * automatically. None by default.
    */
   converted?: string | undefined;
   /**
-   * Identifies instructions and tools that you do not pass here, so that the server notices when they change. Pass any
-   * string that changes with them. If `model` is the only option of `Room` beside it, no space is reserved for output.
-   * None by default.
+   * A string, such as a hash, that identifies the instructions and tools that you send to the model but do not pass in
+   * these options. Change the string whenever they change, so that the server can drop signed reasoning that the change
+   * has invalidated. None by default.
+   *
+   * If you set `preamble_id`, passing only `model`, `family` or `old_reasoning` does not reserve tokens for the model's
+   * output.
    */
   preamble_id?: string | undefined;
-  /** @internal A digest of the excerpts of other chats that are unavailable. It becomes a part of `preamble_id`. */
+  /**
+   * @internal A digest that identifies which excerpts of other chats could not be loaded. The digest is mixed into
+   * `preamble_id`, so that the server notices that the model's input has changed.
+   */
   lacks?: string | undefined;
   /**
-   * Reads a shorter or simpler request after the provider has rejected one. The value comes from the server's
-   * `recovery` route. `complete` and `reply` set it themselves. None by default.
+   * Selects a shorter or simpler request after the provider has rejected a request. Pass the `retry` value that the
+   * server's `/recovery` route returned. `complete` and `reply` set this option automatically. By default, the normal
+   * request is read.
    */
   retry?: string;
   /**
-   * Lets the server leave out the active fallback steps, to test whether they are still needed. Set it only if you
-   * retry a rejected model call, as `complete` and `reply` do. The default is `false`.
+   * Allows the server to return a probe. After a provider rejects a request, the server simplifies later requests. A
+   * probe is built without these simplifications, to test whether they are still needed. The provider may reject a
+   * probe, so set this option only if you retry rejected calls, as `complete` and `reply` do. The default is `false`.
    */
   probe?: boolean;
   /**
-   * With `probe`: also allows that test between the model calls of one turn. Set it only if you also report a `5xx` or
-   * a lost connection to the server. The default is `false`.
+   * Extends `probe` to the model calls in the middle of a turn, such as after a tool result. A probe is a request that
+   * tests whether the simplifications made after a provider's rejection are still needed. Set this option only if you
+   * also report the provider's `5xx` errors and connection failures to the `/recovery` route. The default is `false`.
    */
   probe_in_turn?: boolean;
 }
 
 export interface RequestOptions extends WindowOptions {
-  /** The provider format of the request. The default is the handle's `format`. */
+  /** The provider format in which the request is returned. The default is the `format` passed to `conversation()`. */
   format?: Format | undefined;
   /**
-   * For `openai-chat`: sends one system message and then alternating roles, as some chat templates require. By default,
-   * only Gemma and Mistral get such requests.
+   * Builds an `openai-chat` request with a single system message, followed by strictly alternating user and assistant
+   * messages, as some chat templates require. By default, this is done only for Gemma and Mistral models.
    */
   strict?: boolean | undefined;
-  /** Puts each speaker's `name` before the text, if the format has no field for it. The default is `false`. */
+  /**
+   * Prefixes a message's text with the speaker's `name`, as in `Noor: Hello`, if the provider's format has no field for
+   * names. The default is `false`, which omits the name in such formats.
+   */
   names?: boolean | undefined;
   /**
-   * Adds breakpoints for Claude's prompt cache, with this lifetime. By default, only the policy `auto` adds
-   * breakpoints, which last five minutes.
+   * Adds breakpoints for Claude's prompt cache to the request, with a lifetime of five minutes (`5m`) or one hour
+   * (`1h`). If this option is omitted, the policy `auto` adds five-minute breakpoints, and other policies add none.
    */
   cache_ttl?: "5m" | "1h" | undefined;
 }
 
-/** How a chat page reads messages. */
+/** Options for reading messages in order to display them on a chat page. */
 export interface ShowOptions {
-  /** Adds `versions` to each event that has alternatives, such as a regenerated reply. The default is `false`. */
+  /**
+   * Adds the field `versions` to each event that has alternatives, such as a regenerated reply. The field lists the
+   * seqs of the event and its alternatives. The default is `false`.
+   */
   versions?: boolean | undefined;
   /**
-   * Reads the branch that contains the event with this seq. Its events outside the current transcript are marked
-   * `taken_back`. By default, the current branch is the transcript, and events of other branches count as rewound.
+   * Reads the branch that contains the event with this seq, without switching to that branch. A branch is one path
+   * through the conversation's edits and regenerated replies. Events outside the current transcript are marked
+   * `taken_back`. By default, no branch is selected, and events outside the current transcript count as rewound.
    */
   branch?: number | undefined;
   /**
-   * `inline` (the default) returns files inside their messages. `link` returns expiring URLs instead, which work in an
-   * `<img>`.
+   * How files are returned. `inline` (the default) embeds their data in the messages. `link` replaces the data with
+   * expiring URLs, which work in an `<img>`.
    */
   media?: "inline" | "link" | undefined;
 }
@@ -473,17 +551,24 @@ export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
    * order.
    */
   cursor?: number | undefined;
-  /** Like `cursor`, but names the event by its message ID. Unset by default. */
+  /**
+   * Starts the read just past the message with this ID, in the chosen order. `cursor` does the same with a seq. By
+   * default, the read starts at the first event in that order.
+   */
   after?: string | undefined;
   /** Returns only the message with this ID. By default, any message matches. */
   id?: string | undefined;
   /** Whether to return events that were rewound. The default is `true`. */
   include_taken_back?: boolean | undefined;
-  /** With `cursor`: waits up to this many seconds for an event if there is none yet, at most 60. The default is 0. */
+  /**
+   * How many seconds to wait for a new event if none follows `cursor` yet, at most 60. Requires `cursor` and ascending
+   * order. The default is 0, which returns immediately.
+   */
   wait?: number | undefined;
   /**
-   * Name the format in which you appended the messages, to get each one back unchanged in its event's `message`.
-   * Messages of other formats are not translated. By default, events have their stored form.
+   * Returns each message as you appended it, in the event's `message` field. Pass the provider format in which you
+   * appended the messages, because messages of other formats are not translated. By default, events are returned in
+   * Fastpaca's stored form, with `role` and `parts`.
    */
   format?: Format | undefined;
 }
@@ -506,51 +591,63 @@ export interface FormattedEvent<Message = any> extends Omit<
 
 export interface AppendOptions {
   /**
-   * Makes a repetition of the call change nothing. Pass your own key if a job can run again after a crash. The default
-   * is a random key, which covers the client's own retries.
+   * A unique key for this write. The server applies a repeated call with the same key only once. Pass your own key if a
+   * job can run again after a crash. The default is a new random key for each call, which makes the client's automatic
+   * retries safe.
    */
   idempotency_key?: string | undefined;
   /**
-   * The provider format of the messages. With a format, a message whose ID is already stored is not appended again. The
-   * default is the handle's `format`.
+   * The provider format of the messages, such as `openai-chat`. With a format, a message whose ID is already stored is
+   * not appended again. On a `Chat`, the default is the `format` passed to `conversation()`. On the `Fastpaca` client,
+   * there is no default.
    */
   format?: Format | undefined;
   /**
-   * Creates the conversation with these settings if it does not exist. A handle passes its own settings by default.
-   * Without a handle, a missing conversation throws `not_found`.
+   * Creates the conversation with these settings if it does not exist. On a `Chat`, the default is the settings passed
+   * to `conversation()`. On the `Fastpaca` client, there is no default, so a missing conversation throws `not_found`.
    */
   create?: Settings | undefined;
   /**
    * Keys to merge into the conversation's metadata, atomically with the write. `null` removes a key. None by default.
    */
   metadata?: Metadata | undefined;
-  /** Rewinds all events after this seq, atomically with the append. By default, nothing is rewound. */
+  /**
+   * Removes all events after this seq from the transcript before appending, in one atomic step. The log keeps the
+   * rewound events. By default, nothing is rewound.
+   */
   rewind_to?: number | undefined;
   /**
-   * If a message has the ID of a stored one but other content, first rewinds the stored message and all later ones. The
-   * default is `false`.
+   * Lets a message replace a stored message that has the same ID but different content. The stored message and all
+   * later messages are rewound before the append. Requires `format`. The default is `false`, so such a message throws
+   * `event_id_taken`.
    */
   replace?: boolean | undefined;
   /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
   /**
-   * What a user message or a rewind does while a reply is open: throw `replying` (`reject`, the default), `stop` the
-   * reply first, or `proceed` alongside it.
+   * What to do if this write adds a user message or rewinds while a model's reply is still streaming. `reject` (the
+   * default) throws the error `replying`, `stop` stops the reply first, and `proceed` writes while the reply continues.
    */
   if_replying?: IfReplying | undefined;
   /**
-   * The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. By default, the handle's `model`
-   * selects it, or else the server.
+   * How the tokens of new messages are counted, such as `anthropic:claude-sonnet-4-5`. On a `Chat` with a Claude or
+   * Gemini `model`, the default is that model's estimator. Otherwise it is the server's configured estimator.
    */
   estimator?: string | undefined;
   /**
-   * For copying a log: appends every message without deduplication, and records its ID even without `format`. The
-   * default is `false`.
+   * Appends every message even if its ID is already stored, and records the IDs even if you pass no `format`. Use this
+   * option to copy another conversation's log exactly. The default is `false`.
    */
   keep_ids?: boolean | undefined;
-  /** Deletes the conversation after the append, which makes it read-only. The default is `false`. */
+  /**
+   * Makes the conversation read-only after the append, as `delete` does. Its messages remain readable. The default is
+   * `false`.
+   */
   close?: boolean | undefined;
-  /** Keeps the messages in every window, until they are rewound or redacted. The default is `false`. */
+  /**
+   * Pins the appended messages, so that the model still receives them after other old messages are dropped or
+   * summarised. A pin lasts until its message is rewound or redacted. The default is `false`.
+   */
   pin?: boolean | undefined;
   /**
    * The provider's `usage` for the model call that wrote the messages. The policy `auto` corrects its token estimates
@@ -558,13 +655,14 @@ export interface AppendOptions {
    */
   usage?: object | null | undefined;
   /**
-   * The `receipt` of the window that the model replied to, which records what it was sent. By default, a handle passes
-   * the receipt of its last `request`.
+   * Records which request produced the model's reply that you append. Pass the `receipt` that was returned with that
+   * request's window. On a `Chat`, the default is the receipt of its last `request()`. On the `Fastpaca` client, there
+   * is no default.
    */
   receipt?: string | undefined;
   /**
-   * Stops the retries, and rejects the call, when it is aborted. A request that was already sent may still be applied.
-   * None by default.
+   * Aborting this signal stops the retries and rejects the call's promise. The server may still apply a request that
+   * was already sent. None by default.
    */
   signal?: AbortSignal | null | undefined;
 }
@@ -574,39 +672,49 @@ export interface SyncOptions extends Pick<
   "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"
 > {
   /**
-   * Rewinds the stored messages that the list has dropped or changed, as after an edit or a regenerate. By default,
-   * such a list throws `moved_on`.
+   * Allows the list to drop or change stored messages, as after an edit or a regenerate. The server then rewinds the
+   * transcript to the first difference, and appends the rest of the list. The default is `false`, so such a list throws
+   * `moved_on`.
    */
   rewind?: boolean | undefined;
   /**
-   * Compares less strictly, for a client that rewrites old messages: whitespace, the query in a file's URL and tool
-   * results may differ. The default is `false`.
+   * Ignores some differences when the list is compared with the stored messages: whitespace around text, the query
+   * string of a file's URL, the content of tool results, and system messages that have moved. Use this option if your
+   * client rewrites old messages. The default is `false`.
    */
   loose?: boolean | undefined;
   /**
-   * The `version` that the last sync of this list returned. Changes that others have made since then are kept. By
-   * default, a handle tracks it.
+   * The `version` that the previous sync of this list returned. The server compares the list with the transcript at
+   * that version, so later changes by other writers are kept. By default, `Chat.sync` tracks the version automatically,
+   * and `Fastpaca.sync` compares with the current transcript.
    */
   base_version?: number | undefined;
   /**
-   * The `fingerprint` that was returned with `base_version`. It lets the server detect that a restore has lost that
-   * version. By default, a handle tracks it.
+   * The `fingerprint` that the previous sync returned. The server uses it to detect that `base_version` now refers to
+   * different messages, as after a restore from backup, and then rejects the sync with `moved_on`. By default,
+   * `Chat.sync` tracks the fingerprint automatically, and `Fastpaca.sync` skips the check.
    */
   base_fingerprint?: string | undefined;
   /**
-   * Adds `fingerprint` to the result, for the next `base_fingerprint`. Off by default, unless a handle tracks the base.
+   * Adds `fingerprint`, a digest of the conversation's history, to the result. Pass the digest as `base_fingerprint` to
+   * the next sync. In `Fastpaca.sync`, the default is `false`. In `Chat.sync`, the default is `true`, unless you pass
+   * `base_version`, `idempotency_key` or `partial`.
    */
   fingerprint?: boolean | undefined;
   /**
-   * The length that the list had at `base_version`. The server needs it only if the conversation was erased since.
-   * Unset by default.
+   * The number of messages that your list contained at `base_version`. If the conversation has been erased since then,
+   * the server uses this number to avoid storing the erased messages again. If it is omitted, a sync of the whole list
+   * after such an erasure throws `moved_on`.
    */
   base_count?: number | undefined;
-  /** Declares that the list contains only the messages that are new since `base_version`. The default is `false`. */
+  /**
+   * Declares that the list contains only the messages added since the sync that returned `base_version`, instead of the
+   * whole history. The default is `false`.
+   */
   partial?: boolean | undefined;
   /**
-   * Stops the retries, and rejects the call, when it is aborted. A request that was already sent may still be applied.
-   * None by default.
+   * Aborting this signal stops the retries and rejects the call's promise. The server may still apply a request that
+   * was already sent. None by default.
    */
   signal?: AbortSignal | null | undefined;
 }
@@ -614,8 +722,8 @@ export interface SyncOptions extends Pick<
 /** What a sync has changed. */
 export interface Synced {
   /**
-   * The version after the sync. Pass it as `if_version` when you begin the reply, so that a duplicate request starts no
-   * second one.
+   * The conversation's version after the sync. Pass it as `if_version` when you begin the reply, so that a duplicate
+   * request cannot start a second reply.
    */
   version: number;
   fingerprint?: string;
@@ -630,7 +738,7 @@ export interface Synced {
    * rewound.
    */
   skipped: number[];
-  /** How many messages others have appended that are missing from the list. */
+  /** How many messages other writers have appended since `base_version` that are missing from your list. */
   unseen: number;
   /** Whether this call has created the conversation. */
   created?: boolean;
@@ -658,7 +766,10 @@ export interface Appended {
 
 /** The options of an append that waits for the current turn to end. */
 export interface QueueOptions extends Omit<AppendOptions, "if_replying" | "rewind_to" | "replace" | "close"> {
-  /** Queues the messages on the server until no reply is open, and no tool call awaits its result. */
+  /**
+   * Queues the messages on the server, and appends them once no reply is streaming and no tool call awaits its result.
+   * If there is nothing to wait for, they are appended immediately. Required: messages are never queued by default.
+   */
   if_replying: "queue";
 }
 
@@ -667,7 +778,10 @@ export interface Queued {
   queued: number;
   /** The conversation's version. */
   version: number;
-  /** What the queued messages wait for. Absent if nothing is queued or due. */
+  /**
+   * What the conversation's queued messages wait for. Absent if the queue is empty and no message from the queue still
+   * needs a reply.
+   */
   queue?: QueueState;
   /** Whether an earlier request had already made this change. */
   deduped?: boolean;
@@ -678,16 +792,20 @@ export type QueuedMessage = Pick<LogEvent, "role" | "parts" | "metadata" | "toke
 };
 
 export interface RewindOptions {
-  /** The format in which the result returns the rewound events. The default is their stored form. */
+  /** The provider format in which the result lists the rewound events. The default is Fastpaca's stored form. */
   format?: Format | undefined;
   /**
-   * Makes a repetition of the call change nothing. Pass your own key if a job can run again after a crash. The default
-   * is a random key, which covers the client's own retries.
+   * A unique key for this write. The server applies a repeated call with the same key only once. Pass your own key if a
+   * job can run again after a crash. The default is a new random key for each call, which makes the client's automatic
+   * retries safe.
    */
   idempotency_key?: string | undefined;
   /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
-  /** What to do if a reply is open: throw `replying` (`reject`, the default), or `stop` the reply first. */
+  /**
+   * What to do if a model's reply is still streaming. `reject` (the default) throws the error `replying`, and `stop`
+   * stops the reply first.
+   */
   if_replying?: "reject" | "stop" | undefined;
 }
 
@@ -702,23 +820,29 @@ export type SwitchOptions = Omit<RewindOptions, "idempotency_key" | "format">;
 export interface Switched {
   /** The conversation's version. */
   version: number;
-  /** The seq of the named event in the new transcript. It is a new seq if the switch has copied the event. */
+  /**
+   * The seq that the event you switched to now has in the transcript. The seq differs from the one you passed if the
+   * switch appended a copy of the event.
+   */
   seq: number;
-  /** `false` if the branch was the transcript already. */
+  /** Whether the switch changed the transcript. `false` if the requested branch was already the current branch. */
   changed: boolean;
 }
 
 export interface EditOptions extends Omit<RewindOptions, "if_replying"> {
   /**
-   * What to do if a reply is open: throw `replying` (`reject`, the default), `stop` the reply first, or `proceed` and
-   * leave it open.
+   * What to do if a model's reply is still streaming. `reject` (the default) throws the error `replying`, `stop` stops
+   * the reply first, and `proceed` makes the edit while the reply continues.
    */
   if_replying?: IfReplying | undefined;
-  /** The provider format of the new message. The default is the handle's `format`. */
+  /**
+   * The provider format of the new message. On a `Chat`, the default is the `format` passed to `conversation()`. On the
+   * `Fastpaca` client, there is no default.
+   */
   format?: Format | undefined;
   /**
-   * The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. By default, the handle's `model`
-   * selects it, or else the server.
+   * How the tokens of new messages are counted, such as `anthropic:claude-sonnet-4-5`. On a `Chat` with a Claude or
+   * Gemini `model`, the default is that model's estimator. Otherwise it is the server's configured estimator.
    */
   estimator?: string | undefined;
 }
@@ -729,7 +853,7 @@ export interface Edited {
   version: number;
   /** The seq of the new message. */
   seq: number;
-  /** `false` if the message already had this content. */
+  /** Whether the edit changed the message. `false` if the message already had this content. */
   changed: boolean;
 }
 
@@ -769,10 +893,14 @@ export interface Outcome {
   usage?: { input_tokens?: number; output_tokens?: number; [field: string]: unknown };
   sources?: { url?: string; title?: string; [field: string]: unknown }[];
   error?: { message: string; type?: string; code?: string | number };
-  /** What the queued messages wait for. Absent if nothing is queued or due. */
+  /**
+   * What the conversation's queued messages wait for. Absent if the queue is empty and no message from the queue still
+   * needs a reply.
+   */
   queue?: QueueState;
   /**
-   * Present if queued messages have joined the transcript. Pass it as `if_version` when you begin the reply to them.
+   * The version to pass as `if_version` when you begin the next reply, so that only one worker begins it. Present only
+   * if queued messages have moved into the transcript and now need a reply.
    */
   due_version?: number;
 }
@@ -784,18 +912,19 @@ export interface FollowOptions extends Pick<ShowOptions, "media"> {
    */
   replies?: boolean | undefined;
   /**
-   * Reports an edit or a switch as one `rewrite` frame, instead of a rewind and a frame for each copied message. The
-   * default is `false`.
+   * Reports an edit or a switch of branches as a single `rewrite` frame. The default is `false`, which reports a
+   * `rewind` frame, followed by an `event` frame for each message that is appended again.
    */
   rewrites?: boolean | undefined;
   /**
-   * The `history` of the frame whose version you pass as the cursor. If the cluster was restored from a backup since,
-   * the first frame is then a `reset`. Not checked by default.
+   * Detects a restore from backup when you resume a stream. Pass the `history` ID of the frame whose `version` you pass
+   * as the cursor. If the cluster has been restored since that frame, the stream begins with a `reset` frame. By
+   * default, a restore before this call is not checked for.
    */
   history?: string | undefined;
   /** Called with `false` after each failed attempt to connect, and with `true` once connected. None by default. */
   onConnection?: ((isConnected: boolean) => void) | undefined;
-  /** Ends the iteration when it is aborted. None by default. */
+  /** Aborting this signal closes the stream and ends the iteration without an error. None by default. */
   signal?: AbortSignal | undefined;
 }
 

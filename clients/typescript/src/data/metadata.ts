@@ -3,8 +3,8 @@
 import type { AppendOptions } from "../types.js";
 
 export function withMetadata(messages: readonly any[], { pin, usage, receipt }: AppendOptions): object[] {
-  // Attach the receipt only to the first model response, which may consist of several consecutive messages. Any later
-  // response in the list came from a different request.
+  // Find the first model response, which may consist of several consecutive messages. Only this response receives the
+  // receipt that identifies its request, because any later response came from a different request.
   const first = messages.findIndex(isFromModel);
   if (usage && first < 0) throw new TypeError("`usage` needs a message of the assistant");
   let isResponse = false;
@@ -28,7 +28,7 @@ export function isFromModel(message: object): boolean {
     : typeof type === "string" && !/_(output|response)$/.test(type);
 }
 
-/** Whether a message of any format has the result of a tool. */
+/** Whether a message, in any provider's format, contains a tool result. */
 export function hasResult(message: object | undefined): boolean {
   const { role, type, content, parts = content } = Object(message);
   const isResult = (part: any) =>

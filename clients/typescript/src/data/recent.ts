@@ -12,8 +12,8 @@ export interface Memory {
    */
   end?: { version: number; replyId: string; settings: string; page?: string };
   /**
-   * Whether another writer had made `end` outdated by the last turn, as happens behind a load balancer. If so, `end`
-   * will probably be outdated at the next turn too.
+   * Whether the last turn found that another process had changed the conversation since this process cached `end`, as
+   * happens behind a load balancer. If so, the cached `end` will probably be outdated at the next turn too.
    */
   wasOvertaken?: boolean;
   /** The messages of the last window, and the `delta` token that tells the server which messages are cached. */

@@ -1,4 +1,5 @@
-// Dates user messages in their sender's time zone. The server turns such a date into a line that only the model reads.
+// Timestamps user messages in their sender's time zone. In model requests, the server adds a line to each such message
+// that states when it was sent.
 
 import { hasResult } from "./metadata.js";
 
@@ -14,8 +15,9 @@ export function checkTimeZone(zone: string | null | undefined): void {
 }
 
 /**
- * Returns a copy of a user message with `created_at` and `metadata.window.timed`. The message's own date or flag takes
- * precedence. Returns other messages unchanged, and all messages if no zone is given.
+ * Returns a copy of a user message with the timestamp `created_at`, and the flag `metadata.window.timed`, which shows
+ * the timestamp to the model. Keeps either field if it is already set. Returns the message unchanged if it is not from
+ * a user, or if no zone is given.
  */
 export function timed<Message>(message: Message, zone: string | null | undefined, now = new Date()): Message {
   if (zone == null || !isFromUser(message)) return message;
@@ -27,9 +29,9 @@ export function timed<Message>(message: Message, zone: string | null | undefined
   };
 }
 
-/** Formats a moment with the offset that the zone has then, such as `2027-03-26T10:00:00+01:00`. */
+/** Formats a date as local time in a time zone, with its UTC offset, such as `2027-03-26T10:00:00+01:00`. */
 export function dateIn(zone: string, now = new Date()): string {
-  // Some runtimes write an offset of zero as "GMT" alone.
+  // Parse the zone's UTC offset. Default to +00:00, because some runtimes format a zero offset as just "GMT".
   const [, sign = "+", hours = "00", minutes = "00"] =
     /GMT([+-])(\d+):(\d+)/.exec(formatterFor(zone).format(now)) ?? [];
   const offsetMinutes = (sign === "-" ? -1 : 1) * (60 * Number(hours) + Number(minutes));
@@ -37,7 +39,10 @@ export function dateIn(zone: string, now = new Date()): string {
   return `${wallClock}${sign}${hours}:${minutes}`;
 }
 
-/** Whether a person wrote a message. Several formats give tool results the role `user` too, and Gemini may omit it. */
+/**
+ * Whether the user wrote a message. Excludes tool results, which have the role `user` in several formats. Includes
+ * messages with `parts` and no role, because Gemini's user messages may omit the role.
+ */
 function isFromUser(message: unknown): boolean {
   const fields = Object(message);
   const hasUserRole = fields.role ? /^(user|human)$/i.test(fields.role) : "parts" in fields;

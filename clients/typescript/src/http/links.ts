@@ -23,7 +23,7 @@ export function hasForeignLink(value: unknown, id: string): boolean {
   );
 }
 
-/** Whether events may have links that expire. */
+/** Whether any of the events appears to contain a signed file link. Signed links expire. */
 export function hasSignedLinks(events: object[]): boolean {
   return events.some((event) => /\/files\/[0-9a-f]{32}\?/.test(JSON.stringify(event)));
 }

@@ -8,18 +8,20 @@ import { Http, isRefused, path, Refused } from "./transport.js";
 
 export interface OwnerOptions {
   /**
-   * Metadata that names the owner, such as `{ user: "42" }`. A new conversation is created with it. If an existing
-   * conversation has other values, every call throws `not_owner`. Not checked by default.
+   * Restricts access to a conversation whose metadata contains these values, such as `{ user: "42" }`. A new
+   * conversation is created with the values. If an existing conversation does not match, every call throws `not_owner`.
+   * By default, ownership is not checked.
    */
   owned_by?: Metadata;
   /**
-   * Lets the model search the other chats that have this metadata, such as `{ user: "42" }`. The same values are also
-   * checked like `owned_by`. `null` turns this recall off, and then requires `owned_by`. Off by default.
+   * Selects the chats that the model may search with the tool `recall_other_chats`, by metadata such as
+   * `{ user: "42" }`. The current conversation must have the same metadata, which is set and checked as for `owned_by`.
+   * `null` turns the search off explicitly, and requires `owned_by`. By default, the model cannot search other chats.
    */
   others?: Metadata | null;
   /**
    * Hides chats with this metadata, such as `{ temporary: true }`, from the model's search of other chats (see
-   * `others`). A list hides chats with any of its values. By default, none are hidden.
+   * `others`). If a value is an array, a chat is hidden if it matches any item. By default, no chats are hidden.
    */
   others_except?: Metadata;
 }

@@ -2,7 +2,7 @@
 
 import { Http, path, Refused } from "./transport.js";
 
-/** The server pings every 30 s, so a connection that is silent for longer is dead. */
+/** How long a stream may be silent before the client closes it as dead. The server pings at least every 30 s. */
 const SILENCE_MAX_MS = 75_000;
 /**
  * How often a stream asks the server for pings, if the client has several nodes and the route supports the option.

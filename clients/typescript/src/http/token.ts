@@ -10,8 +10,8 @@ export interface TokenOptions {
    */
   see?: "text" | "messages" | "all" | undefined;
   /**
-   * The keys of the conversation's metadata that the browser may read and filter by. With `see: "text"`, it also lists
-   * the visible keys that `patchEvent` has set on messages. None by default.
+   * The keys of the conversation's metadata that the browser may read and filter by. With `see: "text"`, the browser
+   * may also read these keys on messages, if `patchEvent` has set them. By default, no keys are listed.
    */
   metadata?: string[] | undefined;
   /** Whether the browser may stop replies. The default is `false`. */
@@ -19,8 +19,8 @@ export interface TokenOptions {
   /** The token's lifetime in seconds, at most 3,600. The default is 600. */
   seconds?: number | undefined;
   /**
-   * For how many seconds from now the token's streams may stay open, at most 3,600. By default, they end when the token
-   * expires.
+   * How long streams that are opened with this token may stay open, in seconds from signing, at most 3,600. By default,
+   * the streams end when the token expires.
    */
   follow_seconds?: number | undefined;
   /**
@@ -29,19 +29,23 @@ export interface TokenOptions {
    */
   at_version?: number | undefined;
   /**
-   * The value that `Chat.fingerprint` returned with `at_version`. Without it, which is the default, a restore or an
-   * import can make a share token show other messages.
+   * For a share token: the digest that `Chat.fingerprint` returned with `at_version`. The server uses the digest to
+   * verify that the version still refers to the shared messages. By default, nothing is verified, so the token may show
+   * different messages after a restore or an import.
    */
   fingerprint?: string | undefined;
 }
 
 export type Scope =
   | {
-      /** The ID of the one conversation that the token may read. */
+      /** The ID of the one conversation that the token may read. Either `conversation` or `prefix` is required. */
       conversation: Id;
     }
   | {
-      /** Lets the token read and list all conversations whose IDs begin with this. It must end in `/`. */
+      /**
+       * Lets the token read and list all conversations whose IDs begin with this prefix, which must end in `/`. Either
+       * `conversation` or `prefix` is required.
+       */
       prefix: string;
     };
 
@@ -60,7 +64,7 @@ export const TOKEN_OPTIONS = [
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const base64url = (bytes: Uint8Array) => base64(bytes).replace(/=/g, "").replace(/\+/g, "-").replace(/\//g, "_");
 
-/** The claims of a share token that were passed without a value. */
+/** Returns which of the options `at_version` and `fingerprint` were passed, but as `undefined`, `null` or "". */
 export function emptyClaims(options: TokenOptions): string[] {
   return (["at_version", "fingerprint"] as const).filter((name) => name in options && (options[name] ?? "") === "");
 }

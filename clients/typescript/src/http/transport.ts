@@ -16,7 +16,7 @@ import { Leaders } from "./leaders.js";
 /** How many times a request is tried at each node by default. One attempt at every node is called a round. */
 const ROUNDS_MAX = 6;
 export const RESPONSE_MAX_MS = 35_000;
-/** How long the first attempts wait if there is another node to try. */
+/** The response timeout of the first attempt at each node, if the client has several nodes to fail over between. */
 const FAILOVER_MS = 10_000;
 /** The upload speed that timeouts assume. A request gets one extra millisecond for this many characters of body. */
 const CHARACTERS_PER_MS = 1_000;
@@ -30,9 +30,9 @@ const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history", "wait"];
 
 /** Limits a request's retries by time, instead of by the default number of attempts. */
 export interface RetryBudget {
-  /** How long to keep trying. */
+  /** The total time during which a failed request is retried. */
   totalMs: number;
-  /** How long the first attempts wait for a response. Later rounds wait longer. */
+  /** The response timeout of the first attempt at each node. The timeout grows with each pass over the nodes. */
   attemptMs?: number;
 }
 
@@ -51,7 +51,7 @@ export type Credential = string | (() => string | Promise<string>);
  */
 export class Refused extends Error {
   override readonly name = "Refused";
-  /** All fields of the response. */
+  /** All fields of the server's error response, including `error` and `message`. */
   readonly body: Record<string, unknown>;
 
   constructor(
@@ -65,7 +65,10 @@ export class Refused extends Error {
     this.body = { error: code, message, ...details };
   }
 
-  /** Whether the same request may succeed later. 502 and 504 come from a proxy that has lost its node. */
+  /**
+   * Whether the error is transient, so that a retry may succeed. This is true for the statuses 429 and 503, and for 502
+   * and 504, which a proxy returns if it cannot reach a node.
+   */
   get mayPass(): boolean {
     return [429, 502, 503, 504].includes(this.status);
   }
@@ -82,15 +85,16 @@ export class Http {
    */
   node = 0;
   /**
-   * The ID of the cluster's history, from the last response. A restore changes the ID, because versions and seqs are
-   * then reused.
+   * The cluster's history ID, from the last response's `fastpaca-history` header. A restore from backup changes the ID,
+   * to show that known versions and seqs may now refer to different data.
    */
   history: string | undefined;
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
   /**
-   * Counts, for each conversation, the calls of `complete` that may have sent a probe and received no model response. A
-   * successful call resets the count. See `FAILED_PROBES_MAX`.
+   * Counts, for each conversation, the calls of `complete` that ended without a model response and may have sent a
+   * probe (a test request without fallback steps). A successful call resets the count. At `FAILED_PROBES_MAX`,
+   * `complete` stops allowing probes.
    */
   readonly failedProbes = new Map<string, number>();
   private readonly leaders: Leaders;
@@ -111,7 +115,7 @@ export class Http {
     return this.urls.length > 1;
   }
 
-  /** How often a request is tried by default. */
+  /** The default maximum number of attempts for one request, across all nodes. */
   get attemptsMax(): number {
     return ROUNDS_MAX * this.urls.length;
   }

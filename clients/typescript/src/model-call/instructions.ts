@@ -2,7 +2,7 @@
 
 import type { Format, Instructions, NextRequest } from "../types.js";
 
-/** A cache breakpoint, in any format. */
+/** Matches the JSON key of a prompt cache breakpoint, in any provider's format. */
 const MARK = /"(cache_control|cacheControl|cachePoint)":/;
 
 /**
@@ -47,7 +47,8 @@ export function withInstructions(
   switch (format) {
     case "openai-chat": {
       const [first, ...rest] = request.messages;
-      // Many chat templates accept only one system message.
+      // Merge the instructions into the leading system message, if there is one, because many chat templates accept
+      // only one system message.
       const messages = isInstruction(first)
         ? [{ ...first, content: before(first.content) }, ...rest]
         : [{ role: "system", content: own }, ...request.messages];
@@ -70,8 +71,8 @@ export function withInstructions(
 }
 
 /**
- * Merges `system` into the last block of `own`. In the AI SDK each block is a system message, and many chat templates
- * accept only one.
+ * Merges the window's system prompt (`system`) into the last block of the application's instructions (`own`). In the AI
+ * SDK each block is a system message, and many chat templates accept only one system message.
  */
 function joinedWithLast(own: Instructions, system: Instructions = []): Instructions {
   const added = blocksOf("ai-sdk", system);

@@ -1,5 +1,6 @@
-// Remembers which request a handle's next reply belongs to. The server needs the request's receipt to keep the reply's
-// reasoning valid, and to compare the billed tokens with the tokens that were sent.
+// Remembers which model request a handle's next reply belongs to. A *receipt* is the string with which the server
+// identifies a request. The server needs the receipt to keep the reply's reasoning valid, and to compare the billed
+// tokens with the tokens that were sent.
 
 import type { RetryQuery } from "./recovery.js";
 import type { GivenRequest } from "./tool-runs.js";
@@ -8,17 +9,18 @@ import type { GivenRequest } from "./tool-runs.js";
 export const CHANGED = "changed";
 
 /**
- * Marks a receipt to record that the model received something other than the window. Keeps the suffix from `~` on,
- * which the server needs to apply the same fallback steps in later turns.
+ * Replaces the part of a receipt that identifies the request with `changed`, to record that the model's input may
+ * differ from the request that the server built. Keeps the suffix from `~` on, which the server needs to apply the same
+ * simplifications (fallback steps) in later turns.
  */
 export function changed(receipt = ""): string {
   return receipt.replace(/^[^~]*/, CHANGED);
 }
 
 export class Receipts {
-  /** The receipt of the last request. */
+  /** The receipt (the server's identifier) of the model request that was read last. */
   newest?: string;
-  /** The query parameters that requests add while a reply's model call can be retried. */
+  /** The query parameters that `Chat.request` adds to its read. Set only while a reply can retry its model call. */
   retry?: RetryQuery;
   /** The last request, if it was read with the parameters in `retry`. Only such a request can be retried. */
   repeatable?: { query: RetryQuery; given: GivenRequest; probe?: boolean };
@@ -27,8 +29,8 @@ export class Receipts {
   private hasWritten = false;
 
   /**
-   * Records a request's receipt. If different requests await replies, marks the receipt as changed, because a reply
-   * cannot be matched to its request.
+   * Records the receipt of a request that was just read, to store it with the model's reply. If a different request
+   * still awaits its reply, marks the receipt as `changed`, because replies can no longer be matched to requests.
    */
   add(receipt?: string): void {
     if (this.hasWritten) this.waiting = { receipt: CHANGED, count: 0 };
@@ -40,13 +42,19 @@ export class Receipts {
     waiting.count++;
   }
 
-  /** Records a write or a failed call, after which the next request replaces the earlier requests. */
+  /**
+   * Records that the handle has written to the conversation, or that a model call has failed. Clears the retry
+   * parameters, and makes the next `add` discard the receipts of earlier requests.
+   */
   moveOn(): void {
     this.hasWritten = true;
     this.retry = undefined;
   }
 
-  /** Returns the receipt for a reply that has begun, and counts one waiting request as replied to. */
+  /**
+   * Returns the receipt of the request that a new reply belongs to, and decrements the number of requests that await a
+   * reply. Returns `undefined` if no request awaits a reply.
+   */
   take(): string | undefined {
     this.moveOn();
     if (this.waiting.count === 0) return undefined;
@@ -55,8 +63,8 @@ export class Receipts {
   }
 
   /**
-   * Runs the write `send`, and passes it the waiting receipt if the write contains a model's reply. If the write fails,
-   * the receipt stays available for a retry.
+   * Calls `send` to write messages. If they include a model's reply, passes `send` the receipt of the request that
+   * awaits this reply. If the write fails, the receipt stays available for a retry.
    */
   async write<T>(hasReply: boolean, send: (receipt?: string) => Promise<T>): Promise<T> {
     this.moveOn();

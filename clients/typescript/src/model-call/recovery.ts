@@ -16,10 +16,12 @@ const STATUSES = [400, 403, 404, 413, 422, 429, 500];
 /** Matches the errors that SDKs and `fetch` throw if the connection fails before any response. */
 const UNCONNECTED = /APIConnection|fetch failed|ECONNRESET|EPIPE/;
 /**
- * After this many probes without a model response, `complete` stops allowing probes for a conversation. The server
- * keeps offering an unannounced probe that was aborted, or that failed with an error that is not retried. A probe is
- * unannounced if it only lifts a size limit, or if the server is release 0.6.0. One failure is tolerated, because the
- * user may simply have stopped the call.
+ * How many probes (test requests without fallback steps) may end without a model response before `complete` stops
+ * allowing probes for a conversation. One failure is tolerated, because the user may simply have stopped the call.
+ *
+ * The client needs this limit because some probes are not announced to the server in advance: those that only lift a
+ * size limit, and all probes with release 0.6.0. If such a probe is aborted, or fails with an error that is not
+ * retried, the server keeps offering it.
  */
 export const FAILED_PROBES_MAX = 2;
 /**
@@ -29,14 +31,17 @@ export const FAILED_PROBES_MAX = 2;
 const HEAD_CHARACTERS = 2_500;
 const TAIL_CHARACTERS = 500;
 const WARNING_CHARACTERS_MAX = 500;
-/** Chunks that a provider may send before it has checked the request. */
+/**
+ * Matches the types of the chunks that a provider may stream before it has validated the request. A rejection that
+ * follows only such chunks can still be retried.
+ */
 const PREAMBLE = /^(response\.(created|queued|in_progress)|start|start-step|stream-start|response-metadata|raw|ping)$/;
 /** Matches signs that an error message quotes a provider's response: a JSON body, an HTTP status or a token count. */
 const QUOTE = /\{|\b4(00|13|22)\b|\d.*token|token.*\d/i;
 /** Recognises the JSON body of a model call, which always contains one of these fields. */
 const MODEL_CALL = /"(messages|input|inputs|contents|prompt|role)"/;
 
-/** The conversation of a model call, and what the application has stated about that call. */
+/** What is needed to retry a model call: the HTTP client, the conversation's ID, and the application's options. */
 export interface Caller {
   http: Http;
   id: string;
@@ -46,7 +51,7 @@ export interface Caller {
   fallback?: boolean;
 }
 
-/** The request of one attempt. */
+/** Describes the request that one attempt of a model call sent, for reporting the outcome to the server. */
 export interface Attempt {
   /** The `receipt` that was returned with the request. */
   receipt?: string;
@@ -80,13 +85,16 @@ export interface RetryQuery {
 export class Recovery {
   /** The error to throw when the retries end: the first rejection, unless a retry has failed in another way. */
   error: unknown;
-  /** The parameters that the next read of the window adds. */
+  /** The query parameters to add when reading the window for the next attempt of the model call. */
   query: RetryQuery;
-  /** Whether the last rejected request was a probe. If so, the next request uses the active fallback steps again. */
+  /**
+   * Whether the last rejected request was a probe, which tests whether the simplifications (fallback steps) made after
+   * earlier rejections are still needed. If so, the next request applies the simplifications again.
+   */
   wasProbe = false;
-  /** The overflow that the server recorded for the last reported error. */
+  /** The token limits that the server recorded, if the last reported error meant that the request was too long. */
   overflow?: Overflow;
-  /** Whether the last error is a rejection that a plainer request may cure. */
+  /** Whether the provider rejected the last request as invalid, and a retry with a simplified request is allowed. */
   mayFallBack = false;
   /**
    * Whether a smaller request may fix the last error. This includes errors that do not mention size, because a gateway
@@ -166,8 +174,9 @@ export class Recovery {
   }
 
   /**
-   * Describes a connection failure or an error status for the server, but only if the request may have been a probe.
-   * The server advises a retry for a probe even after such an error.
+   * Extracts the status and text of a connection failure or an HTTP error, to report them to the server. Returns
+   * `undefined` unless the request may have been a probe (a test request without fallback steps), because the server
+   * advises a retry after such an error only for a probe.
    */
   private async describeOutage(error: any): Promise<ReturnType<typeof describe>> {
     if (!error || error instanceof Refused) return undefined;
@@ -186,9 +195,9 @@ export class Recovery {
 }
 
 /**
- * Tells the server that a probe is about to be sent, because the model call may never return to report its outcome.
- * Does nothing if the window is not a probe. If an earlier probe never returned, resolves to the query for a window to
- * send instead. Never rejects.
+ * Tells the server that a probe (a test request without fallback steps) is about to be sent, because the model call may
+ * never return to report its outcome. Does nothing if the window is not a probe. If an earlier probe never returned,
+ * resolves to the query parameters for reading a window to send instead. Never rejects.
  */
 export async function announceProbe(
   { http, id }: Pick<Caller, "http" | "id">,
@@ -216,8 +225,8 @@ export function firstQuery({ fallback }: Pick<Caller, "fallback">): RetryQuery {
 export async function reportOverflow(caller: Caller, attempt: Attempt, error?: unknown): Promise<Overflow | undefined> {
   const described: Partial<ReturnType<typeof describe>> = error === undefined ? {} : describe(error);
   if (attempt.receipt === undefined || described === undefined) return undefined;
-  // Do not report an ordinary rate limit. Its message may also advise a shorter prompt, and `/overflow` accepts no
-  // status with which to tell the two apart.
+  // Do not report an ordinary rate limit as an oversized request. A rate limit's message may also advise a shorter
+  // prompt, and the `/overflow` route sees only the message, not the status 429.
   if (described.status === 429 && !/tokens per min/i.test(described.error ?? "")) return undefined;
   const report = caller.http.json<Overflow>("POST", path(caller.id, "/overflow"), {
     ...attempt,

@@ -3,7 +3,7 @@
 import { bareLine, bareResponse } from "../recall/quotes.js";
 import type { Format } from "../types.js";
 
-/** The events with which OpenAI's Responses API ends a stream that has output. Each has the whole response. */
+/** The event types that end a stream of OpenAI's Responses API with output. Each event contains the whole response. */
 const LAST_EVENTS = ["response.completed", "response.incomplete"];
 
 interface Read {
@@ -34,7 +34,10 @@ export async function throwIfRejected(response: unknown, hasExcerpts: boolean): 
   throw Object.assign(new Error(body), { status: response.status, response: passedOn });
 }
 
-/** Passes the model's whole response to `store`, and returns a response that is still unread. */
+/**
+ * Extracts the messages and token usage from a model's response, and passes them to `store`. Returns a response whose
+ * body the application can still read. A stream is stored only when its last event is read.
+ */
 export async function stored<T>(
   response: T,
   format: Format,

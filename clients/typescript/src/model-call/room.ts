@@ -22,7 +22,10 @@ const FIELDS = [
  */
 const FAMILY = /(claude|gemini)-[a-z0-9.-]+/;
 
-/** Splits the options into two objects: the `Room` options that are set, and all options outside `Room`. */
+/**
+ * Splits the options into two objects: the defined options that describe the model's context (`Room`), such as `model`
+ * and `tools`, and all options that are not part of `Room`.
+ */
 export function splitRoom<Options extends Room>(options: Options): [Room, Omit<Options, keyof Room>] {
   const entries = Object.entries(options);
   const room = entries.filter(([name, value]) => FIELDS.includes(name) && value !== undefined);
@@ -39,8 +42,8 @@ export function readFor<T>(
   const isPosted = Object.keys(room).some(
     (name) => !["model", "family", "old_reasoning"].includes(name) || query.preamble_id === undefined,
   );
-  // Mix `lacks` into `preamble_id` only after choosing between `GET` and `POST`, because only the caller's own
-  // `preamble_id` may affect that choice.
+  // Mix `lacks`, the digest of the unavailable excerpts of other chats, into `preamble_id`. Do so only after choosing
+  // between `GET` and `POST`, because only the caller's own `preamble_id` may affect that choice.
   const preamble_id = lacks === undefined ? query.preamble_id : digest([query.preamble_id, lacks]);
   const url = path(id, route, { ...(isPosted ? query : options), preamble_id });
   return isPosted ? http.json("POST", url, room) : http.json("GET", url);

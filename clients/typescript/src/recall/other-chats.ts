@@ -24,7 +24,10 @@ const OWN_FAULTS = [400, 401, 403];
 const UNAVAILABLE = "[not available at the moment]";
 const OFF = "Recall of other chats is off for this conversation.";
 const NO_SCOPE = 'recall across chats needs a scope, such as `others: { user: "42" }`, or `null` to turn it off';
-/** The first sentence of a warning. Each caller appends a sentence that says how to fix the problem. */
+/**
+ * The start of the warning that a reference to other chats was not replaced with its excerpts. Each caller appends a
+ * sentence that explains how to fix the problem.
+ */
 export const UNEXPANDED = "a model gets a reference in place of the excerpts of other chats.";
 
 export const OTHERS_DEFINITION: ToolDefinition = {
@@ -49,8 +52,8 @@ export interface RecallOthersOptions {
 }
 
 /**
- * The message that an excerpt of another chat quotes. Show it to the user, but do not store it, since erasing that chat
- * would not remove your copy.
+ * Identifies the message that an excerpt of another chat quotes. You can show this source to the user, but do not store
+ * it, because erasing the other chat would not remove your copy.
  */
 export interface ExcerptSource {
   conversation: string;
@@ -70,8 +73,8 @@ interface Expanded<Messages> {
 }
 
 /**
- * The listeners of this process's open replies, which are notified when a reference is expanded. The set is global,
- * because a reply's request may be read through any handle of the conversation.
+ * The listeners of this process's open replies, which are notified when excerpts of other chats are inserted into a
+ * model request. The set is global, because a reply's request may be read through any handle of the conversation.
  */
 const watchers = new Set<{ id: string; notify(): void }>();
 
@@ -82,7 +85,8 @@ export class Others {
   /** The query parameters that select the other chats. `undefined` if the option `others` is absent or `null`. */
   private readonly scope?: object;
   /**
-   * Set to "off" if `others` is `null`. Every expansion then reports this value, since all excerpts are unavailable.
+   * Set to "off" if the application has disabled recall of other chats with `others: null`. The value is then passed to
+   * every read of the window, to indicate that all excerpts of other chats are unavailable.
    */
   private readonly lacks?: "off";
 
@@ -106,7 +110,8 @@ export class Others {
   }
 
   /**
-   * Whether the option `others` was passed, even as `null`. If so, references are replaced before a model sees them.
+   * Whether the option `others` was passed, even as `null`. If so, stored references to other chats are replaced before
+   * a model sees them: with their excerpts, or for `null` with a notice that recall is off.
    */
   get isGiven(): boolean {
     return this.isOn || this.lacks !== undefined;
@@ -116,7 +121,10 @@ export class Others {
     if (!this.isGiven) throw new TypeError(NO_SCOPE);
   }
 
-  /** Calls `notify` whenever any handle expands a reference of this conversation. Returns a function to unsubscribe. */
+  /**
+   * Calls `notify` whenever any handle inserts excerpts of other chats into a model request for this conversation.
+   * Returns a function to unsubscribe.
+   */
   onExpansion(notify: () => void): () => void {
     const watcher = { id: this.id, notify };
     watchers.add(watcher);
@@ -147,8 +155,9 @@ export class Others {
   }
 
   /**
-   * Reads a window, and replaces the references in its messages with excerpts. If an excerpt is unavailable, reads the
-   * window again with `lacks`, so that the server drops any signed reasoning that depended on the excerpt.
+   * Reads a window, and replaces its references to other chats with their excerpts. If excerpts are unavailable, reads
+   * the window again with a digest of them (`lacks`), so that the server drops any signed reasoning that depended on
+   * the missing excerpts.
    */
   async read(
     read: (lacks?: string) => Promise<NextRequest>,

@@ -3,7 +3,10 @@
 
 import { parsed } from "../data/json.js";
 
-/** Matches an identifier, such as an error's type or code. Other strings are dropped, since they may contain quotes. */
+/**
+ * Matches a short identifier, such as an error's type or code. Only such strings are kept from a provider's error,
+ * because free text may repeat excerpts of other chats.
+ */
 const NAME = /^[\w.-]{1,64}$/;
 
 /** Describes an error by its type, code and status, without the error's own message. */

@@ -8,11 +8,13 @@ export const OTHERS_TOOL = "recall_other_chats";
 
 const REFERENCE = String.raw`(\[excerpts of other chats, \d+ tokens: [\w-]+\])`;
 /**
- * Matches a reference at the start of a tool result. Each `IN_` pattern captures the prefix, and then the reference.
+ * Matches a reference to other chats at the start of a tool result. Like the other `IN_` patterns, it captures the text
+ * before the reference (empty here), and then the reference.
  */
 const IN_RESULT = new RegExp(`^()${REFERENCE}`, "g");
 /**
- * Matches the start of a JSON object, such as `{"output": "`. A fallback step turns Gemini's results into such JSON.
+ * Matches the start of a JSON object, such as `{"output": "`. The server may wrap Gemini's tool results in such JSON
+ * when it simplifies a rejected request.
  */
 const OBJECT = String.raw`\{"\w+": ?"`;
 const IN_PLAIN_RESULT = new RegExp(`^(|${OBJECT})${REFERENCE}`, "g");
@@ -54,7 +56,10 @@ export function withReplaced<Messages extends readonly object[]>(
   return copied;
 }
 
-/** Whether any tool's result begins with a reference. Detects a recall tool that was registered under another name. */
+/**
+ * Whether the result of any tool, whatever its name, begins with a reference to other chats. Used to detect that the
+ * application registered `recall_other_chats` under a different name.
+ */
 export function hasMisnamed(messages: readonly object[]): boolean {
   return [...placesIn(messages, false, Boolean)].some(([[holder, key]]) => referenceOf(holder[key]));
 }

@@ -37,7 +37,8 @@ export interface RecallOptions {
   /** The maximum tokens that one call of the tool returns. The default is 2,000. */
   max_tokens?: number | undefined;
   /**
-   * The names of tools whose stored outputs the model must not read, because `toModelOutput` converts them. None by
+   * The names of AI SDK tools that define `toModelOutput`, and whose raw output the model therefore must not read.
+   * Recall returns the stored `toModelOutput` text instead, or omits the output if no such text is stored. None by
    * default.
    */
   converted?: readonly string[] | undefined;
