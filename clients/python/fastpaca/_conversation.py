@@ -204,7 +204,7 @@ class AsyncConversation(Generic[Request]):
                 this handle's `request` and `complete`.
             base: The `base` that the previous sync of this list returned. With it, only new messages are sent, and
                 messages that were rewound or erased meanwhile are not stored again. By default, the handle uses the
-                base of its own last sync if the list has only grown.
+                base of its own last sync if the list has only grown, unless you pass `rewind` or `base_version`.
 
         Raises:
             Refused: With the code `moved_on` if the list has dropped or changed a stored message, unless you pass
@@ -565,7 +565,7 @@ class AsyncConversation(Generic[Request]):
 
         Args:
             media: `"link"` replaces files with links, which `download` and `file_url` accept. By default, messages
-                contain the files' data.
+                contain the files' data. They always do if any message must be translated from another format.
         """
         return await self._messages(1, None, media)
 
@@ -724,7 +724,7 @@ class AsyncConversation(Generic[Request]):
         """Writes the summaries that the conversation needs now, and returns how many were written.
 
         Call it where background work is impossible. The options describe the model call that the summarised
-        conversation must fit. They default to the options of this handle's last request or window.
+        conversation must fit. If you pass no option at all, those of this handle's last request or window apply.
         """
         return await self._write_summaries(self._limits | call if call else self._call)
 
@@ -848,13 +848,14 @@ class AsyncConversation(Generic[Request]):
         create: bool = False,
         **settings: Unpack[Limits],
     ) -> None:
-        """Changes the conversation's settings or metadata.
+        """Changes the conversation's settings or metadata. Settings that you omit keep their stored values.
 
         Args:
             metadata: Keys to merge into the conversation's metadata. The value `None` removes a key. By default, the
                 metadata is unchanged.
             touch: Whether changing the metadata also sets `updated_at`, which moves the conversation to the top of the
                 recently updated list. Pass `False` for a change such as a new title or a read mark. Defaults to `True`.
+                It does not apply to changes of settings.
             create: Creates a missing conversation, as `append` does. By default, a missing one raises `Refused`, so
                 that a late job cannot bring back a conversation that was erased or has expired.
         """

@@ -302,7 +302,7 @@ class Endpoints(Client):
         return cast(FoundConversations, await full_page(self._http, "/v1/conversations", "conversations", query))
 
     async def put(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
-        """Creates a conversation, or changes its settings. `metadata` replaces all of its existing metadata."""
+        """Creates a conversation, or changes only the settings that you pass. `metadata` replaces all metadata."""
         return await self._http.json("PUT", path(conversation), dict(settings))
 
     async def create(self, /, conversation: Id, **settings: Unpack[PutOptions]) -> Json:
@@ -330,7 +330,8 @@ class Endpoints(Client):
         Args:
             event: One message, or a list of messages.
             idempotency_key: Identifies this write, so that repeating it changes nothing. If your job can run again
-                after a crash, pass the job's ID. Defaults to a random key, which covers the client's own retries.
+                after a crash, derive the key from the job's ID, with a different key for each write. Defaults to a
+                random key, which covers the client's own retries.
             if_version: Appends only if the conversation is still at this version, and otherwise raises `Refused` with
                 the code `conflict`. By default, the version is not checked.
         """

@@ -24,36 +24,41 @@ class Limits(TypedDict, total=False):
     """The settings of a conversation, apart from its metadata."""
 
     token_budget: int
-    """The maximum size in tokens of the window, which is the part of the conversation that the model receives. For a
-    new conversation, it defaults to the handle's `context_tokens`, or to 8,000 without that option."""
+    """The maximum size in tokens of the window, which is the part of the conversation that the model receives. A read
+    with `context_tokens` uses that limit instead. A new conversation defaults to the `context_tokens` of its handle or
+    adapter, or else to 8,000. An existing conversation keeps its value unless you pass a new one to `update` or
+    `put`."""
 
     trigger_ratio: float
     """The fraction of the token budget that the messages may fill before the server asks for a summary of older turns.
-    It must be above 0 and at most 1. Defaults to 0.7."""
+    It must be above 0 and at most 1. A new conversation defaults to 0.7. An existing conversation keeps its value
+    unless you pass a new one to `update` or `put`."""
 
     policy: Literal["auto"] | Mapping[str, Any]
     """How the server selects the messages that the model receives. `"auto"` clears old tool results and drops many old
-    turns at a time, which preserves the provider's prompt cache. Defaults to `"auto"` if you set `context_tokens` on
-    the handle. Otherwise the default is `last_n`, which keeps up to 400 of the newest messages within the token
-    budget."""
+    turns at a time, which preserves the provider's prompt cache. A new conversation defaults to `"auto"` if its handle
+    or adapter has `context_tokens`, or else to `{"strategy": "last_n"}`, which keeps up to 400 of the newest messages.
+    An existing conversation keeps its value unless you pass a new one to `update` or `put`."""
 
     expires_in_seconds: int | None
-    """Erases the conversation this many seconds after its last change. `None` cancels the expiry. By default, a
-    conversation never expires."""
+    """Erases the conversation this many seconds after its last change. Cannot be combined with `expires_at`. `None`
+    means no expiry, which is the default for a new conversation. An existing conversation keeps its value unless you
+    pass a new one to `update` or `put`."""
 
     expires_at: str | datetime | None
-    """Erases the conversation at this time, given as a `datetime` or in RFC 3339. `None` cancels the expiry. By
-    default, a conversation never expires."""
+    """Erases the conversation at this time, given as a `datetime` or in RFC 3339. Cannot be combined with
+    `expires_in_seconds`. `None` means no expiry, which is the default for a new conversation. An existing conversation
+    keeps its value unless you pass a new one to `update` or `put`."""
 
     created_at: str | float | datetime
-    """Backdates the creation time of an imported conversation. Pass a `datetime`, an ISO 8601 string or a Unix time. A
-    time later than the stored creation time is ignored. Defaults to the time when the server creates the
-    conversation."""
+    """Backdates the creation time of an imported conversation, as a `datetime`, an ISO 8601 string or a Unix time. A
+    new conversation defaults to the current time. An existing conversation keeps its time unless you pass an earlier
+    one to `update` or `put`."""
 
     updated_at: str | float | datetime
-    """Backdates the time of an imported conversation's last change. Pass a `datetime`, an ISO 8601 string or a Unix
-    time. A time later than the stored time is ignored. Set it last, because the next append overwrites it. Defaults to
-    the actual time of the last change."""
+    """Backdates the time of an imported conversation's last change, as a `datetime`, an ISO 8601 string or a Unix time.
+    A time later than the stored time is ignored. Each later append overwrites the time, so set it last, with `update`
+    or `put`. Defaults to the actual time of the last change."""
 
 
 class Settings(Limits, total=False):
@@ -61,7 +66,8 @@ class Settings(Limits, total=False):
 
     metadata: Mapping[str, Any]
     """Your own JSON object for the conversation, such as its user and title. Listings can filter by it, and no model
-    receives it. Empty by default."""
+    receives it. A new conversation defaults to `{}`. For an existing conversation, only `put` applies this option, and
+    replaces all of the metadata. Omitting the option keeps the stored metadata."""
 
 
 class ModelLimits(TypedDict, total=False):
@@ -69,32 +75,38 @@ class ModelLimits(TypedDict, total=False):
 
     context_tokens: int | None
     """The size of the model's context in tokens, or a smaller number to limit your costs. The server subtracts the
-    instructions, the tools and `output_tokens`, and fits the messages into the remainder. If neither the handle nor the
-    call sets it, the conversation's `token_budget` is the limit."""
+    instructions, the tools and `output_tokens`, and fits the messages into the remainder. A handle's methods default to
+    the handle's value. Without any value, the conversation's `token_budget` is the limit. `FastpacaSaver` uses the
+    value only for a new conversation's default settings."""
 
     output_tokens: int | None
-    """How many tokens of the context to reserve for the model's output, including reasoning. Defaults to a quarter of
-    the context, up to 4,096."""
+    """How many tokens of the context to reserve for the model's output, including reasoning. Defaults to the handle's
+    value or, in an adapter, to the model's `max_tokens`, and otherwise to a quarter of the context, up to 4,096.
+    Nothing is reserved if no option, such as `context_tokens` or `model`, describes the model call. In an adapter, it
+    requires `context_tokens`. `FastpacaSaver` does not use this option."""
 
     model: str | None
-    """The name of the model that you call. The server uses the name to choose how to count tokens, and to adapt
-    requests to that model's requirements. If neither the handle nor the call sets it, the server counts with its
-    configured estimator, and makes no changes for a specific model."""
+    """The name of the model that you call, by which the server counts tokens and adapts requests to that model's
+    requirements. Defaults to the handle's value or, in an adapter, to the agent's model. Without any name, the server
+    makes no changes for a specific model. In an adapter, it requires `context_tokens`. `FastpacaSaver` does not use
+    this option."""
 
 
 class ModelTools(ModelLimits, total=False):
     tools: Any
     """The tool definitions that you send to the model. Fastpaca reserves their tokens in the context, but does not add
-    them to the request, so pass them to your SDK too. By default, no tokens are reserved for tools."""
+    them to the request, so pass them to your SDK too. By default, no tokens are reserved for tools, but `summarise()`
+    without options reuses the last request's value."""
 
     tool_choice: Any
     """The `tool_choice` that you send to the model. Fastpaca counts its tokens, but does not add it to the request, so
-    pass it to your SDK too. By default, tokens are counted as for a call without `tool_choice`."""
+    pass it to your SDK too. By default, tokens are counted as for a call without `tool_choice`, but `summarise()`
+    without options reuses the last request's value."""
 
     output_schema: Any
     """The JSON schema or Pydantic model that you use for structured output. Fastpaca reserves its tokens in the
     context, but does not add it to the request, so pass it to your SDK too. By default, no tokens are reserved for a
-    schema."""
+    schema, but `summarise()` without options reuses the last request's value."""
 
 
 class ModelCall(ModelTools, total=False):
@@ -102,85 +114,100 @@ class ModelCall(ModelTools, total=False):
     them."""
 
     instructions: str | Sequence[Any] | None
-    """The system prompt that you send to the model, as a string or the provider's content blocks. Fastpaca reserves its
-    tokens in the context, and does not store it. By default, no tokens are reserved for instructions."""
+    """The system prompt that you send to the model, as a string or the provider's content blocks. Fastpaca only
+    reserves its tokens in the context, and neither stores nor returns it. By default, no tokens are reserved for
+    instructions, but `summarise()` without options reuses the last request's value."""
 
 
 class ModelRules(TypedDict, total=False):
     """How requests are adapted to a model. A single request can override the handle's values."""
 
     cache_ttl: CacheTtl | None
-    """How long Claude caches the prompt: five minutes or one hour. Choose `"1h"`, whose cache writes cost more, if
-    users often pause for over five minutes. Defaults to `"5m"` under the policy `auto`. Under other policies, the
-    server adds no cache breakpoints unless you set this option."""
+    """How long Claude caches the prompt: `"5m"` or `"1h"`. Choose `"1h"`, whose cache writes cost more, if users often
+    pause for over five minutes. A handle's methods default to the handle's value. Without any value, Fastpaca turns on
+    five-minute caching only under the policy `auto`, or in an adapter. Adapters need `context_tokens` for caching, and
+    `window` needs a `format`. `FastpacaSaver` does not use this option."""
 
     family: str | None
     """The model's family, such as `"claude"` or `"gemma"`. The server adapts requests to that family's requirements.
-    Set it if `model` is an alias that does not reveal the family. By default, the family is inferred from `model`."""
+    Set it if `model` is an alias that does not reveal the family. A handle's methods default to the handle's value.
+    Without any value, the family is inferred from the model's name. `FastpacaSaver` does not use this option."""
 
     old_reasoning: Literal["read", "dropped"] | None
     """Tells the server whether the model reads the reasoning of earlier turns (`"read"`), or the provider discards that
-    reasoning (`"dropped"`). Dropped reasoning does not count towards the token budget. By default, the value is
-    inferred from `model`."""
+    reasoning (`"dropped"`). With `"dropped"`, unsigned old reasoning is left out, and takes none of the token budget. A
+    handle's methods default to the handle's value. Without any value, the model's name decides. `FastpacaSaver` does
+    not use this option."""
 
 
 class ChatOptions(Settings, ModelLimits, ModelRules, total=False):
     fallback: bool
-    """Whether to retry a model call that the provider has rejected, with simpler requests, such as one without files.
-    With `False`, only a request that was too long is retried. Defaults to `True`."""
+    """Whether `complete`, `reply` and the adapters retry a model call that the provider has rejected, with simpler
+    requests, such as one without files. With `False`, only a request that was too long is retried. Defaults to `True`.
+    `FastpacaSaver` does not use this option."""
 
 
 class OwnerOption(TypedDict, total=False):
     owned_by: Mapping[str, Any]
-    """Restricts access to conversations of one owner, identified by metadata such as `{"user": "42"}`. A new
-    conversation is created with this metadata. If an existing conversation's metadata does not match, calls raise
-    `Refused` with the code `not_owner`. By default, no owner is checked, unless you set `others`."""
+    """Restricts access to conversations of one owner, identified by metadata such as `{"user": "42"}`. If the
+    conversation's metadata does not match, calls raise `Refused` with the code `not_owner`. A write that creates the
+    conversation stores this metadata. By default, no owner is checked, unless `others` or the adapter's constructor
+    names one."""
 
     others: Mapping[str, Any] | None
     """Lets the tool `recall_other_chats` search the other chats that have this metadata, such as `{"user": "42"}`. The
     current conversation must have the same metadata, as with `owned_by`. To turn the search off, pass `None`, and name
-    the user in `owned_by`. If you omit the option, the tool searches nothing and logs a warning."""
+    the user in `owned_by`. By default, no chats can be searched, and using the tool logs a warning. `messages` and
+    `FastpacaSaver` search nothing, and use the option only to check the owner."""
 
     others_except: Mapping[str, Any] | None
     """Excludes the chats with this metadata from `recall_other_chats`, such as `{"temporary": True}`. If a value is a
-    list, chats that match any of its elements are excluded. By default, no chat is excluded."""
+    list, chats that match any of its elements are excluded. By default, no chat is excluded. The option has no effect
+    on `messages` or `FastpacaSaver`."""
 
 
 class ConversationOptions(ChatOptions, OwnerOption, total=False):
     time_zone: str | tzinfo | None
-    """The user's time zone, such as `"Europe/Berlin"`. If it is set, each new user message is stored with its local
-    time, which the model reads in a `[Sent ...]` line before the message. That line appears only in model requests. An
-    unknown zone raises `ValueError`. By default, the model is not told when messages were sent."""
+    """The user's time zone, such as `"Europe/Berlin"`. If it is set, each new user message (in a sync, only the list's
+    last message) is stored with its local time, which the model reads in a `[Sent ...]` line before the message. That
+    line appears only in model requests. An unknown zone raises `ValueError`. By default, new messages have no such
+    line. `FastpacaSaver` does not use this option."""
 
 
 class VersionCondition(TypedDict, total=False):
     if_version: int | None
     """Proceeds only if the conversation is still at this version, and otherwise raises `Refused` with the code
-    `conflict`. Every change increases the version. By default, it is not checked."""
+    `conflict`. By default, the version is not checked. `complete` and `reply` check it before the model's response, not
+    when storing that response. An adapter's `reply` ignores it if the run has new input. Do not pass it to `create`,
+    since a missing conversation has no version."""
 
 
 class PutOptions(Settings, VersionCondition, total=False):
     fork_of: Mapping[str, Any]
-    """Creates the conversation as a copy of another conversation. For example, `{"id": "chat-1", "at_seq": 4}` copies
-    the first four events of `chat-1`. The copy inherits the source's settings, so do not pass any settings with this
-    option. By default, a new conversation is empty."""
+    """Creates the conversation as a copy of another one. Pass `{"id": SOURCE_ID, "at_seq": LAST_SEQ_TO_COPY}`, with
+    both keys: `{"id": "chat-1", "at_seq": 4}` copies the first four events of `chat-1`. The copy inherits the source's
+    settings and metadata, and passing either raises `Refused`. An existing conversation is never overwritten. By
+    default, nothing is copied."""
 
 
 class EstimatorOption(TypedDict, total=False):
     estimator: str | None
     """The name of the estimator that counts the tokens of new messages, such as `"anthropic:claude-sonnet-4-5"`.
-    Defaults to the estimator for the handle's `model` if that is a Claude or Gemini model, and otherwise to the
-    server's `FASTPACA_TOKEN_ESTIMATOR`."""
+    Defaults to the server's `FASTPACA_TOKEN_ESTIMATOR`. But if a handle or its last request names a Claude or Gemini
+    `model`, the handle's methods default to that model's estimator. In an adapter's `reply`, it applies only to the
+    partial text of an interrupted reply."""
 
 
 class EventOptions(EstimatorOption, total=False):
     format: Format | None
     """The provider format that the messages are in. With a format, a message whose `id` is already stored is not stored
-    again. Defaults to the handle's format."""
+    again. A handle's methods default to the handle's format. Without any format, `append` detects each message's
+    format, and `sync` fails. `note` ignores this option."""
 
     create: Settings | None
-    """The settings with which to create the conversation if it does not exist. Defaults to the handle's settings on a
-    handle, and to `None` on the client. With `None`, writing to a missing conversation raises `Refused`."""
+    """The settings with which to create the conversation if it does not exist. An existing conversation keeps its
+    settings. With `None`, writing to a missing conversation raises `Refused`. Defaults to the handle's settings in the
+    methods of `Conversation`, and to `None` in the methods of `Fastpaca`."""
 
     metadata: Mapping[str, Any] | None
     """Keys to merge into the conversation's metadata, atomically with the new messages. By default, the metadata is
@@ -191,7 +218,9 @@ class BatchOptions(EventOptions, total=False):
     if_replying: IfReplying | Literal["queue"] | None
     """What happens if you append a user message or rewind while a reply is streaming. `"reject"`, the default, raises
     `Refused` with the code `replying`. `"stop"` stops the reply first, `"proceed"` appends anyway, and `"queue"` keeps
-    the message in a queue until the current turn has ended."""
+    the message in a queue until the current turn has ended. An append that rewinds (`rewind_to`, `replace`) supports
+    only `"reject"` and `"stop"`. Without a rewind, notes and messages that are not from the user are always appended at
+    once."""
 
     rewind_to: int | None
     """Removes all events after this seq from the transcript before appending, in one atomic write, as when a user edits
@@ -199,28 +228,33 @@ class BatchOptions(EventOptions, total=False):
 
     replace: bool
     """If a message has the `id` of a stored message but other content, first rewinds the stored message and everything
-    after it. By default, such a message is rejected. New programs should use `rewind_to` or `edit`."""
+    after it. Defaults to `False`, which rejects such a message. `True` requires a `format`, so `note` rejects it. New
+    programs should use `rewind_to` or `edit`."""
 
     keep_ids: bool
     """Turns off deduplication by message ID: every message is appended, even if its `id` is already stored. The IDs are
-    recorded for later lookups even without a `format`. Use it only to copy a whole log. Defaults to `False`."""
+    recorded for later lookups even without a `format`. Use it only to copy a whole log. Defaults to `False`. It has no
+    effect on `note`, since a note has no ID."""
 
     close: bool
-    """Makes the conversation read-only after this append, as `delete` does. Defaults to `False`."""
+    """Makes the conversation read-only after this append: its messages stay readable, but later appends raise `Refused`
+    with the code `tombstoned`. Any streaming reply is stopped first. Defaults to `False`."""
 
     pin: bool
-    """Keeps these messages in every request, even when older turns are dropped or summarised. Defaults to `False`."""
+    """Keeps these messages in every request, even when older turns are dropped or summarised. Defaults to `False`. No
+    request contains a note, even a pinned one."""
 
     usage: Any
-    """The token usage that the provider reported for the model call that produced these messages, such as
-    `response.usage`. The server uses it to correct later token estimates. By default, no usage is added to the
-    messages."""
+    """The token usage that the provider reported for the model's response that you append, such as `response.usage`.
+    The policy `auto` uses it to correct later token estimates. Pass it only with a model's response, not with a note or
+    a user message alone. By default, no usage is added to the messages."""
 
 
 class Conditions(VersionCondition, total=False):
     idempotency_key: str | None
-    """Identifies this write, so that repeating it changes nothing. If your job can run again after a crash, pass the
-    job's ID. Defaults to a random key, which covers the client's own retries."""
+    """Identifies this write, so that repeating it changes nothing. If your job can run again after a crash, derive the
+    key from the job's ID, with a different key for each write. Defaults to a random key, which covers the client's own
+    retries."""
 
 
 class AppendOptions(BatchOptions, Conditions, total=False):
@@ -230,7 +264,8 @@ class AppendOptions(BatchOptions, Conditions, total=False):
 class SyncOptions(EventOptions, Conditions, total=False):
     if_replying: IfReplying | None
     """What happens if the sync adds a user message or rewinds while a reply is streaming. `"reject"`, the default,
-    raises `Refused` with the code `replying`. `"stop"` stops the reply first, and `"proceed"` appends anyway."""
+    raises `Refused` with the code `replying`. `"stop"` stops the reply first, and `"proceed"` appends anyway. A sync
+    that rewinds supports only `"reject"` and `"stop"`, and treats `"proceed"` as `"reject"`."""
 
     rewind: bool
     """Allows the list to change or drop stored messages, as after an edit or a regenerate. The transcript is then
@@ -242,31 +277,33 @@ class SyncOptions(EventOptions, Conditions, total=False):
 
     base_version: int | None
     """The `version` that your previous sync returned. The list is compared with the transcript at that version, so
-    other writers' later changes are kept. By default, a handle derives the value from `base`. Without either option,
-    the list is compared with the current transcript."""
+    other writers' later changes are kept. `Conversation.sync` takes the value from its `base`, if it has one. Without
+    any value, the list is compared with the current transcript."""
 
     base_count: int | None
     """How many messages your list contained at the sync that returned `base_version`. The server needs the count to
-    distinguish new messages from messages that were erased since. By default, a handle derives the count from `base`,
-    and the client's own `sync` sends no count."""
+    distinguish new messages from messages that were erased since. `Conversation.sync` derives the count from its
+    `base`, if it has one. Otherwise, no count is sent by default."""
 
     base_fingerprint: str | None
     """The `fingerprint` that your previous sync returned. The server rejects the sync if `base_version` now refers to
-    different messages, as can happen after a restore or an import. By default, a handle takes the fingerprint from
-    `base`. Without a fingerprint, this check is skipped."""
+    different messages, as can happen after a restore or an import. `Conversation.sync` takes the fingerprint from its
+    `base`, if it has one. Without a fingerprint, this check is skipped."""
 
     fingerprint: bool
     """Whether the result includes a `fingerprint`: a digest of the conversation, to pass as the next sync's
-    `base_fingerprint`. Defaults to `True` on a handle, and to `False` on the client."""
+    `base_fingerprint`. Defaults to `True` in `Conversation.sync`, and to `False` in `Fastpaca.sync`."""
 
     partial: bool
-    """States that the list contains only the messages that are new since `base_version`. Defaults to `False`. A handle
-    sets it whenever it can leave out the earlier messages."""
+    """States that the list contains only the messages that are new since `base_version`, which is then required.
+    Defaults to `False`. Give `Conversation.sync` the whole list instead: it sets this option itself whenever it can
+    leave out the earlier messages."""
 
 
 class RewindOptions(Conditions, total=False):
     format: Format | None
-    """The provider format in which the result lists the rewound messages. Defaults to the handle's format."""
+    """The provider format in which the result lists the rewound messages. `Conversation.rewind` defaults to the
+    handle's format. Without any format, the messages have the server's stored form, with `role` and `parts`."""
 
     if_replying: IfReplying | None
     """What to do while a reply is streaming. `"reject"`, the default, raises `Refused` with the code `replying`, and
@@ -282,7 +319,8 @@ class SwitchOptions(VersionCondition, total=False):
 class EditOptions(Conditions, EstimatorOption, total=False):
     if_replying: IfReplying | None
     """What to do while a reply is streaming. `"reject"`, the default, raises `Refused` with the code `replying`.
-    `"stop"` stops the reply first, and `"proceed"` edits while the reply continues."""
+    `"stop"` stops the reply first, and `"proceed"` edits while the reply continues. `"proceed"` is rejected too if
+    several replies are open, or if the reply was begun with `continues`."""
 
     format: Format | None
     """The provider format that the new message is in. Defaults to the handle's format."""
@@ -290,7 +328,9 @@ class EditOptions(Conditions, EstimatorOption, total=False):
 
 class ReplyOptions(VersionCondition, EstimatorOption, total=False):
     metadata: Mapping[str, Any] | None
-    """Your own metadata to store on the assistant message when the reply ends. By default, none is added."""
+    """Your own metadata to store on the assistant message that the server assembles from the stream. By default, none
+    is added. An adapter stores the framework's finished messages instead, so there the metadata reaches only the
+    partial text of an interrupted reply."""
 
     idle_seconds: int | None
     """How many seconds the server waits without hearing from this client, as after a crash, before it ends the reply as
@@ -299,21 +339,23 @@ class ReplyOptions(VersionCondition, EstimatorOption, total=False):
 
     if_replying: IfReplying | None
     """What to do while another reply is streaming. `"reject"`, the default, raises `Refused` with the code `replying`.
-    `"stop"` stops the other reply first, and `"proceed"` runs both side by side."""
+    `"stop"` stops the other reply first, and `"proceed"` runs both side by side. An adapter's reply to a queued message
+    always uses `"reject"`."""
 
     take_over: bool
     """If a reply with this `id` is already open, keeps its stored chunks and adds your stream after them. The server
     then rejects the previous writer's chunks. Defaults to `False`, so reusing an `id` raises `Refused` with the code
-    `exists`."""
+    `exists`. It has no effect in an adapter, whose replies have random IDs."""
 
     restart: bool
     """If a reply with this `id` is already open, discards its unfinished output and stores your stream instead. The
     server then rejects the previous writer's chunks. Use it in a job that calls the model again after a crash. Defaults
-    to `False`."""
+    to `False`. It has no effect in an adapter, whose replies have random IDs."""
 
     continues: int | None
-    """For the format `ai-sdk`: the seq of a stored message that this reply extends and then replaces, as after a tool's
-    approval. By default, the reply becomes a new message."""
+    """The seq of a stored message that this reply extends and then replaces, as after a tool's approval. It requires
+    the format `ai-sdk`, so an adapter's `reply`, which streams plain text, rejects it. By default, the reply becomes a
+    new message."""
 
 
 class Freshness(TypedDict, total=False):
@@ -323,40 +365,41 @@ class Freshness(TypedDict, total=False):
     second."""
 
     min_version: int | None
-    """Makes the node wait up to five seconds until its copy of the conversation has reached this version. Use it so
-    that a read with `consistency="local"` includes your own write. It does not apply to listings. By default, a local
-    read does not wait."""
+    """When reading one conversation, waits up to five seconds until the node's copy has reached this version, so that a
+    read with `consistency="local"` includes your own write. By default, a local read does not wait. Methods that list,
+    search or watch many conversations ignore this option."""
 
 
 class WindowQuery(Freshness, ModelRules, VersionCondition, total=False):
     format: Format | None
-    """The provider format of the request. `request` and `complete` default to the handle's format. Without a format,
-    `window` returns the messages as the server stores them."""
+    """The provider format of the request. `request` and `complete` need a format, and default to the handle's. `window`
+    ignores the handle's format, and by default returns the messages as the server stores them."""
 
     budget_tokens: int | None
-    """The maximum number of tokens for the messages, for this read only. Defaults to `context_tokens` minus the
-    instructions, the tools, the output and a 5% margin, and cannot exceed that amount. Without `context_tokens`, the
-    default is based on the conversation's `token_budget`."""
+    """The maximum number of tokens for the messages, for this read only. With `context_tokens`, it defaults to what the
+    instructions, the tools, the output and a 5% margin leave, and cannot exceed that amount. Without `context_tokens`,
+    it replaces the conversation's `token_budget`, which is the default."""
 
     at_version: int | None
-    """Reads the window as it was at this version of the conversation. Defaults to the current version."""
+    """Reads the window as it was at this version of the conversation. Defaults to the current version. `complete` still
+    appends its response at the end of the current transcript."""
 
     explain: bool
     """Adds `left_out` and `notes` to the result of `window`, which say what was omitted or changed, and why. Defaults
-    to `False`."""
+    to `False`. It does not change the result of `request` or `complete`."""
 
     strict: bool
     """Rewrites the request to contain at most one system message, followed by alternating user and assistant messages,
-    as the chat templates of some local models require. By default, only `openai-chat` requests for Gemma and Mistral
-    models are rewritten."""
+    as the chat templates of some local models require. Requires the format `openai-chat`. Defaults to `False`, but in
+    that format, requests for Gemma and Mistral models are always rewritten."""
 
     names: bool
-    """Puts each speaker's `name` before the text, as in `Noor: Hello`, if the format has no field for names. By
-    default, such names are left out."""
+    """Puts each speaker's `name` before the text, as in `Noor: Hello`, if the format has no field for names. Requires a
+    `format`. Defaults to `False`, which leaves such names out of the request."""
 
     recall: bool
     """Whether the placeholders that replace omitted content tell the model to retrieve that content with the tool
-    `recall_conversation`. By default, the placeholders mention the tool only if `tools` contains it."""
+    `recall_conversation`. Defaults to `False`, but the placeholders always mention the tool if `tools` contains it."""
 
     preamble_id: str | None
     """A string of your choice that identifies any instructions and tools that you send to the model, but do not pass to
@@ -381,11 +424,11 @@ class MediaOption(TypedDict, total=False):
 class PageQuery(Freshness, MediaOption, total=False):
     format: Format | None
     """Returns each event's `message` as this provider's SDK sent it. Messages of other formats are not translated. By
-    default, events have the server's stored form, with `role` and `parts`."""
+    default, even on a handle with a format, events have the server's stored form, with `role` and `parts`."""
 
     order: Literal["asc", "desc"]
-    """`"asc"` begins with the oldest event, and `"desc"` with the newest. Defaults to `"asc"`, and in a search to
-    `"desc"`."""
+    """`"asc"` begins with the oldest event, and `"desc"` with the newest. Defaults to `"asc"` in `events`, and to
+    `"desc"` in `search`."""
 
     cursor: int | None
     """Continues past the event with this seq, such as the `next_cursor` of a search. By default, reading begins with
@@ -400,14 +443,15 @@ class PageQuery(Freshness, MediaOption, total=False):
     pass to `switch`. Defaults to `False`."""
 
     branch: int | None
-    """Reads the branch of the conversation that contains the event with this seq, without switching to it. By default,
-    the current branch is the transcript, and events of other branches count as rewound."""
+    """Reads only the branch of the conversation that contains the event with this seq, without switching to it. By
+    default, `search` covers the current branch, and `events` yields all branches, with the events of other branches
+    marked `taken_back`."""
 
 
 class EventsQuery(PageQuery, total=False):
     after: str | None
     """Continues past the message with this ID, and raises `Refused` if the ID is unknown. By default, reading begins
-    with the first event."""
+    with the first event in `order`."""
 
     id: str | None
     """Returns only the event with this message ID, if there is one. By default, events are not filtered by ID."""
@@ -417,18 +461,19 @@ class EventsQuery(PageQuery, total=False):
     transcript. Defaults to `True`."""
 
     wait: int | None
-    """If no event follows `cursor` yet, waits up to this many seconds for one, at most 60. By default, the read returns
-    at once."""
+    """If no event follows `cursor` yet, waits up to this many seconds for one, at most 60. Requires `cursor` or
+    `after`, and ascending order. By default, the read returns at once."""
 
 
 class SearchScope(TypedDict, total=False):
     q_in: Literal["text", "all"]
     """What a search covers. `"text"`, the default, is the text of the user and the assistant. `"all"` adds tool calls
-    and results, reasoning, system messages and file names."""
+    and results, reasoning, system messages and file names. It has no effect without search terms (`q`), as in
+    `conversation_page`."""
 
     q_versions: Literal["current", "all"]
     """Which messages a search covers. `"current"`, the default, is the transcript. `"all"` adds the other branches,
-    such as replies that were regenerated."""
+    such as replies that were regenerated. It has no effect without search terms (`q`), as in `conversation_page`."""
 
 
 class SearchQuery(PageQuery, SearchScope, total=False):
@@ -455,7 +500,7 @@ class FollowQuery(MediaOption, total=False):
 class ListFilters(Freshness, total=False):
     order: Literal["id", "updated", "created"]
     """Sorts by ID, or begins with the most recently updated or created conversation. Defaults to `"id"`, but to
-    `"updated"` in a search, in a watch, and with `queue`."""
+    `"updated"` in `search` and `watch_conversations`, and with `q` or `queue`."""
 
     prefix: str | None
     """Lists only conversations whose ID begins with this string. By default, any ID matches."""
@@ -469,8 +514,9 @@ class ListFilters(Freshness, total=False):
     (`"awaits_results"`), or now need a reply from you (`"due"`). By default, the queue is ignored."""
 
     limit: int | None
-    """The number of conversations on a page: by default 20 in `search` and `conversation_page`, and otherwise 100.
-    `conversations` reads all pages, so limit its total with `max_results`."""
+    """The maximum number of conversations on a page. Defaults to 20 in `search` and `conversation_page`, and to 100 in
+    `watch_conversations`. `conversations` yields all pages, so there it sets only the size of each HTTP response: by
+    default `max_results` (up to 1,000), or else 100."""
 
     metadata: Mapping[str, Any] | None
     """Lists only conversations that have all of these metadata values, such as `{"user": "42"}`. By default, any

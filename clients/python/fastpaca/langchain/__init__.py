@@ -91,12 +91,14 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         summarise: A function that receives a prompt and returns a model's text. With it, old turns are summarised in
             the background. By default, old turns are left out when the context is full.
         prefix: A string that is prepended to each `thread_id` to form the conversation's ID. Empty by default.
-        redact_guarded: Whether to permanently redact the original of an already stored text when one of your guards
+        redact_guarded: Whether to permanently delete the original of a stored text from the log when one of your guards
             (hooks that check content) masks or blocks that text. Defaults to `False`: the transcript is corrected, but
-            the log keeps the original.
-        guard_errors: The exception classes that your guards raise to block a text. With `redact_guarded`, these
-            exceptions cause the blocked text to be redacted. Any other exception may be a crash, so it never causes a
-            redaction. Empty by default, but LangChain's `PIIDetectionError` always counts.
+            the log keeps the original. Even with `True`, Fastpaca keeps the original and logs a warning if it is unsure
+            that the guard objected to that text. For example, an exception that is not in `guard_errors` may be a crash
+            instead of a block. Only texts that the current run writes or replies to are ever deleted.
+        guard_errors: The exception classes that your guards raise to block a text. An unlisted exception may be a
+            crash, so `redact_guarded` never redacts a text because of it. Empty by default, but LangChain's
+            `PIIDetectionError` always counts.
         trials: Whether to make additional calls of your `before_agent` and `before_model` hooks, so that they check
             texts that they would otherwise miss: queued or appended messages, and the last tool results of a failed
             run. With `False`, these texts can reach the model unchecked. Defaults to `True`.

@@ -59,6 +59,9 @@ CACHED_THREADS = 1_024
 class FastpacaSaver(BaseCheckpointSaver[Any]):
     """A checkpointer that stores each thread's checkpoints in a conversation.
 
+    The saver calls no model, so it uses only the options for a new conversation's settings and for its owner. If
+    `client` is a middleware, pass those options to the middleware: passing them here raises `ValueError`.
+
     Args:
         client: A Fastpaca client, or the `FastpacaMiddleware` that stores the graph's messages. If you pass the
             middleware, the saver inherits its client, prefix and settings, and redacting a message also removes that

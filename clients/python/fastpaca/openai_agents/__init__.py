@@ -134,8 +134,10 @@ class FastpacaSession(SessionABC):
             that number of the transcript's newest items. By default, a run reads the window: the history that fits the
             token budget.
         redact_guarded: Whether to permanently delete the original of a stored text from the log when one of your guards
-            masks or blocks that text. If the guard's objection is uncertain, the original stays and a warning is
-            logged. Defaults to `False`: the transcript is corrected, but the log keeps the original.
+            (hooks that check content) masks or blocks that text. Defaults to `False`: the transcript is corrected, but
+            the log keeps the original. Even with `True`, Fastpaca keeps the original and logs a warning if it is unsure
+            that the guard objected to that text. For example, an exception that is not in `guard_errors` may be a crash
+            instead of a block. Only texts that the current run writes or replies to are ever deleted.
         guard_errors: The exception classes that your guards raise to block a text. An unlisted exception may be a
             crash, so `redact_guarded` never redacts a text because of it. Empty by default. You do not need to list the
             SDK's exceptions for input and output tripwires.

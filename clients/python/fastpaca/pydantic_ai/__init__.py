@@ -74,7 +74,8 @@ class RunOptions(TypedDict, total=False):
     message_history: Sequence[m.ModelMessage]
     """Messages from earlier runs, whose end marks where to continue the stored conversation. If a Pydantic AI run has
     finished a turn after that point, that turn and all later messages are rewound, which removes them from the
-    transcript. By default, the run continues from the end of the transcript."""
+    transcript. In a regenerate (no prompt, and the history ends with a stored user message), a turn that any other
+    writer has finished is rewound in the same way. By default, the run continues from the end of the transcript."""
     deferred_tool_results: DeferredToolResults
     """Approvals or results for the tool calls at which the previous run has paused. By default, the run supplies no
     approvals or results."""
@@ -114,8 +115,10 @@ class FastpacaHistory(AbstractCapability[Any]):
         prefix: A string that is prepended to each run's `conversation_id` to form the conversation's ID in Fastpaca.
             Defaults to `""`.
         redact_guarded: Whether to permanently delete the original of a stored text from the log when one of your guards
-            masks or blocks that text. If the guard's objection is uncertain, the original stays and a warning is
-            logged. Defaults to `False`: the transcript is corrected, but the log keeps the original.
+            (hooks that check content) masks or blocks that text. Defaults to `False`: the transcript is corrected, but
+            the log keeps the original. Even with `True`, Fastpaca keeps the original and logs a warning if it is unsure
+            that the guard objected to that text. For example, an exception that is not in `guard_errors` may be a crash
+            instead of a block. Only texts that the current run writes or replies to are ever deleted.
         guard_errors: The exception classes that your guards raise to block a text. An unlisted exception may be a
             crash, so `redact_guarded` never redacts a text because of it. Empty by default.
         trials: Whether to make extra calls of your hooks, so that they check texts that they could otherwise miss:
@@ -125,7 +128,7 @@ class FastpacaHistory(AbstractCapability[Any]):
             conversation's metadata, such as a title. By default, no keys are added.
         owned_by: The metadata that identifies the user, such as `{"user": "42"}`. A new conversation is created with
             this metadata. If an existing conversation has other values, the run raises `Refused` with the code
-            `not_owner`. By default, no owner is checked.
+            `not_owner`. By default, no owner is checked, unless you set `others`.
         others: Lets `recall_others_tool` search the other chats that have this metadata, such as `{"user": "42"}`. The
             current conversation must have this metadata too, as with `owned_by`. By default or with `None`, the model
             is not offered the tool. `None` requires `owned_by`, and a function may return `None` only if `owned_by` is
@@ -133,7 +136,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         others_except: Excludes the chats with this metadata, such as `{"temporary": True}`, from the searches of
             `recall_others_tool`. By default, no chat is excluded.
         time_zone: The user's time zone, such as `"Europe/Berlin"`. The model then reads when each new user message was
-            sent. By default, the model reads no times.
+            sent. By default, new messages are stored without such a time.
         **options: The options of `Fastpaca.conversation`. With `context_tokens`, each model call fits that size,
             including its instructions, tools and output.
     """
@@ -191,7 +194,9 @@ class FastpacaHistory(AbstractCapability[Any]):
 
         Args:
             agent: The agent to run. This capability is added to the run if the agent does not have it.
-            prompt: The new user message. By default, the run replies to the last stored message, such as a queued one.
+            prompt: The new user message. By default, the run continues from `message_history` or
+                `deferred_tool_results` if you pass either, and otherwise replies to the last stored message, such as a
+                queued one.
             conversation_id: The ID of the conversation, without the capability's `prefix`.
             on_result: A function that receives the run's result before the reply ends, for example to save its deferred
                 calls. It may be asynchronous. By default, the result is discarded.
@@ -222,7 +227,9 @@ class FastpacaHistory(AbstractCapability[Any]):
 
         Args:
             agent: The agent to run. This capability is added to the run if the agent does not have it.
-            prompt: The new user message. By default, the run replies to the last stored message, such as a queued one.
+            prompt: The new user message. By default, the run continues from `message_history` or
+                `deferred_tool_results` if you pass either, and otherwise replies to the last stored message, such as a
+                queued one.
             conversation_id: The ID of the conversation, without the capability's `prefix`.
             on_result: A function that receives the run's result before the reply ends, for example to save its deferred
                 calls. It may be asynchronous. By default, the result is discarded.
