@@ -79,9 +79,9 @@ type Spread<Messages extends object[]> = Messages &
 type NotList<T> = T extends readonly unknown[] ? never : unknown;
 
 interface SeqBounds {
-  /** The seq of the first event to read. The default is 1. */
+  /** The seq of the oldest event to read, in either order. The default is 1. */
   from_seq?: number;
-  /** The seq of the last event to read. The default is the newest. */
+  /** The seq of the newest event to read, in either order. The default is the end of the log. */
   to_seq?: number;
 }
 
@@ -118,13 +118,14 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
    */
   format?: Format | undefined;
   /**
-   * Your function that summarises older messages with a model. It is called in the background whenever a read of the
-   * window reports that a summary is needed (`compaction_due`). By default, nothing is summarised.
+   * Your function that summarises older messages with a model. It runs in the background if the server recommends a
+   * summary: a `Chat` checks at each read of the window, and `turn` after the reply. By default, nothing is summarised.
    */
   summarise?: Summarise | undefined;
   /**
    * Whether a model call that the provider rejects is retried with a simpler request. With `false`, only a request that
-   * was too long is retried. The default is `true`.
+   * was too long is retried. Applies to `complete` and `reply`, and to `turn` only with `context_tokens`. The default
+   * is `true`.
    */
   fallback?: boolean | undefined;
   /**
@@ -138,7 +139,7 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
 /** A handle for one conversation, which remembers its format and settings. `Fastpaca.conversation` returns one. */
 export class Chat {
   readonly id: string;
-  /** The client for this conversation's requests. Unlike `root`, it checks `owned_by`. */
+  /** The client for this conversation's requests. Unlike `root`, it checks `owned_by` before its first request. */
   private readonly client: Endpoints;
   private readonly owner?: Owner<Endpoints>;
   private readonly others: Others;
@@ -740,8 +741,8 @@ export class Chat {
     ...settings
   }: Settings & {
     /**
-     * Whether a change of metadata sets `updated_at`, and so moves the conversation to the top of lists. The default
-     * is `true`.
+     * Whether a change of `metadata` sets `updated_at`, which moves the conversation to the top of lists in the order
+     * `updated`, and restarts `expires_in_seconds`. A change of other settings always does. The default is `true`.
      */
     touch?: boolean;
     /**

@@ -49,8 +49,8 @@ const PAGE_MAX = 1_000;
 
 export interface WithFormat {
   /**
-   * The provider format of the messages that you pass or read, such as `openai-chat`. There is no default: `sync`
-   * requires a format, and a read without a format returns the messages in Fastpaca's stored form.
+   * The provider format, such as `openai-chat`. `sync` requires it, as the format of your messages. `window` returns a
+   * request in this format, or the messages in Fastpaca's stored form if you omit it.
    */
   format: Format;
 }
@@ -212,8 +212,8 @@ export class Endpoints {
     metadata: Metadata,
     options: {
       /**
-       * Whether a change of metadata sets `updated_at`, and so moves the conversation to the top of lists. The default
-       * is `true`.
+       * Whether the change sets `updated_at`, which moves the conversation to the top of lists in the order `updated`,
+       * and restarts `expires_in_seconds`. The default is `true`.
        */
       touch?: boolean;
       /** Throws `conflict` unless the conversation is at this version. Not checked by default. */

@@ -25,9 +25,9 @@ export interface Base {
 
 export interface ChatSyncOptions extends SyncOptions {
   /**
-   * The `base` from the result of the previous sync of this list, which lets this sync upload only the new messages.
-   * Pass it if you create a new `Chat` for each request. By default, a `Chat` uses the result of its own previous sync,
-   * and its first sync uploads the whole list.
+   * The `base` from the result of the previous sync of this list, which lets this sync upload only the new messages,
+   * unless you pass `rewind`, `base_version` or `idempotency_key`. Pass it if you create a new `Chat` for each request.
+   * By default, a `Chat` uses the result of its own previous sync, and its first sync uploads the whole list.
    */
   base?: Base | undefined;
 }

@@ -12,7 +12,8 @@ export type Metadata = Record<string, any>;
 export type Query = Record<string, string | number | boolean | undefined>;
 /**
  * What a write does while a model's reply is still streaming. `reject` (the default) throws the error `replying`,
- * `stop` stops the reply first, and `proceed` writes while the reply continues.
+ * `stop` stops the reply first, and `proceed` writes while the reply continues. A write that rewinds supports only
+ * `reject` and `stop`.
  */
 export type IfReplying = "reject" | "stop" | "proceed";
 /**
@@ -236,28 +237,38 @@ export interface Policy {
 /** The settings that the server stores with a conversation. */
 export interface Settings {
   /**
-   * The maximum number of tokens in the window, which is the selection of messages that a model receives. The default
-   * is 8,000. If you pass `context_tokens` to `conversation()`, that value is the default instead.
+   * The maximum number of tokens in the window (the messages that a model receives), unless a read sets its own size.
+   * If omitted, an existing conversation keeps its value. A new conversation uses 8,000, or the `context_tokens` passed
+   * to `conversation()` or `turn`.
    */
   token_budget?: number | undefined;
   /**
    * How full the window may become before the server recommends a summary, as a fraction of the token budget (above 0,
-   * at most 1). The default is 0.7.
+   * at most 1). If omitted, an existing conversation keeps its value, and a new conversation uses 0.7.
    */
   trigger_ratio?: number | undefined;
   /**
-   * The rule that selects which messages a model receives. The default is `last_n`, which keeps the newest messages. If
-   * you pass `context_tokens` to `conversation()`, the default is `auto` instead.
+   * The rule that selects which messages a model receives. If omitted, an existing conversation keeps its policy. A new
+   * conversation uses `last_n` (the newest messages), or `auto` if you pass `context_tokens` to `conversation()` or
+   * `turn`.
    */
   policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy | undefined;
-  /** Your own data about the conversation, such as its user and title. Empty by default. */
+  /**
+   * Your own data about the conversation, such as its user and title. If the conversation exists, `put` replaces all
+   * its metadata, `update` merges these keys, `turn` adds only missing keys, and other calls change nothing. If
+   * omitted, existing metadata is kept, and a new conversation has none.
+   */
   metadata?: Metadata | undefined;
   /**
-   * Erases the conversation this many seconds after its last change. `null` cancels the expiry. By default, the
-   * conversation never expires.
+   * Erases the conversation this many seconds after its last change. `null` means never. Pass either this option or
+   * `expires_at`. With neither, an existing conversation keeps its expiry, and a new conversation never expires.
    */
   expires_in_seconds?: number | null | undefined;
-  /** Erases the conversation at this RFC 3339 time. `null` cancels the expiry. By default, it never expires. */
+  /**
+   * Erases the conversation at this RFC 3339 time. `null` means never. Pass either this option or `expires_in_seconds`.
+   * With neither, an existing conversation keeps its expiry, and a new conversation never expires. `turn` never changes
+   * an existing expiry date with this option.
+   */
   expires_at?: string | null | undefined;
 }
 
@@ -280,20 +291,22 @@ export interface SharedOptions {
 
 export interface PutOptions extends Settings {
   /**
-   * Creates the conversation as a copy of the conversation `id`. Pass `at_seq` to copy the events up to that seq, or
-   * `SharedOptions` to copy what a share link shows. By default, a new conversation starts empty.
+   * Creates the conversation as a copy of another. `{ id, at_seq }` copies the events of the conversation `id` up to
+   * that seq, and also its settings, so you cannot pass other settings. `{ id, at_version, fingerprint, see? }` copies
+   * only what a share link shows. By default, a new conversation starts empty.
    */
   fork_of?: ({ id: string } & ({ at_seq: number } | SharedOptions)) | undefined;
   /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
   /**
-   * Backdates the creation of an imported conversation to this RFC 3339 time. Ignored unless it is earlier than the
-   * stored time. By default, the server records the time at which it creates the conversation.
+   * Backdates the conversation's creation to this RFC 3339 time, as for an import. The time can only move back. If
+   * omitted, an existing conversation keeps its time, and a new conversation uses the current time.
    */
   created_at?: string | undefined;
   /**
-   * Backdates the last change of an imported conversation to this RFC 3339 time. Ignored unless it is earlier than the
-   * stored time. By default, the server records the current time with each change.
+   * Backdates the conversation's last change to this RFC 3339 time, as for an import. The time can only move back.
+   * Ignored if the same call changes an existing conversation's metadata, budget, ratio or policy. By default, each
+   * change records the current time.
    */
   updated_at?: string | undefined;
 }
@@ -307,8 +320,13 @@ export interface Conversation extends Settings {
   version: number;
   /** The seq of the newest event, or 0 if there is none. */
   last_seq: number;
+  /**
+   * The maximum number of tokens in the window (the messages that a model receives), unless a read sets its own size.
+   */
   token_budget: number;
+  /** The rule that selects which messages a model receives. */
   policy?: Policy;
+  /** Your own data about the conversation, such as its user and title. */
   metadata: Metadata;
   created_at: string;
   updated_at: string;
@@ -335,7 +353,7 @@ export type MetadataFilter = Record<string, string | number | boolean | (string 
 export interface ListOptions extends SearchOptions {
   /**
    * The sort order: by ID (`id`), most recently changed first (`updated`), or most recently created first (`created`).
-   * The default is `id`. If you pass `q` or `queue`, the default is `updated`.
+   * The default is `updated` in a search or with `queue`, and otherwise `id`.
    */
   order?: "id" | "updated" | "created" | undefined;
   /** Lists only conversations whose ID begins with this string. By default, any ID matches. */
@@ -357,8 +375,8 @@ export interface ListOptions extends SearchOptions {
   /** Leaves out the conversations that have any of these metadata values. By default, none are left out. */
   not_metadata?: MetadataFilter | undefined;
   /**
-   * The maximum number of conversations to return. The default is all for `conversations`, 100 for `conversationPage`,
-   * and 20 for `search`.
+   * The maximum number of conversations to return. The default is all for `conversations`, 20 for `search`, and 100 for
+   * `conversationPage`, which accepts at most 1,000.
    */
   limit?: number | undefined;
   /**
@@ -404,56 +422,72 @@ export interface ReadOptions {
  * remains.
  */
 export interface Room {
-  /** The size of the model's context in tokens. The default is the conversation's `token_budget`. */
+  /**
+   * The size of the model's context in tokens, which the messages share with the instructions, tools and output. If
+   * neither the call nor its `Chat` sets it, the default is `budget_tokens`, or else the conversation's `token_budget`.
+   */
   context_tokens?: number | undefined;
-  /** The tokens to keep free for the model's output. The default is a quarter of the context, and at most 4,096. */
+  /**
+   * The tokens to keep free for the model's output. If neither the call nor its `Chat` sets it, the default is a
+   * quarter of the context, capped at 4,096. No tokens are kept free unless you set some `Room` option, such as
+   * `context_tokens`, `model` or `tools`.
+   */
   output_tokens?: number | undefined;
   /**
    * The name of the model that you will call, such as `gpt-4o`. The name selects how tokens are counted, and which of
-   * the provider's rules the request follows. By default, no model is assumed, and the server's configured token
-   * estimator is used.
+   * the provider's rules the request follows. If neither the call nor its `Chat` sets it, no model is assumed.
    */
   model?: string | undefined;
   /**
    * The model's family, such as `claude` or `gemma`, which selects the rules that the request follows. Set it if
-   * `model` is an alias that does not reveal the family. The real model's name works too. By default, the family is
-   * derived from `model`.
+   * `model` is an alias that does not reveal the family. The real model's name works too. If neither the call nor its
+   * `Chat` sets it, the family is derived from `model`.
    */
   family?: string | undefined;
   /**
-   * States whether the model reads the plain-text (unsigned) reasoning of earlier turns. With `read`, that reasoning is
-   * sent and counted. With `dropped`, it is left out and uses no tokens. The default is `dropped` if `model` is known
-   * to discard such reasoning, and otherwise `read`.
+   * Whether the plain-text (unsigned) reasoning of earlier turns is sent to the model and counted (`read`), or left out
+   * (`dropped`). If neither the call nor its `Chat` sets it, the default is `dropped` for models that are known to
+   * discard such reasoning, and otherwise `read`.
    */
   old_reasoning?: "read" | "dropped" | undefined;
-  /** The system prompt, which `Chat.request` adds to the request. It is not stored. None by default. */
+  /**
+   * The system prompt, which is never stored. `request` and `complete` add it to the request, but `window` uses it only
+   * to count tokens. If neither the call nor its `Chat` sets it, `request` and `complete` use the leading system
+   * messages of the last `sync`, if any.
+   */
   instructions?: Instructions | undefined;
   /**
-   * The tool definitions of your model call, with JSON schemas. Fastpaca only reserves tokens for the definitions and
-   * does not add them to the request, so pass them to your provider's SDK too. None by default.
+   * The tool definitions of your model call, with JSON schemas. Fastpaca reserves tokens for them but does not add them
+   * to the request, so pass them to your provider's SDK too. If neither the call nor its `Chat` sets them, no tools are
+   * counted.
    */
   tools?: object | undefined;
-  /** The tool choice that you pass to the provider. It only affects the token count. None by default. */
+  /**
+   * The tool choice that you pass to the provider. It only affects the token count. If neither the call nor its `Chat`
+   * sets it, no tool choice is counted.
+   */
   tool_choice?: string | object | undefined;
   /**
-   * The JSON schema for the model's structured output. Fastpaca only reserves tokens for the schema and does not add it
-   * to the request, so pass it to your provider's SDK too. None by default.
+   * The JSON schema for the model's structured output. Fastpaca reserves tokens for it but does not add it to the
+   * request, so pass it to your provider's SDK too. If neither the call nor its `Chat` sets it, no schema is counted.
    */
   output_schema?: object | undefined;
 }
 
 export interface WindowOptions extends ReadOptions, Room {
   /**
-   * The maximum number of tokens in the window's messages, for this read only. The default is the conversation's
-   * `token_budget`. If you pass `context_tokens`, the default is the space that the context leaves for messages, and
-   * this option can only lower that limit.
+   * The token budget for this read only, in place of the conversation's `token_budget` (the default). With
+   * `context_tokens`, the budget is the space that the context leaves for messages, and this option can only lower it.
    */
   budget_tokens?: number | undefined;
   /** Reads the window as it was at this version. The default is the current version. */
   at_version?: number | undefined;
   /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
   if_version?: number | undefined;
-  /** Adds `left_out` and `notes` to a window, which say what was left out and why. The default is `false`. */
+  /**
+   * Adds `left_out` and `notes`, which say what was left out and why, to the result of `window`. `request` and
+   * `complete` do not return these fields. The default is `false`.
+   */
   explain?: boolean | undefined;
   /**
    * If `true`, the placeholders that replace omitted content tell the model how to fetch that content with the tool
@@ -488,35 +522,41 @@ export interface WindowOptions extends ReadOptions, Room {
    */
   retry?: string;
   /**
-   * Allows the server to return a probe. After a provider rejects a request, the server simplifies later requests. A
-   * probe is built without these simplifications, to test whether they are still needed. The provider may reject a
-   * probe, so set this option only if you retry rejected calls, as `complete` and `reply` do. The default is `false`.
+   * Lets the server return a probe: a request without the simplifications made after a provider's rejection, to test
+   * whether they are still needed. Set it only if you retry rejected calls. The default is `false`, but `complete` and
+   * `reply` turn it on when they can retry.
    */
   probe?: boolean;
   /**
-   * Extends `probe` to the model calls in the middle of a turn, such as after a tool result. A probe is a request that
-   * tests whether the simplifications made after a provider's rejection are still needed. Set this option only if you
-   * also report the provider's `5xx` errors and connection failures to the `/recovery` route. The default is `false`.
+   * With `probe`, also allows probes in the middle of a turn, such as after a tool result. A probe is a request that
+   * tests whether the simplifications made after a provider's rejection are still needed. Set it only if you report the
+   * provider's `5xx` errors and connection failures to `/recovery`. The default is `false`, but `complete` and `reply`
+   * turn it on when they can retry.
    */
   probe_in_turn?: boolean;
 }
 
 export interface RequestOptions extends WindowOptions {
-  /** The provider format in which the request is returned. The default is the `format` passed to `conversation()`. */
+  /**
+   * The provider format of the model's request, and with `complete` also of its response. On a `Chat`, the default is
+   * the `format` passed to `conversation()`.
+   */
   format?: Format | undefined;
   /**
-   * Builds an `openai-chat` request with a single system message, followed by strictly alternating user and assistant
-   * messages, as some chat templates require. By default, this is done only for Gemma and Mistral models.
+   * Builds the request with a single system message, followed by strictly alternating user and assistant messages, as
+   * some chat templates require. Requires the format `openai-chat`. The default is `false`, but Gemma and Mistral
+   * models always receive this form.
    */
   strict?: boolean | undefined;
   /**
    * Prefixes a message's text with the speaker's `name`, as in `Noor: Hello`, if the provider's format has no field for
-   * names. The default is `false`, which omits the name in such formats.
+   * names. Requires a format. The default is `false`, which omits the name if there is no such field.
    */
   names?: boolean | undefined;
   /**
-   * Adds breakpoints for Claude's prompt cache to the request, with a lifetime of five minutes (`5m`) or one hour
-   * (`1h`). If this option is omitted, the policy `auto` adds five-minute breakpoints, and other policies add none.
+   * Adds breakpoints for Claude's prompt cache, which last five minutes (`5m`) or one hour (`1h`), if the request's
+   * format and model support them. If neither the call nor its `Chat` sets it, the policy `auto` adds five-minute
+   * breakpoints, and other policies add none.
    */
   cache_ttl?: "5m" | "1h" | undefined;
 }
@@ -524,14 +564,15 @@ export interface RequestOptions extends WindowOptions {
 /** Options for reading messages in order to display them on a chat page. */
 export interface ShowOptions {
   /**
-   * Adds the field `versions` to each event that has alternatives, such as a regenerated reply. The field lists the
-   * seqs of the event and its alternatives. The default is `false`.
+   * For each message that has alternatives, such as a regenerated reply, lists the seqs of the message and its
+   * alternatives in a field `versions`. The field is on the event, or for `history` in `details`. The default is
+   * `false`.
    */
   versions?: boolean | undefined;
   /**
    * Reads the branch that contains the event with this seq, without switching to that branch. A branch is one path
-   * through the conversation's edits and regenerated replies. Events outside the current transcript are marked
-   * `taken_back`. By default, no branch is selected, and events outside the current transcript count as rewound.
+   * through the conversation's edits and regenerated replies. By default, `events` reads the whole log, while searches,
+   * `watch` and `history` read the current branch.
    */
   branch?: number | undefined;
   /**
@@ -542,9 +583,12 @@ export interface ShowOptions {
 }
 
 export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
-  /** Returns the oldest (`asc`) or the newest (`desc`) events first. The default is `asc`, or `desc` with `q`. */
+  /**
+   * Returns the oldest (`asc`) or the newest (`desc`) events first. The default is `desc` in a search (`search` or
+   * `q`), and otherwise `asc`.
+   */
   order?: "asc" | "desc" | undefined;
-  /** The maximum number of events to return. The default is all, or 20 for `search`. */
+  /** The maximum number of events to return. The default is all for `events`, and 20 for `search`. */
   limit?: number | undefined;
   /**
    * Continues past the event with this seq, in the chosen order. By default, the read starts at the first event in that
@@ -556,13 +600,19 @@ export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
    * default, the read starts at the first event in that order.
    */
   after?: string | undefined;
-  /** Returns only the message with this ID. By default, any message matches. */
+  /**
+   * Returns only the message with this ID. Cannot be combined with `cursor`, `after`, `wait` or a range of seqs. By
+   * default, any message matches.
+   */
   id?: string | undefined;
-  /** Whether to return events that were rewound. The default is `true`. */
+  /**
+   * Whether `events` also returns rewound events. The default is `true`. Ignored with `branch`, and in a search, where
+   * `q_versions: "all"` finds rewound events instead.
+   */
   include_taken_back?: boolean | undefined;
   /**
-   * How many seconds to wait for a new event if none follows `cursor` yet, at most 60. Requires `cursor` and ascending
-   * order. The default is 0, which returns immediately.
+   * How many seconds `events` waits for a new event if there is none yet, at most 60. Requires ascending order, and
+   * `cursor` or `after`. In a search or with `branch`, it throws `invalid_request`. By default, the read does not wait.
    */
   wait?: number | undefined;
   /**
@@ -597,9 +647,9 @@ export interface AppendOptions {
    */
   idempotency_key?: string | undefined;
   /**
-   * The provider format of the messages, such as `openai-chat`. With a format, a message whose ID is already stored is
-   * not appended again. On a `Chat`, the default is the `format` passed to `conversation()`. On the `Fastpaca` client,
-   * there is no default.
+   * The provider format of the messages, such as `openai-chat`. On a `Chat`, the default is the `format` passed to
+   * `conversation()`. `sync` requires a format. `append` works without one, but then does not skip messages whose IDs
+   * are already stored.
    */
   format?: Format | undefined;
   /**
@@ -612,52 +662,59 @@ export interface AppendOptions {
    */
   metadata?: Metadata | undefined;
   /**
-   * Removes all events after this seq from the transcript before appending, in one atomic step. The log keeps the
-   * rewound events. By default, nothing is rewound.
+   * Removes all events after this seq from the transcript before appending, in one atomic step. A negative value counts
+   * from the end: -2 rewinds the newest two events. The log keeps the rewound events. By default, nothing is rewound.
    */
   rewind_to?: number | undefined;
   /**
-   * Lets a message replace a stored message that has the same ID but different content. The stored message and all
-   * later messages are rewound before the append. Requires `format`. The default is `false`, so such a message throws
-   * `event_id_taken`.
+   * Lets a message replace a stored message that has the same ID but different content, by first rewinding the stored
+   * message and all later ones. The default is `false`, so such a message throws `event_id_taken`. Requires `format`,
+   * so it cannot be used with `note`.
    */
   replace?: boolean | undefined;
-  /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
+  /**
+   * Throws `conflict` unless the conversation is at this version. A sync that changes nothing succeeds at any version.
+   * Not checked by default.
+   */
   if_version?: number | undefined;
   /**
    * What to do if this write adds a user message or rewinds while a model's reply is still streaming. `reject` (the
-   * default) throws the error `replying`, `stop` stops the reply first, and `proceed` writes while the reply continues.
+   * default) throws the error `replying`, and `stop` stops the reply first. `proceed` adds the message while the reply
+   * continues, but acts as `reject` if the write rewinds. Other writes, such as a note without a rewind, ignore this
+   * option.
    */
   if_replying?: IfReplying | undefined;
   /**
-   * How the tokens of new messages are counted, such as `anthropic:claude-sonnet-4-5`. On a `Chat` with a Claude or
-   * Gemini `model`, the default is that model's estimator. Otherwise it is the server's configured estimator.
+   * How the tokens of new messages are counted, such as `anthropic:claude-sonnet-4-5`. The default is the server's
+   * configured estimator. If a `Chat` has a Claude or Gemini `model`, its `append` and `sync` default to that model's
+   * estimator instead.
    */
   estimator?: string | undefined;
   /**
-   * Appends every message even if its ID is already stored, and records the IDs even if you pass no `format`. Use this
-   * option to copy another conversation's log exactly. The default is `false`.
+   * Appends every message even if its ID is already stored, and records the IDs even without `format`. Use it to copy
+   * another conversation's log exactly. It has no effect on a note, which has no ID. The default is `false`.
    */
   keep_ids?: boolean | undefined;
   /**
-   * Makes the conversation read-only after the append, as `delete` does. Its messages remain readable. The default is
-   * `false`.
+   * Makes the conversation permanently read-only after this write, and stops any open reply. The messages remain
+   * readable, and later writes throw `tombstoned`. The default is `false`.
    */
   close?: boolean | undefined;
   /**
    * Pins the appended messages, so that the model still receives them after other old messages are dropped or
-   * summarised. A pin lasts until its message is rewound or redacted. The default is `false`.
+   * summarised. A pin lasts until its message is rewound or redacted. A note is never sent to the model, even if
+   * pinned. The default is `false`.
    */
   pin?: boolean | undefined;
   /**
-   * The provider's `usage` for the model call that wrote the messages. The policy `auto` corrects its token estimates
-   * with it. None by default.
+   * The provider's token `usage` for the model's reply that you append. The policy `auto` corrects its token estimates
+   * with it. Omit it for notes and user messages. None by default.
    */
   usage?: object | null | undefined;
   /**
-   * Records which request produced the model's reply that you append. Pass the `receipt` that was returned with that
-   * request's window. On a `Chat`, the default is the receipt of its last `request()`. On the `Fastpaca` client, there
-   * is no default.
+   * Records which request produced the model's reply that you append: pass the `receipt` that was returned with that
+   * request's window. Omit it for notes and user messages. `Chat.append` defaults to the receipt of its last
+   * `request()`, and other methods record none by default.
    */
   receipt?: string | undefined;
   /**
@@ -685,14 +742,14 @@ export interface SyncOptions extends Pick<
   loose?: boolean | undefined;
   /**
    * The `version` that the previous sync of this list returned. The server compares the list with the transcript at
-   * that version, so later changes by other writers are kept. By default, `Chat.sync` tracks the version automatically,
-   * and `Fastpaca.sync` compares with the current transcript.
+   * that version, so later changes by other writers are kept. By default, the current transcript is compared, but
+   * `Chat.sync` passes the version itself if the list extends its previous list and `rewind` is not set.
    */
   base_version?: number | undefined;
   /**
-   * The `fingerprint` that the previous sync returned. The server uses it to detect that `base_version` now refers to
-   * different messages, as after a restore from backup, and then rejects the sync with `moved_on`. By default,
-   * `Chat.sync` tracks the fingerprint automatically, and `Fastpaca.sync` skips the check.
+   * The `fingerprint` that the previous sync returned. Requires `base_version`. The sync throws `moved_on` if that
+   * version now refers to different messages, as after a restore from backup. By default, this is checked only when
+   * `Chat.sync` passes `base_version` itself.
    */
   base_fingerprint?: string | undefined;
   /**
@@ -703,13 +760,13 @@ export interface SyncOptions extends Pick<
   fingerprint?: boolean | undefined;
   /**
    * The number of messages that your list contained at `base_version`. If the conversation has been erased since then,
-   * the server uses this number to avoid storing the erased messages again. If it is omitted, a sync of the whole list
-   * after such an erasure throws `moved_on`.
+   * the server uses this number to avoid storing the erased messages again. If omitted, such a sync throws `moved_on`.
+   * Requires `base_version`, and cannot be combined with `partial`.
    */
   base_count?: number | undefined;
   /**
-   * Declares that the list contains only the messages added since the sync that returned `base_version`, instead of the
-   * whole history. The default is `false`.
+   * Declares that the list contains only the messages added since an earlier sync, instead of the whole history. You
+   * must also pass that sync's `version` as `base_version`. The default is `false`.
    */
   partial?: boolean | undefined;
   /**
@@ -800,7 +857,10 @@ export interface RewindOptions {
    * retries safe.
    */
   idempotency_key?: string | undefined;
-  /** Throws `conflict` unless the conversation is at this version. Not checked by default. */
+  /**
+   * Throws `conflict` unless the conversation is at this version. Not checked by default, or by an `edit` that changes
+   * nothing.
+   */
   if_version?: number | undefined;
   /**
    * What to do if a model's reply is still streaming. `reject` (the default) throws the error `replying`, and `stop`
@@ -831,13 +891,14 @@ export interface Switched {
 
 export interface EditOptions extends Omit<RewindOptions, "if_replying"> {
   /**
-   * What to do if a model's reply is still streaming. `reject` (the default) throws the error `replying`, `stop` stops
-   * the reply first, and `proceed` makes the edit while the reply continues.
+   * What to do if a model's reply is still streaming. `reject` (the default) throws the error `replying`, and `stop`
+   * stops the reply first. `proceed` makes the edit while the reply continues, but acts as `reject` if several replies
+   * are open, or the reply extends a stored message.
    */
   if_replying?: IfReplying | undefined;
   /**
    * The provider format of the new message. On a `Chat`, the default is the `format` passed to `conversation()`. On the
-   * `Fastpaca` client, there is no default.
+   * `Fastpaca` client, it is optional and has no default.
    */
   format?: Format | undefined;
   /**

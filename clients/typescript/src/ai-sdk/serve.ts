@@ -27,8 +27,8 @@ export interface ServeOptions extends OwnerOptions {
    */
   load?: ((client: Fastpaca, id: string, range: HistoryOptions) => Promise<Loaded<unknown>>) | undefined;
   /**
-   * The maximum number of messages that the route returns for a page's first load, and for each `loadOlder`. By
-   * default, the whole chat is loaded at once.
+   * The maximum number of messages that the route returns for a page's first load, and for each `loadOlder`. Ignored
+   * with `load: branches`. By default, the whole chat is loaded at once.
    */
   limit?: number | undefined;
   /**

@@ -29,7 +29,17 @@ export function recallTool(client: Fastpaca, id: string, options: RecallOptions 
 export function recallOthersTool(
   client: Fastpaca,
   id: string,
-  { max_tokens, ...scope }: RecallOthersOptions & OwnerOptions & { others: Metadata | null },
+  {
+    max_tokens,
+    ...scope
+  }: RecallOthersOptions &
+    OwnerOptions & {
+      /**
+       * Selects the chats that the tool may search, by metadata such as `{ user: "42" }`. Required. The current chat
+       * must match too, as for `owned_by`. `null` turns the search off, and requires `owned_by`.
+       */
+      others: Metadata | null;
+    },
 ): any {
   return client.conversation(id, { ...scope, format: "ai-sdk" }).recallOthersTool({ max_tokens });
 }

@@ -43,9 +43,9 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
    */
   output_tokens?: number | undefined;
   /**
-   * The model that you pass to `streamText`, or its name. It selects the tokenizer and the provider's rules for
-   * requests. The default is the model of `agent`, if any. If no model is given but `context_tokens` is set, the
-   * adapter detects the model when the call begins, which costs a second read of the window.
+   * The model that you pass to `streamText`, or its name. It selects how tokens are counted, and in `turn` also the
+   * provider's rules for requests. If omitted, `enqueue` counts with the server's configured estimator. `turn` uses the
+   * model of `agent`, or with `context_tokens` detects the model, which costs a second read of the window.
    */
   model?: string | { modelId: string } | undefined;
   /**
@@ -106,7 +106,8 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
    */
   activeTools?: readonly string[] | undefined;
   /**
-   * What to do if the chat's previous reply is still running: `stop` it (the default), or `reject` this turn with 409.
+   * What a new message, an edit or a regenerate does if the chat's previous reply is still running: `stop` that reply
+   * (the default), or `reject` this turn with 409.
    */
   if_replying?: "reject" | "stop" | undefined;
   /**

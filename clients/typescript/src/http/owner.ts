@@ -8,27 +8,31 @@ import { Http, isRefused, path, Refused } from "./transport.js";
 
 export interface OwnerOptions {
   /**
-   * Restricts access to a conversation whose metadata contains these values, such as `{ user: "42" }`. A new
-   * conversation is created with the values. If an existing conversation does not match, every call throws `not_owner`.
-   * By default, ownership is not checked.
+   * Metadata that the conversation must contain, such as `{ user: "42" }`. Otherwise the call fails with `not_owner`
+   * (403). A call that creates the conversation stores these values in it. If both this option and `others` are
+   * omitted, ownership is not checked.
    */
   owned_by?: Metadata;
   /**
-   * Selects the chats that the model may search with the tool `recall_other_chats`, by metadata such as
-   * `{ user: "42" }`. The current conversation must have the same metadata, which is set and checked as for `owned_by`.
-   * `null` turns the search off explicitly, and requires `owned_by`. By default, the model cannot search other chats.
+   * Selects the chats that the tool `recall_other_chats` may search, by metadata such as `{ user: "42" }`. The current
+   * conversation must match too, as for `owned_by`. That check is the only effect, except in a `Chat`, `turn` and
+   * `recallOthersTool`. By default, the search is off. `null` turns it off explicitly, and requires `owned_by`.
    */
   others?: Metadata | null;
   /**
-   * Hides chats with this metadata, such as `{ temporary: true }`, from the model's search of other chats (see
-   * `others`). If a value is an array, a chat is hidden if it matches any item. By default, no chats are hidden.
+   * Hides chats with any of these metadata values, such as `{ temporary: true }`, from the tool `recall_other_chats`.
+   * An array matches any of its items. Requires `others`. Only a `Chat`, `turn` and `recallOthersTool` use it, and
+   * other functions ignore it. By default, no chats are hidden.
    */
   others_except?: Metadata;
 }
 
 /** @internal Checks the owner of one conversation before its first request. */
 export class Owner<Client extends { http: Http }> {
-  /** A proxy of the given client, which checks the owner before it sends a request. */
+  /**
+   * A proxy of the given client, which checks the owner before its first request. Once the check has passed, it is
+   * repeated only after this proxy has deleted or erased the conversation.
+   */
   readonly client: Client;
   private readonly http: Http;
   private readonly path: string;

@@ -11,7 +11,8 @@ export interface TokenOptions {
   see?: "text" | "messages" | "all" | undefined;
   /**
    * The keys of the conversation's metadata that the browser may read and filter by. With `see: "text"`, the browser
-   * may also read these keys on messages, if `patchEvent` has set them. By default, no keys are listed.
+   * may also read these keys on messages, if `patchEvent` has set them. By default, no keys are visible. With
+   * `see: "all"`, every key is visible regardless.
    */
   metadata?: string[] | undefined;
   /** Whether the browser may stop replies. The default is `false`. */
@@ -24,8 +25,8 @@ export interface TokenOptions {
    */
   follow_seconds?: number | undefined;
   /**
-   * Makes a share token, which can only read and search the transcript as it was at this version. By default, a token
-   * sees later changes too.
+   * Makes a share token, which can only read and search one conversation's transcript as it was at this version. Cannot
+   * be combined with `prefix`. By default, a token sees later changes too.
    */
   at_version?: number | undefined;
   /**

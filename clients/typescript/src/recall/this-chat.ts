@@ -37,9 +37,9 @@ export interface RecallOptions {
   /** The maximum tokens that one call of the tool returns. The default is 2,000. */
   max_tokens?: number | undefined;
   /**
-   * The names of AI SDK tools that define `toModelOutput`, and whose raw output the model therefore must not read.
-   * Recall returns the stored `toModelOutput` text instead, or omits the output if no such text is stored. None by
-   * default.
+   * The names of AI SDK tools whose raw output the model must not read, because they define `toModelOutput`. Recall
+   * returns the stored `toModelOutput` text instead, or omits the output if no such text is stored. On a `Chat`, the
+   * default is none. In `fastpaca/ai-sdk`, the default is all such tools that you pass to `turn`.
    */
   converted?: readonly string[] | undefined;
 }
