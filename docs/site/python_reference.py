@@ -1,7 +1,8 @@
 """Prints the reference of the Python package in Markdown, from its signatures and docstrings.
 
 Fails if a public option has no description. An option is a parameter that has a default or is keyword-only, which needs
-an entry under `Args:`, or a key of `**options`, which needs a docstring below it.
+an entry under `Args:`, or a key of `**options`, which needs a docstring below it. Where a shared key means
+something else, an entry under `Args:` replaces that docstring.
 """
 
 import re
@@ -42,11 +43,11 @@ def entry(term: str, description: str) -> str:
     return f"- {term}: {' '.join(description.split())}"
 
 
-def key_entries(typed_dict: griffe.Class) -> Iterator[str]:
+def key_entries(typed_dict: griffe.Class, overrides: dict[str, str]) -> Iterator[str]:
     for name, key in members(typed_dict).items():
         assert isinstance(key, griffe.Attribute)
-        if key.docstring and key.docstring.value:
-            yield entry(f"`{name}` (`{key.annotation}`)", key.docstring.value)
+        if description := overrides.get(name, key.docstring.value if key.docstring else ""):
+            yield entry(f"`{name}` (`{key.annotation}`)", description)
         else:
             undescribed.add(key.path)
 
@@ -66,7 +67,7 @@ def parameter_entries(function: griffe.Function, descriptions: dict[str, str]) -
     for each in function.parameters:
         is_option = each.default is not None or each.kind is Kind.keyword_only
         if options := unpacked(function, each):
-            yield from key_entries(options)
+            yield from key_entries(options, descriptions)
         elif description := descriptions.get(each.name):
             yield entry(f"`{each.name}`", description)
         elif is_option and each.kind not in STARS:
@@ -157,7 +158,7 @@ def module_sections(module: griffe.Module) -> Iterator[str]:
         if name.startswith("Async"):
             continue
         if isinstance(item, griffe.Class) and is_typed_dict(item):
-            types.append(section(f"### {name}", "", item) + "\n\n" + "\n".join(key_entries(item)))
+            types.append(section(f"### {name}", "", item) + "\n\n" + "\n".join(key_entries(item, {})))
         elif isinstance(item, griffe.Class):
             twin = exports.get(f"Async{name}")
             yield from class_sections(

@@ -296,7 +296,14 @@ class AsyncConversation(Generic[Request]):
                 self._http.warn_once(names, f"{self.id!r} exists with another {names} than was given. {advice}")
 
     async def note(self, /, name: str, data: Any, **options: Unpack[AppendOptions]) -> Appended:
-        """Appends data that no model sees, such as a handover to a colleague. It is stored as a part `data-NAME`."""
+        """Appends data that no model sees, such as a handover to a colleague. It is stored as a part `data-NAME`.
+
+        Args:
+            format: Ignored, because a note is not in any provider's format.
+            replace: Not supported for a note: `True` raises `Refused`.
+            keep_ids: Has no effect, because a note has no ID.
+            pin: Has no effect on requests, because no request contains a note.
+        """
         event = {"role": "assistant", "parts": [{"type": f"data-{name}", "data": data}]}
         options["format"] = None
         return await self.append(event, **options)

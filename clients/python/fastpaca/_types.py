@@ -76,20 +76,18 @@ class ModelLimits(TypedDict, total=False):
     context_tokens: int | None
     """The size of the model's context in tokens, or a smaller number to limit your costs. The server subtracts the
     instructions, the tools and `output_tokens`, and fits the messages into the remainder. A handle's methods default to
-    the handle's value. Without any value, the conversation's `token_budget` is the limit. `FastpacaSaver` uses the
-    value only for a new conversation's default settings."""
+    the handle's value. Without any value, the conversation's `token_budget` is the limit."""
 
     output_tokens: int | None
     """How many tokens of the context to reserve for the model's output, including reasoning. Defaults to the handle's
     value or, in an adapter, to the model's `max_tokens`, and otherwise to a quarter of the context, up to 4,096.
     Nothing is reserved if no option, such as `context_tokens` or `model`, describes the model call. In an adapter, it
-    requires `context_tokens`. `FastpacaSaver` does not use this option."""
+    requires `context_tokens`."""
 
     model: str | None
     """The name of the model that you call, by which the server counts tokens and adapts requests to that model's
     requirements. Defaults to the handle's value or, in an adapter, to the agent's model. Without any name, the server
-    makes no changes for a specific model. In an adapter, it requires `context_tokens`. `FastpacaSaver` does not use
-    this option."""
+    makes no changes for a specific model. In an adapter, it requires `context_tokens`."""
 
 
 class ModelTools(ModelLimits, total=False):
@@ -126,25 +124,24 @@ class ModelRules(TypedDict, total=False):
     """How long Claude caches the prompt: `"5m"` or `"1h"`. Choose `"1h"`, whose cache writes cost more, if users often
     pause for over five minutes. A handle's methods default to the handle's value. Without any value, Fastpaca turns on
     five-minute caching only under the policy `auto`, or in an adapter. Adapters need `context_tokens` for caching, and
-    `window` needs a `format`. `FastpacaSaver` does not use this option."""
+    `window` needs a `format`."""
 
     family: str | None
     """The model's family, such as `"claude"` or `"gemma"`. The server adapts requests to that family's requirements.
     Set it if `model` is an alias that does not reveal the family. A handle's methods default to the handle's value.
-    Without any value, the family is inferred from the model's name. `FastpacaSaver` does not use this option."""
+    Without any value, the family is inferred from the model's name."""
 
     old_reasoning: Literal["read", "dropped"] | None
     """Tells the server whether the model reads the reasoning of earlier turns (`"read"`), or the provider discards that
     reasoning (`"dropped"`). With `"dropped"`, unsigned old reasoning is left out, and takes none of the token budget. A
-    handle's methods default to the handle's value. Without any value, the model's name decides. `FastpacaSaver` does
-    not use this option."""
+    handle's methods default to the handle's value. Without any value, the model's name decides."""
 
 
 class ChatOptions(Settings, ModelLimits, ModelRules, total=False):
     fallback: bool
     """Whether `complete`, `reply` and the adapters retry a model call that the provider has rejected, with simpler
-    requests, such as one without files. With `False`, only a request that was too long is retried. Defaults to `True`.
-    `FastpacaSaver` does not use this option."""
+    requests, such as one without files. With `False`, only a request that was too long is retried. Defaults to
+    `True`."""
 
 
 class OwnerOption(TypedDict, total=False):
@@ -171,7 +168,7 @@ class ConversationOptions(ChatOptions, OwnerOption, total=False):
     """The user's time zone, such as `"Europe/Berlin"`. If it is set, each new user message (in a sync, only the list's
     last message) is stored with its local time, which the model reads in a `[Sent ...]` line before the message. That
     line appears only in model requests. An unknown zone raises `ValueError`. By default, new messages have no such
-    line. `FastpacaSaver` does not use this option."""
+    line."""
 
 
 class VersionCondition(TypedDict, total=False):
@@ -202,7 +199,7 @@ class EventOptions(EstimatorOption, total=False):
     format: Format | None
     """The provider format that the messages are in. With a format, a message whose `id` is already stored is not stored
     again. A handle's methods default to the handle's format. Without any format, `append` detects each message's
-    format, and `sync` fails. `note` ignores this option."""
+    format, and `sync` fails."""
 
     create: Settings | None
     """The settings with which to create the conversation if it does not exist. An existing conversation keeps its
@@ -228,21 +225,19 @@ class BatchOptions(EventOptions, total=False):
 
     replace: bool
     """If a message has the `id` of a stored message but other content, first rewinds the stored message and everything
-    after it. Defaults to `False`, which rejects such a message. `True` requires a `format`, so `note` rejects it. New
-    programs should use `rewind_to` or `edit`."""
+    after it. Defaults to `False`, which rejects such a message. `True` requires a `format`. New programs should use
+    `rewind_to` or `edit`."""
 
     keep_ids: bool
     """Turns off deduplication by message ID: every message is appended, even if its `id` is already stored. The IDs are
-    recorded for later lookups even without a `format`. Use it only to copy a whole log. Defaults to `False`. It has no
-    effect on `note`, since a note has no ID."""
+    recorded for later lookups even without a `format`. Use it only to copy a whole log. Defaults to `False`."""
 
     close: bool
     """Makes the conversation read-only after this append: its messages stay readable, but later appends raise `Refused`
     with the code `tombstoned`. Any streaming reply is stopped first. Defaults to `False`."""
 
     pin: bool
-    """Keeps these messages in every request, even when older turns are dropped or summarised. Defaults to `False`. No
-    request contains a note, even a pinned one."""
+    """Keeps these messages in every request, even when older turns are dropped or summarised. Defaults to `False`."""
 
     usage: Any
     """The token usage that the provider reported for the model's response that you append, such as `response.usage`.

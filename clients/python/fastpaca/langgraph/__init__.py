@@ -71,6 +71,15 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         serde: The serialiser that converts the graph's values to bytes and back. Defaults to LangGraph's
             `JsonPlusSerializer`.
         **settings: The settings of new conversations, such as `expires_in_seconds`.
+        context_tokens: Gives a new conversation this `token_budget` and the policy `auto`, unless you pass those
+            settings too. By default, the server's default settings apply.
+        output_tokens: Ignored, because the saver calls no model.
+        model: Ignored, because the saver calls no model.
+        cache_ttl: Ignored, because the saver calls no model.
+        family: Ignored, because the saver calls no model.
+        old_reasoning: Ignored, because the saver calls no model.
+        fallback: Ignored, because the saver calls no model.
+        time_zone: Ignored, because the saver calls no model.
     """
 
     def __init__(
