@@ -82,6 +82,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     A run's `configurable` may contain these keys next to its `thread_id`:
         - `owned_by`: metadata that a new conversation receives, and that an existing one must have.
         - `others`: the metadata of the chats that `recall_others_tool` searches. It implies `owned_by`.
+        - `others_except`: the metadata of the chats to leave out of that search.
         - `conversation_metadata`: keys to merge into the conversation's metadata.
         - `time_zone`: the user's time zone. It is ignored unless the middleware has a default `time_zone`.
 
@@ -224,14 +225,17 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             config: The run's config, as for `agent.invoke`. Its `configurable` must contain a `thread_id`.
             context: The value that the agent's tools and hooks receive as `runtime.context`, as for `agent.invoke`.
                 Defaults to `None`.
-            reply_options: The options of the streamed reply as a dictionary, such as `{"if_replying": "stop"}`. Keyword
-                arguments override its keys. By default, no option is set, so the call is rejected while another reply
-                is open.
-            **options: The keys of `reply_options`, as keyword arguments.
+            reply_options: A dictionary that configures the streamed reply. Its key `if_replying` decides what happens
+                if another reply is open: `"reject"` (the default), `"stop"` or `"proceed"`. `idle_seconds` is how long
+                the reply stays open if this process dies (30 by default). `if_version` is the conversation version that
+                a run without input requires (any by default). `metadata` and the token `estimator` apply only to the
+                partial text of an interrupted reply.
+            **options: The keys of `reply_options` as keyword arguments, such as `if_replying="stop"`. A keyword
+                argument overrides the same key in `reply_options`.
 
         Raises:
-            Refused: With the code `replying` if another reply is open, or `moved_on` if there is no input and the last
-                message already has a reply.
+            Refused: With the code `replying` if another reply is open, or `moved_on` if there is no input and another
+                run has already replied to the queued or appended message.
         """
         chat = self._chat_of(config)
         input, options = finish(self._prepare(chat, agent, input, config, (reply_options or {}) | options, True))
@@ -269,10 +273,13 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             config: The run's config, as for `agent.invoke`. Its `configurable` must contain a `thread_id`.
             context: The value that the agent's tools and hooks receive as `runtime.context`, as for `agent.invoke`.
                 Defaults to `None`.
-            reply_options: The options of the streamed reply as a dictionary, such as `{"if_replying": "stop"}`. Keyword
-                arguments override its keys. By default, no option is set, so the call is rejected while another reply
-                is open.
-            **options: The keys of `reply_options`, as keyword arguments.
+            reply_options: A dictionary that configures the streamed reply. Its key `if_replying` decides what happens
+                if another reply is open: `"reject"` (the default), `"stop"` or `"proceed"`. `idle_seconds` is how long
+                the reply stays open if this process dies (30 by default). `if_version` is the conversation version that
+                a run without input requires (any by default). `metadata` and the token `estimator` apply only to the
+                partial text of an interrupted reply.
+            **options: The keys of `reply_options` as keyword arguments, such as `if_replying="stop"`. A keyword
+                argument overrides the same key in `reply_options`.
         """
         chat = self._chat_of(config)
         input, options = await self._prepare(chat, agent, input, config, (reply_options or {}) | options, False)
@@ -345,7 +352,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
 
     @hook_config(can_jump_to=["end"])
     def before_agent(self, state: State, runtime: Runtime[Any]) -> Json | None:
-        """Runs the application's hooks on queued or appended user messages, if the run has no input of its own.
+        """Runs the application's hooks on queued or appended user messages, if the run has no input and `trials` is on.
 
         The newest message that the hooks accept becomes the run's input.
         """
@@ -452,7 +459,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         """Returns the agent's input and the reply's options for a call of `reply`.
 
         If the call has no input and a stored message awaits a reply, the options make the reply conditional on the
-        conversation's version. So if several workers try to reply to that message, only one succeeds.
+        conversation's version. So if several workers try to reply to that message, only one succeeds. The exception is
+        a reply to an appended message with `if_replying` set to `"stop"` or `"proceed"`.
         """
         run = functools.partial(run_work, self._store, blocks)
         await run(check_turn(chat, options))

@@ -135,7 +135,8 @@ class Call:
     def _error(self) -> Exception:
         """Returns the error to raise after the last attempt.
 
-        If the error may quote excerpts of other chats, its message is hidden, because a checkpointer stores errors.
+        If the error may quote recalled excerpts of the user's other chats, its message is hidden. Otherwise a
+        checkpointer would store the excerpts with the error.
         """
         error = self._recovery.error
         may_quote = self._step.chat.has_sent_excerpts and quotes.may_quote(error, self._output.errors)
@@ -243,8 +244,8 @@ def describe(request: ModelRequest[Any], system: Sequence[BaseMessage], context_
     output_tokens = request.model_settings.get("max_tokens") or traced.get("ls_max_tokens")
     maximum = (getattr(request.model, "profile", None) or {}).get("max_output_tokens")
     if context_tokens and output_tokens and output_tokens == maximum:
-        # Reserve at most half of the context for output. `ChatAnthropic` sets its output limit to the model's maximum
-        # by default, which could leave no room for messages.
+        # Reserve at most half of the context for output if the output limit equals the model's maximum. That maximum is
+        # `ChatAnthropic`'s default, and could leave no room for messages.
         output_tokens = min(output_tokens, context_tokens // 2)
     return {
         "model": traced.get("ls_model_name"),
@@ -297,8 +298,8 @@ def as_requested(window: list[BaseMessage], messages: Sequence[BaseMessage], gra
     keys = {named.id: m.id or id(m) for named, m in zip(graph.messages, filter(is_stored, own), strict=True)}
     shown = {keys.get(message.id) for message in window}
 
-    # Group the added messages by the next message that is also in the window, and insert each group before that
-    # message.
+    # Maps a message of the window to the messages that middleware has added before it. The key `None` holds the
+    # additions that belong at the end of the window.
     added: dict[object, list[BaseMessage]] = {}
     following = None
     for key, message in reversed(requested.items()):
@@ -354,7 +355,7 @@ def unsafe_steps(messages: Sequence[BaseMessage], graph: Graph) -> list[str]:
 
 
 def places(messages: list[Any]) -> Iterator[Place]:
-    """Yields the places in the messages that may contain references to other chats."""
+    """Yields a `Place` for each user message and tool result, whose content may contain references to other chats."""
     tools: dict[str | None, str] = {}
     for message in messages:
         if isinstance(message, AIMessage):
@@ -378,8 +379,8 @@ def with_cache(request: ModelRequest[Any], ttl: CacheTtl | None) -> ModelRequest
     marks = marks_of([*tools, *blocks_of([request.system_message, *request.messages])])
     if len(marks) >= BREAKPOINTS_MAX or marks_of([own, request.model_settings, *blocks_of(request.messages[-1:])]):
         return request
-    # Use `ttl` only if all existing breakpoints last an hour, because Anthropic rejects a breakpoint that has a longer
-    # lifetime than an earlier one.
+    # Use the cache lifetime `ttl` only if all of the request's existing cache breakpoints last an hour, because
+    # Anthropic rejects a breakpoint that has a longer lifetime than an earlier one.
     ttl = ttl if all(mark.get("ttl") == "1h" for mark in marks) else None
     # Set `cache_control` on a copy of the model. In `model_settings`, the option would also be sent if later middleware
     # switched to another provider's model.

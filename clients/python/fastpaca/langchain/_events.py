@@ -68,7 +68,8 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
     """Returns the event, in the log's own format, that stores a message again after a rewind.
 
     `saves` are the earlier events with the message's ID. If another client has edited the message, the graph still has
-    the old text. The other client's edit is then kept, unless the graph has changed the message too.
+    the old text. The other client's edit is then kept, unless the graph has changed the message too. A guard's edit is
+    kept in the same way.
     """
     own = {event["metadata"][FRAMEWORK]["digest"] for event in saves if FRAMEWORK in event["metadata"]}
     form = shared.digest(to_parts(message))
@@ -82,7 +83,7 @@ def stored_again(message: BaseMessage, saves: list[Json]) -> Json:
 
 
 def is_copy(event: Json) -> bool:
-    """Whether the event is a copy of an earlier event. Switching the transcript to another branch appends such copies.
+    """Whether the event is a copy of an earlier event. Edits and switches to another branch append such copies.
 
     The server marks copies only if the log is read with `versions`.
     """
@@ -101,7 +102,10 @@ def ends_with_edit(events: list[Json], ids: set[str | None]) -> bool:
 
 
 def is_switched_from(message: BaseMessage, event: Json, log: list[Json]) -> bool:
-    """Whether `message` is an earlier stored version of `event`, which replaced it in a switch to another branch."""
+    """Whether `message` matches a stored message version, and `event` is a copy from a switch to another branch.
+
+    If so, a difference between the two is not an edit by the graph.
+    """
     saves = (e["metadata"].get(FRAMEWORK, {}) for e in log if e.get("id") == message.id)
     return is_copy(event) and any(save.get("digest") == shared.digest(to_parts(message)) for save in saves)
 

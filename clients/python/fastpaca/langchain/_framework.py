@@ -162,7 +162,8 @@ def is_summary(message: BaseMessage) -> bool:
 def shown(item: Any) -> AIMessage | None:
     """Returns the assistant message in an item of LangGraph's `messages` stream, if the user should see its text.
 
-    Returns `None` for output of a tool, of a subagent, or of a model that middleware has called.
+    Returns `None` for output of a tool, of a subagent, of `invoke` with `save=False`, or of a model that is called
+    directly in a node that is not named `model`, such as a `before_model` hook.
     """
     namespace, (message, source) = item
     nodes = [part.partition(":")[0] for part in namespace] + [source["langgraph_node"]]

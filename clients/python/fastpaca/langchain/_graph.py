@@ -36,8 +36,8 @@ class Mark(TypedDict, total=False):
 
     conversation: str
     version: int
-    # The seq and the time of the newest event. If the log later contains a different event at this seq, the
-    # conversation has been erased.
+    # The seq and the time of the window's newest event at the model call. If the log later contains a different event
+    # at this seq, the conversation has been erased.
     seq: int
     inserted_at: str
     # The ID of the graph's last message, and a digest of all messages up to and including that message.
@@ -48,7 +48,8 @@ class Mark(TypedDict, total=False):
     input: str | None
     # A random value from which IDs are derived for messages that have none.
     seed: str
-    # The model's name, the window's receipt, and a digest of the model's response before any guard changed it.
+    # `model` is the name of the called model, and `window` is the receipt of the window that it received. `unguarded`
+    # is a digest of the model's response before any guard changed it, and is omitted if the response calls tools.
     model: str | None
     window: Receipt
     unguarded: str
@@ -167,7 +168,10 @@ def is_stored(message: BaseMessage) -> bool:
 
 
 def has_input(messages: Sequence[BaseMessage]) -> bool:
-    """Whether the graph's last storable message awaits a model's response, as a user message or tool result does."""
+    """Whether the last message awaits a model's response, as a user message or tool result does.
+
+    Ignores the messages that the adapter does not store, such as system messages.
+    """
     return any(message.type != "ai" for message in itertools.islice(filter(is_stored, reversed(messages)), 1))
 
 

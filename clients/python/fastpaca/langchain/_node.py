@@ -40,7 +40,7 @@ class LastCall(NamedTuple):
     is_saved: bool
 
 
-# The last model call of each run of a graph, by conversation.
+# Maps each run of a graph, and then a conversation's ID, to the outcome of the run's last `invoke`.
 last_calls: weakref.WeakKeyDictionary[object, dict[str, LastCall]] = weakref.WeakKeyDictionary()
 
 
@@ -97,7 +97,7 @@ class Node:
 
     @contextmanager
     def _in_node(self, config: RunnableConfig | None) -> Iterator[None]:
-        """Finds the running node and its conversation."""
+        """Records the running node's conversation ID and position. Raises if no node of a graph is running."""
         # Use `config` as the running node's config if LangGraph has not set the context variable. Before Python 3.11,
         # LangGraph cannot set that variable for an asynchronous node.
         with setting(var_child_runnable_config, var_child_runnable_config.get() or config):
@@ -108,7 +108,7 @@ class Node:
             yield
 
     async def _hook(self, messages: list[BaseMessage]) -> Hook | None:
-        """Returns the context for storing these messages, or `None` inside a tool, whose messages are not stored."""
+        """Returns the context for storing these messages, or `None` in a tool or subagent, which stores none."""
         task = next(_framework.tasks())
         caller = tool_caller(self._id, task)
         # Detect a model call inside a tool. A node that runs tools continues the chat only if its messages contain the
@@ -214,7 +214,10 @@ def request_for(binding: Any, messages: Sequence[Any]) -> ModelRequest[Any]:
 
 
 def bound_for(request: ModelRequest[Any], binding: RunnableBinding[Any, Any]) -> Model:
-    """Applies the changes that `Call` has made to a request: it may turn on caching, or remove the recall tool."""
+    """Returns `binding` with the model and tools of `request`.
+
+    The class `Call` may have changed both, to turn on prompt caching or to remove the tool that searches other chats.
+    """
     arguments = {name: value for name, value in binding.kwargs.items() if name != "tools"}
     if request.tools:
         arguments["tools"] = request.tools
@@ -222,7 +225,7 @@ def bound_for(request: ModelRequest[Any], binding: RunnableBinding[Any, Any]) ->
 
 
 def warn_of_dropped(step: Step, window: list[Json]) -> None:
-    """Warns once if the model has received messages that the graph's state no longer contains."""
+    """Warns once if the graph has a checkpointer, and the model has received messages that the state has dropped."""
     if not step.graph.has_checkpointer:
         return
     known = step.graph.by_id()
@@ -249,9 +252,10 @@ def was_tool_message(event: Json) -> bool:
 
 
 def tool_caller(conversation: str, task: _framework.Task) -> AIMessage | None:
-    """Returns the last reply in the task's graph, if that reply belongs to the conversation and calls tools."""
+    """Returns the last message of the task's graph if it is a model's reply in this conversation and calls tools."""
     last_call = last_calls.get(task.loop, {}).get(conversation)
-    # Fall back to the recorded reply, because LangGraph's functional API has no state to read messages from.
+    # Fall back to the reply of the run's last `invoke`, because LangGraph's functional API has no state to read
+    # messages from.
     last = task.last_message() or (last_call and last_call.reply)
     if not (isinstance(last, AIMessage) and last.tool_calls):
         return None

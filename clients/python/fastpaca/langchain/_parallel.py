@@ -22,10 +22,11 @@ STEPS_MAX = 10_000
 @dataclass
 class Agent:
     position: Position
-    # How many of the agent's model calls and tools are running.
+    # How many of the agent's model calls, tool calls and saves are in progress.
     busy: int = 0
     has_ended: bool = False
-    # The ID of the agent's newest user message and, once the agent has finished, the ID of its last message.
+    # `asked` is the ID of the agent's newest user message. `reply` is the ID of the agent's last message, and is `None`
+    # until the agent has finished.
     asked: str | None = None
     reply: str | None = None
 
@@ -55,7 +56,7 @@ mutex = threading.Lock()
 def alone(
     conversation: str, here: Position, messages: Sequence[BaseMessage], *, is_end: bool = False
 ) -> Iterator[None]:
-    """Registers an agent as busy while one of its hooks stores messages.
+    """Registers an agent as busy during a model call, tool call or save, if the agent is nested in a graph.
 
     Raises `ValueError` at the agent's first hook if another agent runs in parallel in the same conversation.
     """
@@ -79,7 +80,7 @@ def alone(
     try:
         yield
     except Exception as error:
-        # An error ends the agent, but a pause does not, because a paused agent will be resumed.
+        # Count the agent as finished after an error, but not after a pause (`GraphBubbleUp`), which it resumes from.
         agent.has_ended = not isinstance(error, GraphBubbleUp)
         raise
     finally:

@@ -26,6 +26,7 @@ from ._events import ends_turn, is_copy, is_edited, is_reply_text, is_tool_use, 
 from ._graph import Graph, listed_mark
 
 # The most messages to edit in place instead of rewinding. Edits are limited because each one copies all later events.
+# The limit does not apply if the rewind would remove a queued or appended message that awaits the guards' check.
 EDITS_IN_PLACE_MAX = 8
 
 
@@ -45,7 +46,10 @@ class BeginAgain(NamedTuple):
 
 
 class GoBack(NamedTuple):
-    """Tells `Step` to call `way_back`, because the graph may have changed or dropped a stored message."""
+    """Indicates that the graph may have changed or dropped a stored message.
+
+    `Step` then reads the whole log, and calls `way_back` to plan an edit, a removal or a rewind.
+    """
 
 
 class Edit(NamedTuple):
@@ -86,8 +90,9 @@ def plan(graph: Graph, log: list[Json], *, in_reply: bool) -> Append | BeginAgai
 def appending(graph: Graph, log: list[Json], *, in_reply: bool) -> Append:
     new = unknown(graph.tail, log)
     outdated: list[BaseMessage] = []
-    # Drop the model's response if a newer user message was stored first. Skip this check while the run's reply is open:
-    # a user message can then arrive only if the application has allowed it with `if_replying`.
+    # Drop the model's response if a newer user message was stored first. Skip this check once a run inside a streamed
+    # reply has called the model: a user message can then arrive only if the application has allowed it with
+    # `if_replying`.
     if new and (graph.is_first or not in_reply) and is_overtaken(graph, new[0], log):
         outdated = before_user(new)
     is_turn_rewound = graph.mark and newest_copy(log[0], log).get("taken_back")
@@ -154,7 +159,11 @@ def way_back(graph: Graph, log: list[Json], *, has_begun: bool) -> Edit | Remove
 
 
 def rewinding(graph: Graph, log: list[Json], edited: Json | None, dropped: Json | None) -> Edit | Rewind:
-    """Plans a rewind, or edits in place if the rewind would also remove other writers' events."""
+    """Plans a rewind to before the event that the graph has `edited` or `dropped`.
+
+    If rewinding to `edited` would also remove other writers' events, plans edits in place instead, provided that
+    `can_edit_in_place` allows them. Dropped events are rewound in either case.
+    """
     later = since_edit(graph, log, edited, has_dropped=bool(dropped)) if edited else []
     missing = missing_in(graph, later)
     foreign = [event["seq"] for event in missing if FRAMEWORK not in event["metadata"]]
@@ -201,9 +210,9 @@ def first_dropped(graph: Graph, log: list[Json]) -> Json | None:
 
 
 def beyond(graph: Graph, log: list[Json]) -> list[Json]:
-    """Returns the events that are newer than everything the graph knows of, except rewound events.
+    """Returns the events after both the graph's last stored message and its last model call, except rewound events.
 
-    The graph knows of its own stored messages, and of the event that was newest at its last model call (`graph.mark`).
+    Returns an empty list if `log` contains none of the graph's messages, and `graph.mark` records no model call.
     """
     by_id = graph.by_id()
     shared = [event for event in log if event.get("id") in by_id]

@@ -1,7 +1,8 @@
-"""Restores the IDs of stored messages that a hook has rebuilt, which would otherwise be stored a second time.
+"""Restores the IDs of stored messages that a hook has rebuilt: replaced with new objects that have new IDs.
 
-A rebuilt message is matched with its event by role and content. A tool result of the last response can also be matched
-by the ID of its tool call. A message that matches no event counts as new.
+Without its original ID, a message would be stored a second time. A rebuilt message is matched with its event by role
+and content. A tool result of the last response can also be matched by the ID of its tool call. A message that matches
+no event counts as new.
 """
 
 from __future__ import annotations
@@ -34,7 +35,10 @@ def find_response(
 
 
 def restore_earlier(messages: Sequence[BaseMessage], log: list[Json]) -> None:
-    """Restores the IDs of the messages before the last response, newest first, since a hook may trim the oldest."""
+    """Gives each message whose ID is not in `log` the ID of an unmatched event with the same role and content.
+
+    `messages` precede the model's last response. They are matched newest first, since a hook may trim the oldest.
+    """
     events = defaultdict(list)
     for event in missing(messages, log):
         events[form(event["role"], event["parts"])].append(event)
@@ -44,7 +48,7 @@ def restore_earlier(messages: Sequence[BaseMessage], log: list[Json]) -> None:
 
 
 def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: Callable[[Json], bool]) -> set[str]:
-    """Restores and returns the IDs of the last response and its tool results.
+    """Restores and returns the stored IDs of the model's last response and its tool results, if a hook changed the IDs.
 
     If `may_change` returns true for a stored result, the ID of its tool call suffices for a match, whatever the
     content.
@@ -67,7 +71,8 @@ def restore_later(messages: Sequence[BaseMessage], log: list[Json], may_change: 
 def restore_unchanged(messages: Sequence[BaseMessage], before_hooks: Sequence[BaseMessage]) -> None:
     """Restores the original IDs of messages that a hook has rebuilt with the same position and content.
 
-    The IDs come from `before_hooks`, so this works even for messages that the log no longer contains.
+    Positions count from the end of the list. The IDs come from `before_hooks`, the messages before any hook ran, so
+    this works even for messages that the log no longer contains.
     """
     before, after = ({message.id for message in each} for each in (before_hooks, messages))
     for message, old in zip(reversed(messages), reversed(before_hooks), strict=False):

@@ -70,9 +70,9 @@ class Step(Run):
         return self.reply is not None and not self.has_begun
 
     async def discard_text(self, text: str = "") -> None:
-        # Discard the reply's streamed text. Pass `text`, so that chunks that arrive late are discarded too, only if a
-        # node is saving its own output. In other cases no chunks are late, because LangGraph streams a node's text
-        # before it starts the next node.
+        # Discard the reply's streamed text. If a node is saving its own output, also pass the model's whole `text`, so
+        # that chunks that have yet to arrive are discarded too. In other cases no chunks are late, because LangGraph
+        # streams a node's text before it starts the next node.
         await super().discard_text(text if self.is_node_output else "")
 
     async def save(self, *, is_end: bool = False) -> None:
@@ -187,9 +187,10 @@ class Step(Run):
             raise Refused(409, {"error": "moved_on", "message": message})
 
     async def check_turn(self, window: list[Json]) -> None:
-        """Raises if the window omits the turn's user message or its newest tool results.
+        """Raises if the turn's user message or one of its newest tool results is in neither the window nor the log.
 
-        Earlier steps have already checked the older results.
+        Does not raise if the log contains a redacted event, which may have been the missing message. Earlier model
+        calls have already checked the older results.
         """
         messages = self.graph.messages
         # Look for the user message only in the current turn. A run without input has none, and the user message of an
@@ -228,7 +229,8 @@ class Step(Run):
     async def _follow_finished_turn(self) -> bool:
         """Tries to append a user message that is the graph's only message, and returns whether that has succeeded.
 
-        Appends nothing if the log ends with an unfinished turn, because the message may be a retry of that turn.
+        Appends nothing if the graph has a checkpointer. Also appends nothing if the log ends with an unfinished turn,
+        because the message may be a retry of that turn.
         """
         graph = self.graph
         if graph.has_checkpointer or len(graph.messages) != 1 or not is_user(asked := graph.messages[0]):
@@ -244,7 +246,8 @@ class Step(Run):
     async def _note_version(self) -> None:
         """Records the conversation's version before the run's reply begins, so that a write can detect other writers.
 
-        Does nothing if a version is already recorded, or if `if_replying` is set to anything but `reject`.
+        Creates the conversation if it is missing. Does nothing if the run has no streamed reply that has yet to begin,
+        if a version is already recorded, or if `if_replying` is set to anything but `reject`.
         """
         if self._must_begin and self.if_replying() in (None, "reject") and self._alone_since is None:
             self._alone_since = await self._version() or await self._create()
@@ -252,7 +255,8 @@ class Step(Run):
     def _note_stored(self, event: Json, stored: Mapping[str, Any]) -> None:
         """Remembers the event that has ended a turn, so that the next turn need not read the log.
 
-        `stored` is the response to the event's write.
+        `stored` is the server's response to the write. Does nothing if the event does not end a turn, or if the server
+        has appended queued messages after the event.
         """
         if event["metadata"][FRAMEWORK].get("ends_turn") and "due_version" not in stored:
             self.chat.note_finished(stored["version"], identity(event, stored.get("seq") or stored["seqs"][-1]))
@@ -267,8 +271,8 @@ class Step(Run):
         # Check whether the messages from `FastpacaMiddleware.messages` are still in the transcript. Skip the check if
         # the graph contains only such messages and no reply: they are then input, as when the first turn is redone.
         if own and (has_replies or len(own) < len(graph.messages)) and await self._has_lost_any(list(own.values())):
-            # Some listed messages have since been rewound or erased, and must not be stored again. Treat only the
-            # messages after the last listed one as new.
+            # Treat as new only what follows the last message that came from `FastpacaMiddleware.messages`. Some of that
+            # method's messages have since been rewound, redacted or erased, and must not be stored again.
             graph.start, graph.mark = max(own.items())
         elif has_replies and graph.saved.get("conversation") == self.chat.id:
             # Find the model's last response by its content. A hook may have rebuilt every message, dropping the IDs and
@@ -460,7 +464,8 @@ class Step(Run):
     async def _append_if_new(self, event: Json, **condition: int | None) -> int | None:
         """Appends an event, and returns the conversation's new version.
 
-        Returns `None` if the condition fails, or if the log already contains the event's ID.
+        Returns `None` if the `if_version` condition fails, if the log already contains the event's ID, or if the server
+        responds with `not_found` or `erased`.
         """
         appended = None
         with ignoring("conflict", "event_id_taken", "erased", "not_found"):

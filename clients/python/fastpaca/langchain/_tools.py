@@ -1,4 +1,4 @@
-"""Runs a tool call of LangChain at most once."""
+"""Runs a LangChain tool call and stores its result. A call whose result is already stored does not run again."""
 
 from __future__ import annotations
 
@@ -80,8 +80,8 @@ class ToolCall:
             try:
                 if (stored := await self._surely(self._begin())) is not None:
                     return stored
-                # If the tool runs on a thread, wait for its result even after a cancellation, which cannot stop a
-                # thread.
+                # If the tool runs on a thread, wait for its result even if the run is cancelled. A thread cannot be
+                # stopped, so the tool finishes anyway, and its result must be stored.
                 is_on_thread = not self._hook.blocks and is_blocking(self._request.tool)
                 return await (to_the_end(self._call_tool(handler)) if is_on_thread else self._call_tool(handler))
             finally:
@@ -145,7 +145,10 @@ class ToolCall:
         return cast(ToolResult, with_messages(command, lambda each: known.get(each.id, each)))
 
     def _serialised(self, command: object) -> list[str] | None:
-        """Serialises a tool's `Command`. Stored messages appear only by ID, so that a redaction leaves no copy."""
+        """Serialises a tool's `Command`, or returns `None` if the command cannot be serialised.
+
+        Stored messages in the command are reduced to their IDs, so that redacting a message leaves no copy here.
+        """
         known = {self._id, *(message.id for message in self._step.graph.messages)}
         command = with_messages(command, lambda each: HumanMessage("", id=each.id) if each.id in known else each)
         try:

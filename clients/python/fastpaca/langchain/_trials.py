@@ -64,6 +64,7 @@ async def bring_input(hook: Hook) -> Json | None:
     """Passes queued or appended messages through the guards, at the start of a run that has no input.
 
     Returns a state update that makes the newest accepted message the run's input, or ends the run with a hook's reply.
+    Returns `None` if there is nothing to check.
     """
     runner = GuardRunner(hook)
     update = None
@@ -89,7 +90,7 @@ async def before_model(hook: Hook, window: Json) -> list[BaseMessage] | None:
 
 
 async def leaves_waiting(hook: Hook) -> bool:
-    """Whether a message is still unchecked because a hook, such as a call limit, replied before the guards ran."""
+    """Whether a stored text is still unchecked because a hook, such as a limit on model calls, has replied first."""
     return any(map(is_by_hook, hook.step.graph.messages[-1:])) and await hook.run(GuardRunner(hook).find())
 
 
@@ -151,7 +152,10 @@ class GuardRunner:
         return bool(self._unpassed(window) or self._lost_results(window))
 
     async def find(self) -> bool:
-        """Reads the texts that the guards have yet to check, and returns whether there are any."""
+        """Reads the texts that the guards have yet to check, and returns whether there are any.
+
+        Returns false with `trials=False`, or if the application has no `before_agent` or `before_model` hook.
+        """
         if not (self._chat.has_trials and _framework.hooks(*KINDS)):
             return False
         turn = await guards.last_turn(self._chat)
@@ -160,10 +164,11 @@ class GuardRunner:
         return bool(self._waiting or self._results)
 
     async def take_turn(self) -> bool:
-        """Returns whether there are texts for the guards to check now. If so, also begins the run's reply.
+        """Returns whether there are texts for the guards to check now. If so, also saves the graph's messages.
 
-        The reply may begin only at an expected version of the conversation, so that only one worker replies. It must
-        therefore begin before a guard's edit changes that version.
+        Saving begins the run's streamed reply, if there is one. The reply may begin only at an expected version of the
+        conversation, so that only one worker replies. It must therefore begin before a guard's edit changes that
+        version.
         """
         step = self._hook.step
         if not await self.find() or await step.ends_unsaved():
@@ -340,7 +345,10 @@ class GuardRunner:
         return left if isinstance(left, Stop) else list(left["messages"])
 
     async def _through(self, start: Mapping[str, Any], messages: list[BaseMessage], *kinds: str) -> State | Stop:
-        """Runs the hooks of these kinds on a copy of the state. Returns the new state, or how the hooks stopped."""
+        """Runs the hooks of these kinds on a copy of the state. Returns the new state.
+
+        Returns a `Stop` instead if a hook raises an error or ends the run.
+        """
         state = updated({**start, "messages": [], "jump_to": None}, {"messages": clone(messages)})
         given = {message.id for message in state["messages"]}
         try:
@@ -357,7 +365,7 @@ class GuardRunner:
 
 
 def with_texts(messages: list[BaseMessage], texts: Mapping[str, str]) -> list[BaseMessage]:
-    """Returns the messages with the given texts, by message ID, in place of their content."""
+    """Returns `messages`, with the content replaced and the artifact removed wherever `texts` contains the ID."""
     updates: dict[str | None, Json] = {id: {"content": text, "artifact": None} for id, text in texts.items()}
     return [each.model_copy(update=updates[each.id]) if each.id in updates else each for each in messages]
 
