@@ -207,9 +207,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         await self._store.run(self._put_writes(config, writes, task_id, task_path))
 
     def delete_thread(self, thread_id: str) -> None:
-        """Deletes a thread's checkpoints, and rewinds the messages that the middleware has stored.
+        """Deletes a thread's checkpoints. If the saver was given the middleware, also rewinds the whole transcript.
 
-        The log keeps rewound messages. To destroy them, erase the conversation.
+        The rewind includes other writers' messages, and raises `Refused` while a reply is open. The log keeps rewound
+        messages. To destroy them, erase the conversation.
         """
         self._store.run_blocking(self._delete(thread_id))
 
@@ -242,7 +243,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
         """Deletes the checkpoints of these runs. Searches every conversation whose ID begins with the saver's `prefix`.
 
-        A deleted checkpoint's task writes are kept if a later checkpoint needs them to rebuild a `DeltaChannel`.
+        A checkpoint matches by the `run_id` in its metadata. Its values and task writes are kept where a later
+        checkpoint needs them to rebuild a `DeltaChannel`.
         """
         self._store.run_blocking(self._delete_for_runs(run_ids))
 
@@ -304,8 +306,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     def get_next_version(self, current: Any, channel: None) -> Any:
         """Returns the channel version that follows `current`.
 
-        Versions are integers. If `current` is a string, as in checkpoints from LangGraph's own savers, so is the
-        result.
+        Versions are integers that begin at 1. But if `current` is a string, as in checkpoints from LangGraph's own
+        savers, the result is a string too.
         """
         if isinstance(current, str):
             return f"{int(current.partition('.')[0]) + 1:032}.0"
@@ -341,9 +343,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         return await self._get(config) if await self._check_owner(config) else None
 
     async def _check_owner(self, config: RunnableConfig, *, writes: bool = False) -> bool:
-        """Raises unless the thread has the required owner.
+        """Raises if the thread's conversation does not have the metadata that `owned_by` or `others` requires.
 
-        Returns false if the check finds that the thread does not exist.
+        Returns false if an owner is required and the conversation does not exist, and otherwise true.
         """
         of_run = self._store.configured(config)
         if not (owner := self._store.owner(of_run)):
@@ -457,8 +459,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     async def _copy(self, source: str, target: str) -> None:
         if source != target and (entries := await self._thread(source).export(self.serde)):
-            # Copy the conversation's metadata too. It identifies the user, so erasing that user's chats also erases the
-            # copy.
+            # If the target conversation is new, give it the source's metadata. The metadata identifies the user, so
+            # erasing that user's chats also erases the copy.
             metadata = (await self._store.client.get(self._store.id_of(source)))["metadata"]
             await self._thread(target).add(self.serde, entries, metadata)
 

@@ -77,8 +77,8 @@ class Kind(IntEnum):
     CHECKPOINT = 11
     # The writes of one task. `detail` is a `WritesDetail`, and `children` are the written values.
     WRITES = 12
-    # A reference to input, such as a string, that was saved before LangGraph converted it to a message. `detail` is the
-    # key of the entry that contains the input.
+    # A reference to a graph's raw input, such as a string, that was saved before LangGraph converted it to a message.
+    # `detail` is the key of the entry that contains the input.
     INPUT = 13
 
 
@@ -120,7 +120,8 @@ class WritesDetail(NamedTuple):
     checkpoint_id: str
     task_id: str
     task_path: str
-    # The index and the channel of each write.
+    # The index and the channel name of each value that the task has written. Special writes, such as errors and
+    # interrupts, have negative indexes.
     targets: tuple[tuple[int, str], ...]
 
 
@@ -228,7 +229,7 @@ class Entries:
         return self._tail_bytes > max(TAIL_BYTES_MIN, self._head_bytes // 2)
 
     def put_head(self, roots: dict[str, Node]) -> None:
-        """Queues a new head: one compressed entry that contains the entries of the latest state.
+        """Adds a new head to the unsent entries: a compressed snapshot of the entries that the latest state needs.
 
         `roots` are the checkpoints and writes of that state. Call this method only while no entry is unsent.
         """
@@ -342,7 +343,8 @@ class Entries:
         """Returns the keys of all entries that `roots` refer to, directly or indirectly.
 
         Each key maps to a node that refers to the key. If a list reuses items of an earlier list, the references in
-        those items are followed, but the earlier list's own entry is not included.
+        those items are followed, but the earlier list's own entry is not included. With `into_messages=False`,
+        references inside a message's entry are not followed.
         """
         found: dict[str, Node] = {}
         waiting = list(roots)

@@ -244,7 +244,7 @@ class Thread:
     async def get(
         self, serde: Serde, thread_id: Any, namespace: str, id: str | None, root: str | None, *, refresh: bool = True
     ) -> CheckpointTuple | None:
-        """Returns the checkpoint `id`, or else the namespace's latest. Returns `None` if it is missing or incomplete.
+        """Returns the checkpoint `id`, or else the namespace's latest. Returns `None` if it is missing or was pruned.
 
         If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint.
         """
@@ -383,8 +383,8 @@ class Thread:
             own.is_stored = True
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
 
-        # Send an interrupt or an error without adding it to `_waiting`, because no checkpoint follows with which it
-        # could share a request.
+        # Send special writes, which have negative indexes, without queuing them in `_waiting` to share another
+        # operation's request. After an interrupt or an error, no checkpoint follows whose request they could share.
         if any(index < 0 for index, _ in targets):
             return await self._run(serde, work)
         self._waiting.append(own)
@@ -394,7 +394,7 @@ class Thread:
             self._waiting.remove(own)
 
     def _check_not_erased(self) -> None:
-        """Raises if the thread's checkpoints were erased or deleted during this run.
+        """Raises if all of the thread's checkpoints were erased or deleted during this run.
 
         The run still holds the whole state in memory, and would otherwise store the erased data again.
         """

@@ -1,6 +1,7 @@
 """Converts a graph's values to and from the trees of `Node`s in which checkpoints are stored.
 
-Each message is stored once, however many values contain it.
+A message that has an ID is stored once, however many values contain it, unless it is nested beyond `DEPTH_MAX` or
+inside an object of the application's own class.
 
 LangGraph saves most messages before the middleware stores them as events. So the saver first stores a *copy* of the
 message, which the server removes if the message is redacted. A later write replaces the copy with the event's seq.
@@ -53,23 +54,24 @@ from ._entries import (
 )
 from ._framework import DeltaSnapshot, Transcript, TranscriptEntry, TranscriptRef, encrypts
 
-# A value of up to this many bytes, or a list of up to this many items, is stored inside its parent's entry instead of a
-# separate entry.
+# A serialised value of up to `INLINE_BYTES` bytes, or a list of up to `INLINE_ITEMS` messages, is stored inside its
+# parent's entry instead of a separate entry.
 INLINE_BYTES = 256
 INLINE_ITEMS = 4
-# A dictionary or list is stored item by item if its serialised items average at least this many bytes. A change then
-# stores only the changed items.
+# A dictionary or list is stored item by item if its serialised items average at least this many bytes, unless the
+# serialiser encrypts. A change then stores only the changed items.
 ITEM_BYTES_MIN = 1_024
-# How many levels of a value are searched for messages. A deeper message is serialised as part of the enclosing value.
+# How many levels of nested lists and dictionaries are searched for messages. A deeper message is serialised as part of
+# the enclosing value.
 DEPTH_MAX = 8
-# How many lists of a thread are remembered, so that their next versions can reuse the stored items. Several lists grow
-# at once if subgraphs run in parallel.
+# The most message lists to remember for each thread, so that their next versions can reuse the stored items. Several
+# lists grow at once if subgraphs run in parallel.
 CHAINS_MAX = 64
-# If a write would copy more bytes of messages than this, the log is read first. Messages that the middleware has
-# already stored then need no copy.
+# If the new messages in one checkpoint write exceed this many bytes, the saver reads the log first. Messages that the
+# middleware has already stored are then sent as references to their events, instead of in full.
 COPY_BYTES_MAX = 16 << 10
-# The most recently stored values stay in memory, so that the next run need not fetch them. These constants limit their
-# number and the size of each.
+# Limits for the cache of recently stored values, which the next run then need not fetch: at most `RECENT_MAX` values
+# for each thread, of at most `RECENT_BYTES_MAX` bytes each.
 RECENT_MAX = 16
 RECENT_BYTES_MAX = 2_048
 # An alias for use in loops, because looking up a member of an enum is slow.
@@ -86,8 +88,8 @@ class Message:
     # The message as the graph has saved it, used to detect whether a later checkpoint contains the same message. This
     # object is never returned to a graph, because graphs change messages in place.
     value: BaseMessage
-    # The message of which a clone is returned when a checkpoint is read. It differs from `value` if the message was
-    # redacted during a run.
+    # Reading a checkpoint returns a clone of this message. It is the same as `value`, unless the message was redacted
+    # during a run: it is then a guard's edit or a placeholder.
     stored: BaseMessage
     # The serialised form of `stored`. For a message that comes from an event, it is `None` until it is needed.
     data: tuple[str, bytes] | None
@@ -116,13 +118,14 @@ class Known:
     # of the newest event in which a guard has edited the message.
     redacted: dict[str, int] = field(default_factory=dict)
     guarded: dict[str, int] = field(default_factory=dict)
-    # The first seq in `events`, which has no gaps. It is 0 until the log has been read.
+    # The seq of the oldest cached event. The cache, `events`, contains consecutive seqs from there on. The value is 0
+    # until the log has been read.
     first_seq: int = 0
     # False if a message or raw input was stored in full since `settle` last read the log. `settle` then tries to
     # replace that data with a reference.
     is_settled: bool = True
-    # When this index was created. Windows that were read earlier are ignored, because they may contain messages that
-    # have since been erased.
+    # The monotonic time at which this `Known` was created. The middleware's windows that were read earlier are ignored,
+    # because they may contain messages that have since been erased.
     created_at: float = field(default_factory=time.monotonic)
     # A cache of the small values that this process has stored most recently, by entry key, so that reading them back
     # needs no request.
@@ -154,9 +157,10 @@ class Values:
         return Node(Kind.DATA, Serialised(type, bytes(data)))
 
     def _split(self, value: Any, depth: int, is_input: bool) -> Node | None:
-        """Encodes a value with its messages as separate nodes. Returns `None` if no part of it belongs to a message.
+        """Encodes a value with its messages as separate nodes. Returns `None` if it contains no message data.
 
-        `is_input` means that LangGraph will convert the value to messages.
+        Message data is a message, a stored message's tool call, or raw input. `is_input` means that LangGraph will
+        convert the value to messages.
         """
         kind = type(value)
         if kind in SCALARS or depth == 0:
@@ -352,7 +356,10 @@ class Values:
             known.is_settled = True
 
     def _follow_window(self) -> bool:
-        """Records the new events of the middleware's last window. Returns whether all of them could be recorded."""
+        """Caches the new events of the middleware's last window, and returns whether all of them could be cached.
+
+        Returns false if there is no such window, or if the log has never been read.
+        """
         known = self._known
         window = self._entries.chat.window_since(known.created_at)
         if not (window and known.first_seq):
@@ -454,7 +461,11 @@ class Values:
                 known.inputs[node.detail] = self.decode(node)
 
     def _explore(self, roots: Iterable[Node], wants_data: bool, found: dict[Node, None]) -> list[str]:
-        """Adds unknown messages, events and inputs to `found`. Returns the keys of the data that must be fetched."""
+        """Walks the trees under `roots`, and returns the keys of the entries whose data must be fetched.
+
+        Adds to `found` each `EVENT` and `INPUT` node, and each `MESSAGE` node that is not loaded yet. If `wants_data`
+        is false, only the data under these nodes is needed.
+        """
         nodes = self._entries.nodes
         lacking = []
         waiting = [(root, wants_data) for root in roots]
@@ -510,7 +521,7 @@ class Values:
         return node.detail.type, node.detail.data
 
     def decode(self, node: Node) -> Any:
-        """Returns a new copy of a node's value."""
+        """Rebuilds the value that `node` encodes, as a new object that the graph may change."""
         kind, detail, children = node
         match kind:
             case Kind.MESSAGE:
@@ -552,7 +563,7 @@ class Values:
         return Transcript(ref.transcript_id, entries, False)
 
     def as_copy(self, node: Node) -> list[Entry]:
-        """Returns the entries that copy a node's target to another conversation.
+        """Returns the entries that another conversation needs in order to store the value that `node` refers to.
 
         Call `load` first. A message is copied in full, because the other conversation does not contain its event.
         """
