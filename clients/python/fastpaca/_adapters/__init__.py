@@ -1,4 +1,4 @@
-"""Contains the adapters' shared code, which is their only access to the client.
+"""Contains the adapters' shared code, which is their only access to the client's private attributes.
 
 A `Store` creates an adapter's conversation handles, a `Chat` is one such handle, and a `Run` saves one run of an agent.
 `events` converts messages. No adapter uses a private attribute of the client or of another adapter, which the linter

@@ -32,10 +32,12 @@ class Chat(AsyncConversation[Any]):
     redacts_guarded = False
     guard_errors: tuple[type[Exception], ...] = ()
     has_trials = True
-    # The time zone in which the model reads when the run's input was sent. It is kept apart from the handle's option
-    # `time_zone`, which would also stamp the old messages in a write with the current time.
+    # The time zone of the `[Sent ...]` line, which tells the model when the run's input was sent. The zone is kept
+    # apart from the handle's option `time_zone`, which would also stamp the old messages in a write with the current
+    # time.
     zone: tzinfo | None = None
-    # Whether windows keep a tool call that a user message has interrupted. The adapter must then add a result.
+    # Whether windows keep a tool call that has no result before the next user message. The adapter must then add an
+    # "interrupted" result.
     keeps_interrupted = True
     # The newest seq in the last probe that this handle has reported to the server. A probe is a window without the
     # fallback's simplifications, which tests whether the provider still needs them. One model call may read a probe
@@ -134,13 +136,13 @@ class Chat(AsyncConversation[Any]):
     def expansion(
         self, find: Callable[[T], Iterable[Place]], window: list[Json], unavailable: set[str]
     ) -> Expansion[T]:
-        """Returns the object that replaces references with excerpts, for one attempt at a model call.
+        """Returns the object that replaces references to other chats with excerpts, for one attempt at a model call.
 
         `find` locates texts in the framework's messages. `unavailable` collects the run's references that could not be
         read.
         """
-        # Skip the search for references if there can be none: the window contains none, and a run without `others`
-        # cannot create one.
+        # Skip the search for references to other chats if there can be none: the window contains none, and a run
+        # without `others` cannot create one.
         if not (self.has_others or self._has_read_reference):
             return Expansion(self._others, nowhere, False, unavailable)
         return Expansion(self._others, find, any(map(is_rewritten, window)), unavailable)
@@ -162,7 +164,7 @@ class Chat(AsyncConversation[Any]):
         return window if window and window["version"] == version else None
 
     def recovery(self) -> Recovery:
-        """Returns the state that the attempts of one model call share."""
+        """Creates the state that tracks the retries of one model call after the provider rejects its request."""
         return Recovery(self)
 
     async def retry(
@@ -261,8 +263,8 @@ class Chat(AsyncConversation[Any]):
             return without_unchecked(
                 await self.read_changes(described, {"preamble_id": preamble_id, **retry}, read_for)
             )
-        # Without the model's limits, instructions and tools do not count against the budget. Still send their digest,
-        # so that the server can drop reasoning that becomes invalid when they change.
+        # Without `context_tokens`, instructions and tools do not count against the budget. Still send their digest, so
+        # that the server can drop reasoning that becomes invalid when they change.
         tools = call.get("tools") or []
         query = {
             "model": call.get("model"),

@@ -52,8 +52,9 @@ class Due:
 
         Always false if the caller has passed `if_version`, because the server then detects the conflict.
 
-        Workers compete only for queued or appended messages. If the chat contains no recent message of either kind,
-        returns false, because the caller is deliberately asking the model for another reply.
+        Workers compete only for queued or appended messages. If the last `RECENT_EVENTS` events contain neither kind,
+        returns false, because the caller is deliberately asking the model for another reply. If `if_replying` is
+        `"stop"` or `"proceed"`, only a reply to a queued message counts.
         """
         last = self._turn[-1] if self._turn and is_response(self._turn[-1]) else None
         is_answered = last and not has_calls(last) and "interrupted" not in last["metadata"]
@@ -101,14 +102,14 @@ def has_answered_outsider(framework: str, log: list[Json]) -> bool:
         elif is_awaited and is_response(event):
             if is_new and event["metadata"].keys() & {"reply", framework}:
                 return True
-            # Keep waiting if the response may continue in the next event. The Agents SDK's adapter stores reasoning,
-            # text and tool calls as separate events, and marks only a run's last event.
+            # Treat the user message as still unanswered if the response may continue in the next event. The Agents
+            # SDK's adapter stores reasoning, text and tool calls as separate events, and marks only a run's last event.
             is_awaited = not text_of(event["parts"]) or has_calls(event) or bool(following and has_calls(following))
     return is_awaited
 
 
 def is_user_message(event: Json, following: Json | None) -> bool:
-    """Whether the event is a user message. That includes a queued one that a guard has removed and redacted."""
+    """Whether the event is a user message, including a queued message that a guard has removed and redacted."""
     is_answered = following and following["role"] != "user" and (is_response(following) or "erased" in following)
     is_removed = event.get("erased") and event.get("taken_back") and not ("id" in event and is_answered)
     return bool(event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))))

@@ -23,7 +23,8 @@ from .tool_parts import parts_of, steps
 T = TypeVar("T")
 JsonPath = list[str | int]
 
-# Strings of at least this length are stored only in an event's parts, and not again in the framework's original.
+# If a string of at least this many characters is in an event's parts, it is not stored again in the copy of the
+# framework's message in the event's metadata.
 SHARED_LENGTH_MIN = 100
 # The fields that the server adds to an event when it is read.
 LOG_FIELDS = ("seq", "inserted_at", "token_count", "taken_back", "copy_of", "versions", "next_versions")
@@ -86,7 +87,7 @@ def digest(value: Any) -> str:
 
 
 def text_digest(parts: list[Json]) -> str:
-    """Returns a digest of the text as the server stores it, which is without lone surrogates."""
+    """Returns a digest of the text as the server stores it, with each lone surrogate replaced by U+FFFD."""
     return digest(well_formed(json.dumps(text_of(parts))))
 
 
@@ -126,10 +127,11 @@ def is_whole(framework: str, message: Json) -> bool:
 
 
 def shortened(framework: str, message: Json) -> Any:
-    """Returns the framework's original of a shortened message, with the shortened strings filled in, or `None`.
+    """Returns the framework's message from a shortened event's metadata, with the shortened strings, or `None`.
 
     A user message can be used whole, including its files. From a reply, use only the signatures, and the reasoning if
-    the window `has_reasoning`: the original may contain a second, unshortened copy of the tool arguments.
+    `message` still contains a reasoning part. The rest of the reply may contain a second, unshortened copy of the tool
+    arguments.
     """
     kept = kept_by(framework, message)
     if "shared" not in kept or message.get("erased") or message["role"] not in ("user", "assistant"):
@@ -139,7 +141,7 @@ def shortened(framework: str, message: Json) -> Any:
 
 
 def filled(kept: Json, parts: list[Json]) -> tuple[Any, bool]:
-    """Fills in the long strings that are stored only in the parts. Returns the original, and whether all were found."""
+    """Returns the framework's message with its long strings restored from `parts`, and whether all were found."""
     is_complete = True
     for path, source in kept["shared"]:
         try:
@@ -237,7 +239,7 @@ def with_sources(window: list[Json], convert: Callable[[Json, str, list[Json]], 
 
 
 def outline(message: Json) -> list[tuple[str, dict[str, str], Json | None]]:
-    """Returns, for each step of a message, its role, its tool names by call ID, and its tool result."""
+    """Returns, for each piece into which `steps` splits a message, the role, tool names by call ID, and tool result."""
     found = []
     for step in derived(message, steps):
         role: str = {"developer": "system", "model": "assistant"}.get(step["role"]) or step["role"]
@@ -250,7 +252,7 @@ def outline(message: Json) -> list[tuple[str, dict[str, str], Json | None]]:
 def convert_one(
     message: Json, convert: Callable[[Json, str, list[Json]], T], at: int, role: str, call: str | None, tool: str | None
 ) -> T:
-    """Converts the step at index `at` of a message.
+    """Splits a message with `steps`, and converts the piece at index `at`.
 
     For a tool result, `call` is the call's ID, and `tool` is the tool's name, or `None` if the window omits the call.
     """
@@ -265,5 +267,6 @@ def convert_one(
             parts.append(part | {"toolCallId": call, "toolName": tool, "files": files})
         elif part["type"] == "tool-result" and call is None:
             parts.append(text(part["text"]))
-    # Pass the event itself only if it was not split, because the stored original describes the whole event.
+    # Pass the event itself only if `steps` has not split it, because the framework's message in its metadata describes
+    # the whole event.
     return convert(message if len(found) == 1 else step, role, parts)

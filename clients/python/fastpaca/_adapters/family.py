@@ -17,7 +17,10 @@ def is_claude(model: str, family: str | None) -> bool:
 
 
 def needs_opening(model: str, family: str | None) -> bool:
-    """Whether the provider rejects a request in which the assistant speaks first. On Bedrock, Claude accepts one."""
+    """Whether the provider rejects a request in which the assistant speaks first.
+
+    True for Claude outside Bedrock, and for the models of Amazon, DeepSeek and Meta on Bedrock.
+    """
     if vendor := BEDROCK_VENDOR.search(model):
         return vendor[1] != "anthropic"
     return is_claude(model, family)

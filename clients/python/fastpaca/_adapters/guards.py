@@ -27,11 +27,11 @@ from .run import patience_of
 from .tool_parts import RESULTS, parts_of
 
 WITHHELD = "The tool has run, but a guard has withheld its result."
-# A key in LangChain's metadata: a hook wrote this response instead of the model, so earlier messages are still
-# unchecked.
+# The key in an event's `metadata.langchain` that marks a response written by a hook instead of the model. Guards must
+# still check the messages before such a response.
 BY_HOOK = "by_hook"
-# A key in Pydantic AI's metadata: this event continues the previous response, so the model has not seen the tool
-# results between the two.
+# The key in an event's `metadata.pydantic_ai` that marks the event as a continuation of the previous response. The
+# model has not seen the tool results between the two events.
 CONTINUES = "continues"
 # The key under which `unguarded` sets aside the tool results that Anthropic's format puts into a user message.
 RESULTS_APART = "fastpaca_results"
@@ -109,7 +109,7 @@ def is_from_model(event: Json) -> bool:
 
 
 async def last_turn(chat: Chat, is_start: Callable[[Json], bool] = is_from_model, page: int = 8) -> list[Json]:
-    """Reads the end of the transcript, by default from a model's last response.
+    """Reads the transcript from the last event that matches `is_start`, by default a model's response, to the end.
 
     Unlike in a window, the messages are never shortened.
     """
@@ -171,7 +171,7 @@ async def edit_during_reply(chat: Chat, seq: int, event: Json, format: Format | 
 
 
 async def handle_original(chat: Chat, verdict: Verdict) -> None:
-    """Redacts the original of a corrected event, or logs why the log keeps it."""
+    """Redacts the original of an event that a guard has masked or blocked, or logs a warning with the reason not to."""
     error = verdict.stop and verdict.stop.error
     if not verdict.is_own:
         advice = "This run has not stored it: redact it."

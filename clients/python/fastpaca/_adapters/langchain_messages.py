@@ -25,7 +25,8 @@ from .files import file, files_of, is_url
 from .run import overtakes
 
 FRAMEWORK = "langchain"
-# The key in a reply's `response_metadata` under which the middleware records its `Mark`, which includes the receipt.
+# The key in a reply's `response_metadata` under which the middleware records a `Mark`: the position of the log at the
+# model call, and the receipt that identifies the call's window.
 MARK = "fastpaca"
 # The key, in a `Mark` and in an event's metadata, for the digest of a message's parts before any guard changed them. A
 # checkpoint may still contain that earlier form of the message, which must not be mistaken for an edit.
@@ -45,7 +46,7 @@ INTERRUPTED = "Interrupted. The tool may or may not have run."
 
 @functools.lru_cache
 def base_of(kind: type) -> type | None:
-    """Returns the LangChain message class that `kind` derives from.
+    """Returns the standard message class, such as `AIMessage`, that `kind` derives from, or `None`.
 
     Cached, because `isinstance` is slow for Pydantic's classes.
     """
@@ -123,7 +124,7 @@ def original(event: Json) -> BaseMessage | None:
 
 
 def identity(event: Json, seq: int) -> tuple[int, str | None, str | None]:
-    """Identifies the last event of a turn, for `Chat.note_finished`."""
+    """Returns the key under which `Chat.note_finished` caches a turn's last event: its seq, ID and digest."""
     return seq, event.get("id"), shared.kept_by(FRAMEWORK, event).get("digest")
 
 
@@ -164,7 +165,7 @@ def from_event(event: Json, role: str, parts: list[Json]) -> list[BaseMessage]:
 
 
 def rebuilt_result(part: Json, id: str | None) -> ToolMessage:
-    """Rebuilds a tool result. It keeps its ID, by which `paired` orders the results of a round."""
+    """Builds a `ToolMessage` from a result part. Keeps the message's ID, by which `paired` orders parallel results."""
     content = content_of(part["text"], part["files"])
     status = "error" if part["failed"] else "success"
     return ToolMessage(content, id=id, tool_call_id=part["toolCallId"], name=part["toolName"], status=status)
@@ -224,7 +225,7 @@ def call_ids(message: Any) -> list[str]:
 
 
 def joined(system: Sequence[BaseMessage]) -> SystemMessage | None:
-    """Joins system messages into one, because many chat templates accept no more."""
+    """Joins system messages into one, because many chat templates accept only one system message."""
     if not system:
         return None
     if len(system) == 1 and isinstance(system[0], SystemMessage):

@@ -44,8 +44,8 @@ async def unlock_with(reply: AsyncReply, events: list[Json], format: Format | No
         reply._outcome = await reply._request("POST", "end", body, writer=reply._writer)
         reply._end_of_stream()
 
-    # If the server is unreachable, let the caller append a tool result, which is retried for longer. The result's ID
-    # prevents a duplicate.
+    # Ignore an unreachable server if the events contain a tool result. The caller then appends the events in a separate
+    # request, which is retried for longer. The result's ID prevents a duplicate.
     ignored = (Refused, Unreachable) if any(map(has_result, events)) else (Refused,)
     with suppress(*ignored):
         await reply._http.runtime.wait(reply._step(end))
@@ -81,9 +81,9 @@ class Claim:
         self.exclusive: AsyncReply | None = None
 
     async def take(self, version: int | None = None) -> None:
-        """Acquires the round's lock, or shares it with the round's other calls in this process.
+        """Acquires the lock for a response's tool calls, or shares it with the response's other calls in this process.
 
-        Raises `replying` if this call is already running, or if another process is running any call of the round.
+        Raises `replying` if this call is already running, or if another process is running any call of the response.
         """
         with mutex:
             round = rounds.setdefault((self._chat.id, self._prefix), Round())
@@ -114,7 +114,7 @@ class Claim:
             await unlock(round.lock.result())
 
     async def _lock(self, version: int | None) -> AsyncReply:
-        """Takes the round's lock. If several processes try, the one whose reply has begun first wins."""
+        """Locks a response's tool calls by opening an empty reply. Among processes, the earliest such reply wins."""
         if version is not None:
             with suppress(Refused):
                 self.exclusive = await lock(self._chat, {"if_version": version}, self._prefix)

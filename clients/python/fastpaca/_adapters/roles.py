@@ -1,8 +1,8 @@
 """Arranges a framework's messages so that the model's chat template accepts them.
 
-Many templates reject a second system message, or two messages of one role in a row, which a summary or a cut can
-create. The server repairs the order only in a window that is read with a `format`. Adapters read without one, so the
-window names the model's rule in its field `roles`, and this module applies the rule.
+Many templates reject a second system message, or two messages of one role in a row, which a window can create by
+summarising or omitting messages. The server repairs the order only in a window that is read with a `format`. Adapters
+read without one, so the window names the model's rule in its field `roles`, and this module applies the rule.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Dialect(Protocol[T]):
 class Layout:
     # The model's rule for roles: `joined`, `one_system` or `alternating`. `None` if the model accepts any order.
     rule: str | None = None
-    # The texts that stand for missing messages: summaries and markers.
+    # The texts that the window contains in place of omitted messages: summaries and omission markers.
     gaps: frozenset[str] = frozenset()
     is_cut: bool = False
     # Whether the provider requires a user message before the first reply, even if the window has dropped nothing.
@@ -72,7 +72,10 @@ class Layout:
         return opened(arranged, dialect) if joins or self.needs_opening else arranged
 
     def _with_one_system(self, messages: Iterable[T], dialect: Dialect[T]) -> list[T]:
-        """Turns the system messages in mid-conversation, which the model would reject, into user messages."""
+        """Turns the system messages in mid-conversation into user messages.
+
+        With the rule `joined`, converts only summaries and omission markers.
+        """
         changed: list[T] = []
         has_begun = False
         for message in messages:
@@ -88,7 +91,11 @@ class Layout:
         return changed
 
     def _joined(self, messages: list[T], dialect: Dialect[T]) -> list[T]:
-        """Joins neighbours of the same role, and puts a reply between a tool's result and a user message."""
+        """Merges consecutive user messages, and consecutive assistant messages.
+
+        Also inserts a placeholder reply between a tool result and a user message, if roles must alternate or if the
+        user message is a summary or an omission marker.
+        """
         joined: list[T] = []
         for message in messages:
             role = dialect.role(message)

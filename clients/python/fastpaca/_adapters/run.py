@@ -24,7 +24,7 @@ from .chat import Chat
 from .times import with_timed_input
 
 EVENTS_MAX = 1_000
-# The ID prefix of a reply to a queued message. Once the reply has begun, only this prefix shows other workers that the
+# The ID prefix of a reply to a queued message. While the reply is open, only this prefix shows other workers that the
 # message came from the queue.
 TO_QUEUE = "due-"
 
@@ -35,8 +35,8 @@ class Run:
     `base` records which messages are already stored. A framework that saves its state should pass `base` on to the next
     `Run`.
 
-    `metadata` is merged into the conversation's metadata. Once the run's reply is stopped, methods raise `Refused` with
-    the code `reply_ended`.
+    `metadata` is merged into the conversation's metadata. Once the run's reply is stopped, `check` and any attempt to
+    save a model's message raise `Refused` with the code `reply_ended`.
     """
 
     def __init__(
@@ -52,12 +52,12 @@ class Run:
         self._format = format
         self.reply = current_reply(chat.id)
         self._is_lock = self._has_saved = self._has_appended = False
-        # The conversation's version after this run's last append, or when it took the lock.
+        # The conversation's version after this run's last append, or the `if_version` with which the run took its lock.
         self._last_version: int | None = None
 
     @property
     def has_begun(self) -> bool:
-        """Whether the run's reply has begun on the server, which happens once the run's input is saved."""
+        """Whether the run's reply has begun on the server, which happens when the run first saves or calls `lock`."""
         return self.reply is not None and self.reply._writer is not None
 
     @property
@@ -103,7 +103,11 @@ class Run:
         return saving_results(patience_of(self.reply))
 
     async def append(self, events: Sequence[Json], **options: Any) -> Appended | None:
-        """Saves new messages. Tool results are saved even after a stop or an outage, since those tools have run."""
+        """Saves new messages.
+
+        Tool results are saved even after the reply was stopped, since their tools have run. During an outage, a write
+        with tool results is retried for `patience_of(self.reply)` seconds.
+        """
         with patient(patience_of(self.reply) if any(map(has_result, events)) else 0):
             return await self._settle_and_append(events, options)
 
@@ -127,7 +131,8 @@ class Run:
         if not events:
             return None
         if appended.get("deduped") and "if_version" in options and self.reply and not self.has_begun:
-            # The input was already stored. Do not begin the reply until the caller has found out why.
+            # Return without beginning the reply, because the server has skipped the input as a duplicate. The caller
+            # must first find out why the input was already stored.
             return appended
         self._has_saved = True
         self._has_appended = True
@@ -138,8 +143,8 @@ class Run:
     def end_with(self, events: Sequence[Json], when_stored: Callable[[Json], object] | None = None) -> bool:
         """Defers storing the run's last messages until the reply ends, so that readers keep seeing the streamed text.
 
-        Returns false if there is no open reply. The caller must then save the messages itself. If the run continues
-        after all, its next save must include these messages.
+        Returns false if there is no open reply, or only the empty reply that `lock` has opened. The caller must then
+        save the messages itself. If the run continues after all, its next save must include these messages.
 
         `when_stored` is called with the outcome if the reply completes with these messages.
         """
@@ -183,12 +188,12 @@ class Run:
             await self.chat._http.runtime.wait(reply._step(lambda: reply._send_chunks([])))
 
     def begin_blocking_tool(self, call_id: str) -> None:
-        """Keeps a stop from cancelling the run until `end_tool`, so that the tool's result can still be stored."""
+        """Delays the cancellation of a stopped reply's run until `end_tool`, so that the tool's result is stored."""
         if self.reply is not None and not self._is_lock:
             self.reply._blocking_calls.add(call_id)
 
     def end_tool(self, call_id: str) -> None:
-        """Reports that a tool has failed, or that its result is stored."""
+        """Lets a stopped reply cancel the run again. Call it once the tool has failed, or its result is stored."""
         if self.reply is not None and call_id in self.reply._blocking_calls:
             self.reply._blocking_calls.remove(call_id)
             self.reply._changed.notify()
@@ -197,7 +202,7 @@ class Run:
         """Locks the conversation against other runs, by beginning this run's reply.
 
         A run without a reply opens an empty reply, which lasts until `unlock`. Raises `replying` if another run has an
-        open reply.
+        open reply, unless this run's reply sets `if_replying` to `"stop"` or `"proceed"`.
         """
         if self.reply is not None:
             return await self._begin(if_version)
@@ -245,7 +250,8 @@ class Run:
 
         async def begin(version: int | None) -> None:
             async def once() -> None:
-                # Check again, because the parallel tool calls of a resumed run all try to begin the reply.
+                # Check again that the reply has not begun, because the parallel tool calls of a resumed run all try to
+                # begin it.
                 if reply._writer is None:
                     await reply._begin(**present(if_version=version))
 
@@ -280,12 +286,18 @@ def current_reply(conversation: str) -> _reply.AsyncReply | None:
 
 
 def patience_of(reply: _reply.AsyncReply | None) -> float:
-    """Returns how many seconds of an outage this reply survives. Without a reply, returns the default."""
+    """Returns how many seconds to retry during an outage: the reply's `idle_seconds`, plus time for a server restart.
+
+    Without a reply, uses the default `idle_seconds`.
+    """
     return ((reply and reply._options.get("idle_seconds")) or _reply.IDLE_SECONDS) + _reply.RESTART_SECONDS
 
 
 def overtakes(framework: str, event: Json) -> bool:
-    """Whether an event is a user message that no run has stored as its input, so that no run will reply to it."""
+    """Whether an event is a user message that was queued or appended, instead of stored by a run of this framework.
+
+    Notes, and messages that were rewound or redacted, do not count.
+    """
     is_input = framework in event["metadata"]
     return event["role"] == "user" and not (is_input or is_note(event) or event.get("taken_back"))
 

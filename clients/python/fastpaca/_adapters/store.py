@@ -96,7 +96,8 @@ class Store:
     def has_others(self) -> bool:
         """Whether the application uses recall across chats.
 
-        A recall tool on any adapter of this client counts, because agents with and without the tool may share a config.
+        True if the adapter sets `others` or `others_except`, or if any LangChain middleware of this client has created
+        the tool `recall_other_chats`. Agents with and without that tool may share a config.
         """
         return any(self._scopes.values()) or self.client in clients_with_tool
 
@@ -106,8 +107,8 @@ class Store:
     def configured(self, config: Mapping[str, Any]) -> Json:
         """Returns the options in a LangGraph run's `configurable`. Raises `ValueError` for an unknown time zone.
 
-        Applications may have keys of their own named `others` or `time_zone`. So these keys count only if the adapter
-        uses that feature.
+        Applications may have keys of their own named `others` or `time_zone`. So `time_zone` is ignored unless the
+        adapter has a time zone too, and `others` and `others_except` are ignored unless `has_others` is true.
         """
         given = dict(config.get("configurable", {}))
         given["time_zone"] = zone_of(given.get("time_zone")) if self._zone else None
@@ -185,7 +186,8 @@ class Store:
     async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
         """Starts `run`, a function that returns an agent's stream of text, as a task of the current event loop.
 
-        Returns once the agent's input is saved and the reply has begun. An error before that point is raised here.
+        Returns once the run has begun the reply, by saving its input or by locking the conversation. An error before
+        that point is raised here.
         """
         return await start_reply(self._asynchronous, id, run, options)
 
@@ -213,8 +215,9 @@ def store_of(adapter: object) -> Store | None:
 async def for_adapter(work: Work[T]) -> T:
     """Runs an adapter's work.
 
-    Inside a reply, failed requests are retried for as long as the reply can stay open. The error `replying` is
-    reworded, because the server's message recommends an option that a framework's methods do not accept.
+    Inside an open reply, requests are retried during an outage for the reply's `idle_seconds`, plus time for a server
+    restart. The error `replying` is reworded, because the server's message recommends an option that a framework's
+    methods do not accept.
     """
     reply = current.get()
     is_open = reply is not None and reply._writer is not None and not reply._has_ended
@@ -238,8 +241,8 @@ async def on_own_thread(work: Work[T]) -> T:
     """
     run = contextvars.copy_context().run
     outcome: Future[T] = Future()
-    # Mark the future as running, so that it cannot be cancelled while the work waits for a thread. The work may store
-    # the end of the run.
+    # Mark the future as running, so that it cannot be cancelled while the work waits for a thread. The work may be the
+    # write of the run's last messages.
     outcome.set_running_or_notify_cancel()
 
     def do() -> None:

@@ -20,7 +20,8 @@ def with_timed_input(events: Sequence[Json], zone: tzinfo | None) -> Sequence[Js
     if zone is None:
         return events
     for at, event in reversed(list(enumerate(events))):
-        # An event with `sent_format` was read from the log. It is an old message that is appended again after a rewind.
+        # Stop searching at a model's message, or at an event with `sent_format`. Such an event is an old message that
+        # was read from the log, and is appended again after a rewind.
         if is_models(event) or "sent_format" in event:
             break
         if event.get("role") == "user":
@@ -29,12 +30,15 @@ def with_timed_input(events: Sequence[Json], zone: tzinfo | None) -> Sequence[Js
 
 
 def time_line(event: Json | None) -> str | None:
-    """Returns the `[Sent ...]` line that tells the model when this event was sent, or `None` if it needs none."""
+    """Returns the `[Sent ...]` line that tells the model when this event was sent, or `None`.
+
+    Only a user message with a `created_at` and the flag `metadata.window.timed` has such a line.
+    """
     return derived(event, line_of) if event and "created_at" in event else None
 
 
 def with_line(line: str, content: str | Sequence[Any], text_type: str | None) -> str | list[Any]:
-    """Returns a message's content with the line at its start, where the server would put it.
+    """Returns a message's content with `line`, its `[Sent ...]` timestamp, at the start, as the server does.
 
     `text_type` is the type of the framework's text blocks, or `None` if its texts are plain strings.
     """

@@ -63,12 +63,16 @@ def steps(event: Json) -> list[Json]:
         if kind != "step-start":
             (results if kind == "tool-result" else said).append(part)
     end_step()
-    # Only the last step keeps the event's ID, because message IDs must be unique.
+    # Of the messages that the event was split into, only the last keeps the event's ID, because message IDs must be
+    # unique.
     return [step | {"id": None} for step in found[:-1]] + found[-1:]
 
 
 def steering_parts(steering: Json) -> list[Json]:
-    """Returns the valid text and file parts of a steering message. The server does not validate nested parts."""
+    """Returns the valid text and file parts of a steering message, which a user sends during a reply.
+
+    The server does not validate these nested parts.
+    """
     nested = steering["parts"] if isinstance(steering.get("parts"), list) else []
     parts = [part for part in nested if isinstance(part, dict)]
     return [p for p in parts if p.get("type") == "file" or (p.get("type") == "text" and isinstance(p.get("text"), str))]
@@ -166,7 +170,10 @@ def with_text(result: Json, text: str, is_mask: bool) -> Json:
 
 
 def like(old: Any, text: str) -> Any:
-    """Parses the new text as JSON if the old result was JSON, because the application's UI may read its fields."""
+    """Parses the new text as JSON unless the old tool result was a string, because a UI may read the result's fields.
+
+    Returns the text unchanged if it is not valid JSON.
+    """
     with suppress(ValueError):
         return text if isinstance(old, str) else json.loads(text)
     return text

@@ -52,12 +52,12 @@ class Findings:
     verdicts: list[Verdict] = field(default_factory=list)
     # The `identity` of each message that the hooks have accepted, computed after any masking.
     passed: set[str] = field(default_factory=set)
-    # Set if the hooks have stopped for another reason than a text. Some messages are then unchecked, so no model may be
-    # called.
+    # Set if the hooks have stopped the run, but no message was confirmed as the cause, as when a guard's service is
+    # down. Some messages are then unchecked, so no model may be called.
     undecided: Stop | None = None
 
     def stop(self, has_input: bool) -> Stop | None:
-        """Returns why the run must end, or `None`.
+        """Returns why the run must end, or `None`. A run ends if the hooks could not check a message.
 
         A run without input also ends if the hooks have blocked every queued or appended message.
         """
@@ -163,7 +163,7 @@ async def blocked_results(
     ask: Callable[[set[str]], Awaitable[object]],
     ask_without: Callable[[], Awaitable[object]] | None,
 ) -> dict[str, Stop]:
-    """Finds the results that have made the hooks stop at a tool round.
+    """Finds the results of a tool round that make the hooks stop the run. Returns each result's `Stop`, by ID.
 
     `ask` runs the hooks on the round, with a notice in place of the given results. A hook that counts or parses results
     stops at notices too, and would stop every later run. To detect that, a later run passes `ask_without`, which runs
@@ -184,7 +184,7 @@ async def blocked_results(
 async def taken_for_repeats(
     results: Mapping[str, str], ask: Callable[[dict[str, str]], Awaitable[Mapping[str, str]]]
 ) -> set[str]:
-    """Returns the results that a hook may have replaced as duplicates, so that their originals must not be redacted.
+    """Returns the IDs of the tool results that a hook may have replaced as duplicates, which must not be redacted.
 
     The hooks run twice on a unique, harmless substitute for each result. A hook that removes duplicates replaces the
     substitute only the second time. `ask` returns each text with the hooks' changes, or an empty mapping if they stop.
@@ -224,7 +224,10 @@ def with_results(edit: Json) -> Json | None:
 
 
 def with_text(parts: list[Json], words: str) -> list[Json]:
-    """Distributes a changed text over the text parts that it was joined from. Each part keeps its number of lines."""
+    """Distributes a changed text over the text parts that it was joined from.
+
+    Each text part keeps its number of lines, except the last, which receives all remaining lines.
+    """
     places = [at for at, part in enumerate(parts) if part["type"] in TEXTS]
     if not places:
         return [text(words), *parts]
@@ -246,7 +249,7 @@ def without_repeats(given: str, left: str) -> str:
     before, found, after = left.partition(given) if given else ("", "", "")
     if not found:
         return left
-    # Ignore numbers, because a prefix may contain the current time.
+    # Ignore numbers when comparing the texts, because the prefix that a hook adds may contain the current time.
     own, prefix, suffix = (re.sub(r"\d+", "0", each) for each in (given, before, after))
     return ("" if own.startswith(prefix) else before) + given + ("" if own.endswith(suffix) else after)
 

@@ -1,8 +1,8 @@
 """Lists the tested versions of the frameworks, and checks whether an adapter works with any other version.
 
 An adapter relies on the order of its framework's hooks, and on a few private names. Its `_framework` module contains
-these assumptions, and a *probe* that tests them by running a small agent without a server or a provider. On an untested
-version, the probe runs once, when the first adapter is created.
+these assumptions, and a *probe* that tests them by running a small agent without a server or a provider. On any version
+other than the two in `TESTED`, the probe runs once, when the first adapter is created.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def installed(package: str) -> str:
 
 
 def release(version: str) -> list[int]:
-    """Returns the numbers of a version, for comparisons. A missing package has none, so it counts as too old."""
+    """Returns a version's first three numbers, for comparisons. A missing package has none, so it counts as too old."""
     return [int(number) for number in re.findall(r"\d+", version)[:3]]
 
 
@@ -69,12 +69,15 @@ def assume(holds: object, assumption: str) -> None:
 
 @functools.cache
 def verify(packages: tuple[str, ...], probe: Callable[[], Work[None]]) -> None:
-    """Raises `RuntimeError` if a package has an untested version, and the probe fails."""
+    """Runs `probe`, a test of the adapter's assumptions about its framework, and raises `RuntimeError` if it fails.
+
+    Skips the test if every package has exactly one of its two versions in `TESTED`.
+    """
     if all(installed(package) in TESTED[package] for package in packages):
         return
     try:
-        # Run the probe on its own thread with an empty context, because the caller may be inside an event loop or
-        # inside an agent's run.
+        # Run the compatibility test on its own thread with an empty context, because the caller may be inside an event
+        # loop or inside an agent's run.
         with ThreadPoolExecutor(1) as thread:
             thread.submit(contextvars.Context().run, asyncio.run, probe()).result()
     except Exception as error:

@@ -129,7 +129,7 @@ class FastpacaSession(SessionABC):
         client: A `Fastpaca` or `AsyncFastpaca` client. `reply_sync` requires the blocking client, `Fastpaca`.
         summarise: A function that sends a prompt to a model and returns the model's text. The adapter calls the
             function in the background to summarise old turns. By default, no summaries are written, and old turns are
-            left out when the context is full.
+            left out when the history exceeds the token budget.
         session_settings: The SDK's `SessionSettings`, or a dictionary of its fields. With `limit`, a run reads only
             that number of the transcript's newest items. By default, a run reads the window: the history that fits the
             token budget.
@@ -143,7 +143,8 @@ class FastpacaSession(SessionABC):
             SDK's exceptions for input and output tripwires.
         trials: Whether to check each queued or appended user message before the run, with extra calls of your input
             guardrails and `session_input_callback`. With `False`, the adapter makes no extra calls, so a guard that
-            reads only the run's input misses those messages. Defaults to `True`.
+            reads only the run's input misses those messages. Defaults to `True`. The check does not happen if you call
+            `Runner` yourself.
         **settings: The options of `Fastpaca.conversation`. With `context_tokens`, each model call fits that size,
             including its instructions, tools and output.
     """
@@ -210,13 +211,18 @@ class FastpacaSession(SessionABC):
             input: The new message or items, a `RunState` to resume, or `[]` to reply to a queued message.
             on_result: A function that receives the SDK's result before the reply ends, for example to save its approval
                 requests. It may be asynchronous. By default, the result is discarded.
-            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
-                while another reply is open.
+            reply_options: A dictionary with the keys of `ReplyOptions`. `if_replying` decides what happens while
+                another reply is open: `"reject"` this call (the default), `"stop"` the other reply, or `"proceed"` with
+                both. `idle_seconds` is how long the server keeps the reply open after losing contact with this client
+                (30 seconds by default). `if_version` rejects the call unless the conversation is at that version
+                (unchecked by default). `metadata` and the token `estimator` apply only to the partial text of an
+                interrupted reply.
             **options: The options of `run`.
 
         Raises:
-            Refused: With the code `replying` if another reply is open, or `moved_on` if there is no input and the last
-                message already has a reply.
+            Refused: With the code `replying` if another reply is open, or `moved_on` if `input` is `[]` and another run
+                has already replied to the queued or appended message. Also with `moved_on` if `input` is a `RunState`
+                whose approvals the conversation no longer waits for.
         """
         run = AgentRun(self, self._log, agent, options)
         claimed = await self._store.run(self._claim(input, reply_options or {}))
@@ -241,8 +247,12 @@ class FastpacaSession(SessionABC):
             input: The new message or items, a `RunState` to resume, or `[]` to reply to a queued message.
             on_result: A function that receives the SDK's result before the reply ends, for example to save its approval
                 requests. It may be asynchronous. By default, the result is discarded.
-            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
-                while another reply is open.
+            reply_options: A dictionary with the keys of `ReplyOptions`. `if_replying` decides what happens while
+                another reply is open: `"reject"` this call (the default), `"stop"` the other reply, or `"proceed"` with
+                both. `idle_seconds` is how long the server keeps the reply open after losing contact with this client
+                (30 seconds by default). `if_version` rejects the call unless the conversation is at that version
+                (unchecked by default). `metadata` and the token `estimator` apply only to the partial text of an
+                interrupted reply.
             **options: The options of `run`.
         """
         run = AgentRun(self, self._log, agent, options)
@@ -298,8 +308,8 @@ class FastpacaSession(SessionABC):
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
         if is_inside_a_tool(self.session_id, wrapper):
-            # The messages of an agent that is a tool are not stored. They would come between that tool's call and its
-            # result.
+            # Do not store the messages of an agent that runs as a tool in the same session. They would come between
+            # that tool's call and its result.
             return
         # Warn if the run has bypassed the adapter's callbacks, which would have cleared `view`. The model has then
         # received references to other chats instead of their excerpts.
@@ -319,7 +329,7 @@ class FastpacaSession(SessionABC):
         return cast(TResponseInputItem | None, await self._store.run(self._log.pop()))
 
     async def clear_session(self, *, wrapper: Wrapper = None) -> None:
-        """Erases the conversation for good, and creates an empty one.
+        """Permanently erases the conversation, and creates an empty conversation with the same ID.
 
         Args:
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.

@@ -70,7 +70,8 @@ def agents_of(first: Agent[Any]) -> list[Agent[Any]]:
 def run_settings(first: Agent[Any], config: Json, store: Store, recover: Recover) -> tuple[ModelSettings, list[Json]]:
     """Returns the run's `model_settings` with prompt caching and retries added, and the added cache breakpoints.
 
-    A run's settings apply to all of its agents, so each feature is added only if it suits every agent.
+    A run's settings apply to all of its agents, so caching is added only if every agent uses Claude through LiteLLM and
+    sets no breakpoints itself. Retries are added only if all agents have the same retry settings.
     """
     agents = agents_of(first)
     settings = ModelSettings().resolve(config.get("model_settings"))

@@ -25,7 +25,7 @@ with importing(PACKAGES):
     from agents.tool_context import ToolContext
     from openai.types.responses import ResponseFunctionToolCall
 
-# All hooks of a run, including those that are newer than this package.
+# The names of all `RunHooks` callbacks in the installed SDK, including callbacks that are newer than this package.
 HOOKS = [name for name in dir(RunHooks()) if name.startswith("on_")]
 
 

@@ -112,8 +112,8 @@ class GuardRunner:
     async def _follow_block(self, error: Exception) -> None:
         """Removes a queued or appended message that a guard has blocked during a run with `trials=False`.
 
-        The original is not redacted if a callback, a limit or the window may have hidden part of the message from the
-        guardrails.
+        The message is removed only if it was the run's only new text. Its original is not redacted if a callback, a
+        limit or the window may have hidden part of the message from the guardrails.
         """
         waiting = [item for _, items in await waiting_items(self._chat) for item in items]
         is_whole = not self._callback and self._input.view.items[-1:] == waiting
@@ -134,7 +134,7 @@ class GuardRunner:
     async def _combined(self, history: list[Json], message: Json) -> tuple[list[Json], Json | None]:
         """Calls the input callback with this user message.
 
-        Returns all resulting items, and the message's item among them.
+        Returns all resulting items, and the message's item among them, or `None` if the callback has dropped it.
         """
         old = list(history)
         own = clone(message)
@@ -164,7 +164,8 @@ async def waiting_items(chat: Chat) -> list[tuple[Json, list[Json]]]:
     found = []
     for event in guards.unguarded(FRAMEWORK, await guards.last_turn(chat)):
         if guards.RESULTS_APART in event:
-            # Convert a user message with tool results here, because the server translates it only with their calls.
+            # Convert the text and files locally if the user message also contains tool results. The server can
+            # translate such a message only together with the tool calls.
             found.append((event, [{"role": "user", "content": convert.content_of(event["parts"])}]))
         else:
             found.append((event, await convert.to_items(chat, [event])))

@@ -177,8 +177,9 @@ class Input:
         is_due = bool(items) and is_result(items[-1]) and fingerprint(items[-1]) in self.log.stored
         described: ModelCall = {}
         self.probed = None
-        # A run with `others` needs a window for its receipt. The server uses receipts to drop reasoning that depends on
-        # an excerpt from a chat that was later erased.
+        # With any of these options, read a window before an agent's first model call too. A run with `others` needs the
+        # window's receipt, with which the server drops reasoning that depends on an excerpt from a chat that was later
+        # erased.
         needs_window = self.log.store.context_tokens or self._chat.has_others or self._chat.zone
         if needs_window and (is_due or self.agent_starts):
             described = await describe(call, self.config)
@@ -209,8 +210,8 @@ class Input:
             items = await self._read_again(items)
         layout = self._layout()
         self._unarranged = items
-        # Add no times for an agent that runs as a tool, because its input is not from the user. Such an agent inherits
-        # this filter, but `_fitted` is `None` for its calls.
+        # Add no `[Sent ...]` timestamps for an agent that runs as a tool, because its input is not from the user. Such
+        # an agent inherits this filter, but `_fitted` is `None` for its calls.
         if self._fitted or not self._chat.zone:
             items = with_times(items, self._sources)
         items = await run(expansion.of(items))
@@ -220,7 +221,10 @@ class Input:
         return list(self._arranged)
 
     async def _read_again(self, items: list[Json]) -> list[Json]:
-        """Fits the input again after a chat that it quotes was erased. The new window may omit reasoning."""
+        """Fits the input to a new window after a chat that the input quotes was erased.
+
+        The new window may omit reasoning that depends on the erased chat.
+        """
         if self._fitted is None or not self._has_receipt():
             return items
         window = await self.log.store.run(self._chat.read_again(self._window["version"]))
@@ -285,7 +289,8 @@ class Input:
         if unsaved and not self.view.fingerprints:
             return items  # Read no window, because the conversation may not exist yet.
         window = window or await self._read(call)
-        # Ignore `over_budget` until the input is saved, because it still refers to the previous run.
+        # Ignore the window's `over_budget` until the input is saved, because that field still refers to the previous
+        # run.
         self._chat.check_budget(None if unsaved else window.get("over_budget"))
         shown = await convert.window_items(self._chat, window)
         self._note_sources(shown, unsaved)
@@ -366,7 +371,10 @@ class Input:
         return self.view.identities[seq]
 
     async def _whole(self, seq: int | None, item: Json) -> Json:
-        """Reads the full message from the log if a window has shortened `item`. Otherwise returns `item`."""
+        """Reads the full message from the log if a window has shortened `item`. Otherwise returns `item`.
+
+        Tool calls and results are returned unchanged, because their call ID already identifies them.
+        """
         if seq is None or call_id(item) or not is_shortened(item):
             return item
         return await self._logged(seq, item)
@@ -376,7 +384,10 @@ class Input:
         return convert.to_item(events[0], {}) if events else item
 
     async def _recall(self, items: list[Json]) -> None:
-        """Records which items of a resumed run are in the log, since another process may have stored them."""
+        """Records which items of a resumed run are in the log, since another process may have stored them.
+
+        Searches only the newest events: about twice as many as there are `items`.
+        """
         events: list[Json] = []
         async with aclosing(self._chat.events(order="desc", include_taken_back=False)) as log:
             async for event in log:

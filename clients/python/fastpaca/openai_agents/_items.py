@@ -20,14 +20,15 @@ from .._data.messages import is_models, is_note, with_metadata
 from .._http import Refused
 from .._types import Json
 
-# Pairs of an event and its item. The event is `None` for an item that the server has translated from another format,
-# except for a user message whose time the model must read.
+# Pairs of an event and its item. The event is `None` for an "interrupted" result that is not stored, and for an item
+# that the server has translated from another format. A translated user message keeps its event if it needs a
+# `[Sent ...]` timestamp.
 Found = list[tuple[Json | None, Json]]
 
 FRAMEWORK = "openai_agents"
 # The fields that the server adds to a message.
 STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_at", "created_at", "taken_back"}
-# Fields that the SDK or this adapter removes before a model sees an item.
+# The fields that `fingerprint` ignores, because the SDK or this adapter may remove them before a model sees an item.
 UNSTABLE_FIELDS = ("id", "status", "metadata", "created_by", "_agents_tool_description", "_agents_tool_title")
 ROLES = ("user", "assistant", "system", "developer")
 CONTENT_TYPES = ("input_text", "input_image", "input_file", "input_audio", "output_text", "refusal")
@@ -75,7 +76,10 @@ def interrupted_result(call: Json) -> Json | None:
 
 
 def with_interrupted_results(found: Found) -> Found:
-    """Adds a result to each tool call that a user message has interrupted, or drops a call that allows no result."""
+    """Adds an "interrupted" result to each tool call that has no result and is followed by a user message.
+
+    Drops the call instead if its type allows no such result. Calls marked `async` are left unchanged.
+    """
     answered = set()
     completed = list(found)
     next_user = None
@@ -174,9 +178,9 @@ async def with_events(chat: Chat, events: list[Json]) -> Found:
 
 
 def with_timed_events(events: list[Json], translated: list[Json]) -> Found:
-    """Pairs each translated user message with its event if the model must read its time.
+    """Pairs each translated user message with its event if the message needs a `[Sent ...]` timestamp.
 
-    All other items are paired with `None`.
+    All other items are paired with `None`, as is every item if the translation has changed the number of user messages.
     """
     sent = [event for event in events if is_user(event) and (text_of(event["parts"]) or not has_results(event))]
     positions = [at for at, item in enumerate(translated) if is_user(item)]
@@ -193,7 +197,7 @@ def ordinary_item(event: Json) -> Json | None:
 
 
 def rewritten_items(event: Json) -> list[Json]:
-    """Converts an event that the fallback has rewritten, which always contains the AI SDK's parts."""
+    """Converts an event that the server has simplified after a provider's rejection. Its parts are the AI SDK's."""
     content = content_of(event["parts"])
     items: list[Json] = [{"role": event["role"], "content": content}] if content else []
     for part in event["parts"]:
@@ -331,7 +335,8 @@ def has_own_id(event: Json | None, item: Json, *prefixes: str) -> bool:
 def groups(events: list[Json]) -> Iterator[list[Json]]:
     """Splits events into ranges that the server can translate in one request each.
 
-    A summary, or an event that is already an SDK item, forms its own group.
+    A summary, or an event that is already an SDK item, forms its own group. But a response stays with its tool results
+    if any of these events needs translation.
     """
 
     def stands_alone(event: Json) -> bool:
@@ -372,7 +377,7 @@ def rounds(events: list[Json]) -> list[list[Json]]:
 
 
 def is_foreign(event: Json) -> bool:
-    """Whether the event was stored in a form that the Responses API rejects."""
+    """Whether the server must translate the event, because the Responses API would reject its stored form."""
     if "to_seq" in event or event.get("erased") or event.get("sent_as") == "item" or is_opaque(event):
         return False
     if is_rewritten(event):

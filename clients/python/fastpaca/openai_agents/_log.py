@@ -34,7 +34,7 @@ class View:
         self.found = found
         self.items = [item for _, item in found]
         self.fingerprints = convert.fingerprints(found)
-        # The items that look like user messages, but only show where messages are missing.
+        # The placeholders that the server inserts where the window omits messages. They look like user messages.
         self.markers = [item for event, item in found if event and "to_seq" in event and shared.is_marker(event)]
         self.layout = Layout.of(window or {})
         self.is_finished = is_finished
@@ -44,9 +44,9 @@ class View:
 
     @cached_property
     def identities(self) -> dict[int, str]:
-        """Returns each event's identity in this window, by seq.
+        """Returns, by seq, the key that identifies each item in this window: its type and call ID, or its fingerprint.
 
-        Later windows may shorten an event or replace its files, which would change the identity.
+        Later windows may shorten an event or replace its files, which would change the fingerprint.
         """
         named = zip(self.found, self.fingerprints, strict=True)
         return {e["seq"]: convert.identity(item, name) for (e, item), name in named if e and "to_seq" not in e}
@@ -69,7 +69,7 @@ class SessionLog:
         # The receipt that identifies the current model call's window, set only with the option `others`. If the
         # application calls `Runner` directly, no hook stores the receipt with the response, so `add` stores it.
         self.receipt: Receipt = {}
-        # The seq of the newest event that this session has read or saved.
+        # The newest seq of this session's last window or append. `None` if unknown, as after a read with a limit.
         self._last_seq: int | None = None
 
     async def add(self, items: list[Json]) -> None:
@@ -82,7 +82,7 @@ class SessionLog:
         run = saving.get() or Run(self.chat, format=None)
         waiting = run.last_events
         if ends_turn(items):
-            # Mark the run's last item, which distinguishes its response from an imported one.
+            # Mark the run's last item with `ends_turn`, which distinguishes a run's response from an imported response.
             items = [*items[:-1], with_metadata(items[-1], **{convert.FRAMEWORK: {"ends_turn": True}})]
             if run.end_with(waiting + items):
                 return
@@ -128,7 +128,10 @@ class SessionLog:
         return View(found[-limit:], is_finished=is_reply(found))
 
     async def _read_window(self) -> View:
-        """Reads the window before a run. Ignores `over_budget`, which still refers to the previous turn."""
+        """Reads the window before a run. Ignores `over_budget`, which still refers to the previous turn.
+
+        Reads the whole transcript instead if the server cannot read the newest item, such as an encrypted item.
+        """
         finished_at = self.chat.finished_at
         # Size the window for the previous model call, and start no summary, if the input filter will read the window
         # again. Only that filter knows the real call, and so how many tokens remain for messages.

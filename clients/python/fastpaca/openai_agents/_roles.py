@@ -1,4 +1,4 @@
-"""Applies a window's `Layout` to the input of a model call of the OpenAI Agents SDK."""
+"""Arranges the input of a model call of the OpenAI Agents SDK in an order of roles that the model accepts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ._items import is_result, message_item
 
 
 class Items:
-    """The `Dialect` with which a `Layout` reads and writes the items of OpenAI Responses."""
+    """Reads, creates and merges items of OpenAI Responses, so that `Layout.arrange` can repair their order of roles."""
 
     def role(self, message: Json) -> str | None:
         if "role" in message:
@@ -48,7 +48,7 @@ def with_summaries(instructions: str | None, items: list[Json], layout: Layout) 
 
 
 def laid_out(items: list[Json], instructions: str | None, layout: Layout) -> list[Json]:
-    """Arranges the items by the layout, without the summaries that the instructions already contain.
+    """Applies the model's rule for roles to the items, and drops the summaries that the instructions already contain.
 
     A retry cannot change the instructions, so a summary that is new in a retry becomes a user message.
     """

@@ -1,8 +1,8 @@
 """One run of the OpenAI Agents SDK, whose tools run at most once.
 
 The SDK saves a model's response together with the results of its calls, so a run that ends in between would leave no
-trace of them. Here, the response is saved before its first tool starts, and each result when its tool ends. What the
-SDK saves afterwards is stored only if it is still missing.
+trace of the calls. Here, the response is saved before its first tool starts, and each function tool's result when that
+tool ends. What the SDK saves afterwards is stored only if it is still missing.
 """
 
 from __future__ import annotations
@@ -67,7 +67,10 @@ def is_inside_a_tool(session_id: str, wrapper: RunContextWrapper[Any] | None) ->
 
 @dataclass
 class Round:
-    """The model's last response in the log, and what follows it."""
+    """The items of the model's last response in the log, and its tool results. Empty if a user message follows.
+
+    `resumed` contains the digests of the approvals with which a run has already resumed.
+    """
 
     items: list[Json] = field(default_factory=list)
     resumed: list[str] = field(default_factory=list)
@@ -116,7 +119,8 @@ class AgentRun(RunHooks[Any]):
             self._chat.count_for(model_name(agent, self._config))
         config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}
-        # Resolves to true once the run's input is stored, or to false if the run ends first.
+        # Resolves to true once the run's input is stored, or the run is known to have none to store. Resolves to false
+        # if the run ends first.
         self.started = Future[bool]()
         self.is_running = False
         self._saving = asyncio.Lock()
@@ -130,7 +134,8 @@ class AgentRun(RunHooks[Any]):
         # The input of the model call in progress. A retry sends the same list.
         self._sent: list[Json] | None = None
         self._reported: Exception | None = None
-        # The last response's receipt and token usage. The billed tokens are stored only with its first item.
+        # The receipt that identifies the last model call's window, and that call's token usage. The billed tokens are
+        # stored only with the response's first item.
         self._receipt: Receipt = {}
         self._billed_tokens = 0
         self._cached_tokens: int | None = None
@@ -210,12 +215,13 @@ class AgentRun(RunHooks[Any]):
             self._input.begin(view, new)
 
     async def _close_round(self, new: list[Json]) -> bool:
-        """Stores an "interrupted" result for each tool call that an earlier run has left without a result.
+        """Stores an "interrupted" result for each function or custom tool call of the last response that has none.
 
         Returns whether the last turn had finished.
         """
         last = await self._call(self._last_round())
-        # Without results, the SDK would hide these calls from the model, which might then repeat them.
+        # Find the tool calls that have no result. The SDK would hide these calls from the model, which might then
+        # repeat them.
         calls = last.open_calls(new)
         results = list(filter(None, map(interrupted_result, calls)))
         if results:
@@ -331,7 +337,8 @@ class AgentRun(RunHooks[Any]):
     async def text(self, agent: Agent[Any], input: RunInput, on_result: OnResult | None) -> AsyncGenerator[str, None]:
         """Runs the agent, and yields the model's text.
 
-        Text is held back until the guardrails have passed, because a stop would store all text yielded so far.
+        Text is held back until the guardrails have passed, because stopping the reply would store all text yielded so
+        far.
         """
         input_guardrails = 0 if isinstance(input, RunState) else len(self._guards.input_guardrails)
         held = list[str]()

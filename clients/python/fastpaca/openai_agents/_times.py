@@ -15,7 +15,7 @@ from ._items import Found, fingerprint, is_user
 
 
 def with_times(items: list[Json], sources: Found) -> list[Json]:
-    """Returns the items with a `[Sent ...]` line at the start of each user message whose sending time is stored."""
+    """Returns the items with a `[Sent ...]` line at the start of each user message that is marked as `timed`."""
     lines = [time_line(event) for event, _ in sources]
     if not any(lines):
         return items
@@ -27,7 +27,10 @@ def with_times(items: list[Json], sources: Found) -> list[Json]:
 
 
 def aligned(old: list[Json], new: list[Json]) -> Iterable[tuple[int, int]]:
-    """Returns an index into `old` and an index into `new` for each item that a filter has kept or changed in place."""
+    """Returns an index into `old` and an index into `new` for each item that a filter has kept or changed in place.
+
+    The indexes may be negative, counting from the end.
+    """
     if old == new[: len(old)]:
         return enumerate(range(len(old)))
     # Filters usually keep the newest items, so the lists are compared from their ends.
