@@ -68,7 +68,9 @@ class RunOptions(TypedDict, total=False):
     """Model settings for this run, such as `max_tokens`. Each overrides the agent's setting of the same name. By
     default, the agent's settings apply."""
     instructions: str
-    """Additional instructions for this run, which are not stored. By default, only the agent's instructions apply."""
+    """Additional instructions for this run, which are not stored. They count as input, so `reply` skips its check of
+    whether another worker has already replied to a queued message. By default, only the agent's instructions apply.
+    """
     output_type: OutputSpec[Any]
     """The type of this run's output. Defaults to the agent's output type."""
     message_history: Sequence[m.ModelMessage]
@@ -190,7 +192,7 @@ class FastpacaHistory(AbstractCapability[Any]):
     ) -> AsyncReply:
         """Runs an agent in the background, and streams its text into a reply that any client can follow or stop.
 
-        Returns once the prompt is stored.
+        Returns once the prompt, if any, is stored and the reply has begun.
 
         Args:
             agent: The agent to run. This capability is added to the run if the agent does not have it.
@@ -200,13 +202,16 @@ class FastpacaHistory(AbstractCapability[Any]):
             conversation_id: The ID of the conversation, without the capability's `prefix`.
             on_result: A function that receives the run's result before the reply ends, for example to save its deferred
                 calls. It may be asynchronous. By default, the result is discarded.
-            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
-                while another reply is open.
-            **run: Further arguments of `Agent.run`.
+            reply_options: A dict that controls the streamed reply. The key `if_replying` decides what happens while
+                another reply is open: `"reject"` (the default, and always used for a queued message) raises `Refused`,
+                `"stop"` stops the other reply, and `"proceed"` runs both. `idle_seconds` (30 by default) is how long
+                the server keeps the reply open without hearing from this process. `ReplyOptions` also describes
+                `if_version`, `metadata` and `estimator`.
+            **run: Arguments for `Agent.run`, such as `deps` or `model`. `RunOptions` lists them with their defaults.
 
         Raises:
-            Refused: With the code `replying` if another reply is open, or `moved_on` if there is no input and the last
-                message already has a reply.
+            Refused: With the code `replying` if another reply is open and `if_replying` is `"reject"`. With `moved_on`
+                if there is no input, and another worker has already replied to the queued or appended message.
         """
         id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
@@ -233,9 +238,12 @@ class FastpacaHistory(AbstractCapability[Any]):
             conversation_id: The ID of the conversation, without the capability's `prefix`.
             on_result: A function that receives the run's result before the reply ends, for example to save its deferred
                 calls. It may be asynchronous. By default, the result is discarded.
-            reply_options: The options of the reply, such as `{"if_replying": "stop"}`. By default, the call is rejected
-                while another reply is open.
-            **run: Further arguments of `Agent.run`.
+            reply_options: A dict that controls the streamed reply. The key `if_replying` decides what happens while
+                another reply is open: `"reject"` (the default, and always used for a queued message) raises `Refused`,
+                `"stop"` stops the other reply, and `"proceed"` runs both. `idle_seconds` (30 by default) is how long
+                the server keeps the reply open without hearing from this process. `ReplyOptions` also describes
+                `if_version`, `metadata` and `estimator`.
+            **run: Arguments for `Agent.run`, such as `deps` or `model`. `RunOptions` lists them with their defaults.
         """
         id = self._store.id_of(conversation_id)
         text = self._text(agent, prompt, conversation_id, on_result, run)
@@ -277,15 +285,15 @@ class FastpacaHistory(AbstractCapability[Any]):
         """Returns a copy of this capability for one run."""
         if self._is_bound:
             return copy.copy(self)
-        # Add the storing hooks here. Pydantic AI skips `for_agent` for a capability that another
-        # capability's `for_run` has returned.
+        # Add `RunHistory`, the hooks that store the run, since `for_agent` has not added it. Pydantic AI skips
+        # `for_agent` for a capability that another capability's `for_run` has returned.
         return CombinedCapability([await RunHistory(self._setup, self.get_ordering).for_run(ctx), copy.copy(self)])
 
     async def after_run(self, ctx: RunContext[Any], *, result: AgentRunResult[Any]) -> AgentRunResult[Any]:
         """Stores the run's last messages, so that a subclass can read them after calling this method.
 
-        If another capability's `wrap_run` could still block the result, the messages are stored after that hook
-        instead.
+        If another of your capabilities has a `wrap_run` hook, which could still block the result, the messages are
+        stored after that hook instead. Inside `reply`, the last response is stored only when the reply ends.
 
         Args:
             ctx: The run's context.
@@ -300,8 +308,9 @@ class FastpacaHistory(AbstractCapability[Any]):
     async def _claim(self, id: str, prompt: Prompt, run: RunOptions, options: ReplyOptions) -> ReplyOptions:
         """Returns reply options that let only one of several workers reply to a queued or appended message.
 
-        Choosing the options requires reading the conversation, which is allowed only after its owner is checked. If the
-        owner depends on the run's context, returns `options` unchanged, and the run calls `claim_in_run` later.
+        Returns `options` unchanged if the run has input, or if the conversation's owner depends on the run's context.
+        Choosing the options requires reading the conversation, which is allowed only after its owner is checked, so in
+        the second case the run calls `claim_in_run` later.
         """
         if has_input(prompt, run) or self._setup.has_owner_of_run:
             return options
@@ -348,7 +357,8 @@ class FastpacaHistory(AbstractCapability[Any]):
                         elif isinstance(event, AgentRunResultEvent) and on_result is not None:
                             await resolved(on_result(event.result))
             except Exception as error:
-                # Discard blocked text again, because more chunks may have arrived since the run's hooks discarded it.
+                # If a guard may have raised the error, discard the reply's streamed text. The run's hooks have already
+                # done so, but more chunks may have arrived since.
                 is_blocked = _framework.is_blocked_by(error, _framework.source_of(error), self._store.guard_errors)
                 if is_blocked and reply.has_unsaved_text:
                     with suppress(Refused):

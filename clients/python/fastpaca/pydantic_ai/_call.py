@@ -45,7 +45,7 @@ def describe(request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -
 
 
 def places(messages: list[m.ModelMessage]) -> Iterator[Place]:
-    """Yields the places in the messages that may contain references to other chats."""
+    """Yields the location of each prompt's and tool result's content, which may contain references to other chats."""
     for part in (part for message in messages for part in message.parts):
         if part.part_kind == "user-prompt":
             yield Place(vars(part), "content", False)
@@ -75,7 +75,10 @@ def with_times(messages: list[m.ModelMessage], window: list[Json]) -> list[m.Mod
 
 
 def enable_cache(request: ModelRequestContext, store: Store) -> bool:
-    """Turns on Claude's prompt caching, unless the application has set `cache` itself. Returns whether it did so."""
+    """Turns on prompt caching for a request to Claude, and returns whether it did so.
+
+    Does nothing if the adapter has no `context_tokens`, or if the application has set `cache` itself.
+    """
     settings: Json = dict(settings_of(request))
     has_breakpoints = request.model.system == "anthropic" or store.is_claude(request.model.model_name)
     if not (store.context_tokens and has_breakpoints) or "cache" in settings:
@@ -88,7 +91,8 @@ def enable_cache(request: ModelRequestContext, store: Store) -> bool:
         own = (settings.get(f"{provider}_cache_{part}") for part in ("instructions", "tool_definitions"))
         lifetimes = set(filter(None, own))
         if lifetimes and not {f"{provider}_cache", f"{provider}_cache_messages"} & set(settings):
-            # Use `ttl` only if all earlier breakpoints last an hour, since a longer lifetime must not follow a shorter.
+            # Use `ttl` for the messages only if the application's cache breakpoints all last an hour, because a
+            # breakpoint must not last longer than an earlier one. `True` selects the default lifetime.
             added[f"{provider}_cache_messages"] = ttl if ttl and lifetimes == {"1h"} else True
     request.model_settings = (request.model_settings or {}) | added
     return True

@@ -35,9 +35,11 @@ with importing(PACKAGES):
 
 # The result that Pydantic AI gives to the call of an output tool.
 FINAL_RESULT = "Final result processed."
-# The class of state parts, for `isinstance`. Older versions of Pydantic AI have none, and `()` matches nothing.
+# Pydantic AI's class `StatePart`, which carries a value of `@agent.state`. Older versions lack the class, so the
+# default is `()`, for which `isinstance` is always false.
 STATE: Any = getattr(m, "StatePart", ())
-# The kinds of parts that the log keeps. A capability's part is kept unless it is an instruction.
+# The `part_kind`s of the request parts that are stored in the log. The exception is an `InstructionCapabilityPart`,
+# which is never stored.
 STORED_KINDS = {"user-prompt", "tool-return", "retry-feedback", "capability"}
 # The kinds of parts that are not stored, because they describe only the current run, and each run creates its own.
 RUN_KINDS = {
@@ -113,7 +115,7 @@ def processes_history(capability: AbstractCapability[Any]) -> bool:
 
 
 def guards_of(ctx: RunContext[Any]) -> list[AbstractCapability[Any]]:
-    """The active capabilities that run the application's code, outermost first."""
+    """Returns the capabilities that may be guards: the loaded ones that run the application's code, outermost first."""
     found: list[AbstractCapability[Any]] = []
     if ctx.root_capability is not None:
         ctx.root_capability.apply(found.append)
@@ -178,14 +180,15 @@ def is_from_preparing(error: Exception) -> bool:
 
 
 def is_blocked_by(error: BaseException, source: Source, guard_errors: tuple[type[Exception], ...]) -> bool:
-    """Whether the error may come from a guard, in which case the run's last response must not be stored."""
+    """Whether the error may come from a guard, in which case the run's last unsaved response must be discarded."""
     return source in (Source.HOOK, Source.STREAM) or (source is Source.READER and isinstance(error, guard_errors))
 
 
 def is_failure(error: Exception) -> bool:
     """Whether an error from a tool hook is a real failure.
 
-    Pydantic AI's own exceptions, such as `ModelRetry`, are not: a hook raises them to set the tool's result.
+    Pydantic AI's own exceptions, such as `ModelRetry`, are not failures, because a hook raises them to set the tool's
+    result. A `TimeoutError` is always a failure.
     """
     return package_of(type(error).__module__) != "pydantic_ai" or isinstance(error, TimeoutError)
 
@@ -213,7 +216,7 @@ def result_request(ctx: RunContext[Any], call: m.ToolCallPart, tool: ToolDefinit
 
 
 def with_interrupted_results(messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
-    """Reports each call without a result as interrupted, as Pydantic AI does after all hooks have run."""
+    """Adds an "interrupted" result for each tool call without a result, as Pydantic AI does after all hooks."""
     return _repair_dangling_tool_calls(messages, repair_last_response=True)
 
 
@@ -236,7 +239,7 @@ async def run_guards(ctx: RunContext[Any], request: ModelRequestContext) -> Mode
 
 
 def stated_media_type(file: m.FileUrl) -> str | None:
-    """Returns the media type that the caller has given. The public property would guess, and raise if it cannot."""
+    """Returns the file's explicit media type, or `None`. The public `media_type` would guess from the URL, or raise."""
     return file._media_type
 
 

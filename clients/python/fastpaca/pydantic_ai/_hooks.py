@@ -58,7 +58,8 @@ T = TypeVar("T")
 
 # The runs that have called the currently executing tools, outermost first.
 callers: ContextVar[tuple[RunHistory, ...]] = ContextVar("fastpaca_pydantic_ai_callers", default=())
-# Whether the current code is part of a reply without input.
+# Whether the current code runs inside a `reply` call that received no prompt, message history, deferred tool results or
+# instructions.
 lacks_input: ContextVar[bool] = ContextVar("fastpaca_pydantic_ai_lacks_input", default=False)
 
 
@@ -77,9 +78,10 @@ class Setup:
         return bool(self.of_run.keys() & {"owned_by", "others"})
 
     def owned_conversation(self, ctx: RunContext[Any], run: RunHistory | None = None) -> Chat:
-        """Returns a handle with the run's options.
+        """Returns a conversation handle, after evaluating the options that are functions, such as `owned_by`.
 
-        A run and its tools share one owner check, keyed by the run's lock.
+        The handles of a run and of its tools check the conversation's owner only once. The run's `busy` lock serves as
+        the key under which that check is cached.
         """
         of_run = {name: option and option(ctx) for name, option in self.of_run.items()}
         run = run or next(reversed(callers.get()), None)
@@ -113,7 +115,7 @@ class CheckedToolset(WrapperToolset[Any]):
 
 
 class RunHistory(AbstractCapability[Any]):
-    """The hooks of one run."""
+    """The Pydantic AI hooks that store one run's messages, and put the window into each of its model requests."""
 
     _chat: Chat
     _recorder: Recorder
@@ -148,10 +150,10 @@ class RunHistory(AbstractCapability[Any]):
         return (ReplyHistory if current_reply(id) else RunHistory)(self._setup, self._ordering, id)
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        # Do not store the messages of an agent that runs inside a tool, even if it uses its caller's conversation.
+        # Detect an agent that runs inside another run's tool, and uses the same conversation as that run.
         is_inside_tool = any(caller.is_running and caller.chat_id == self.chat_id for caller in callers.get())
-        # Store nothing for an agent inside a tool, or if another copy of these hooks already stores this run. An agent
-        # has two copies if it is built from another agent's `root_capability`.
+        # Store nothing if this agent runs inside a tool of a run in the same conversation, or if another copy of these
+        # hooks already stores this run. An agent has two copies if it is built from another agent's `root_capability`.
         if is_inside_tool or run_key(ctx) in self._setup.runs:
             self._is_nested = True
             return await handler()
@@ -189,14 +191,15 @@ class RunHistory(AbstractCapability[Any]):
     async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
         if self.is_running and isinstance(node, UserPromptNode):
             return await self._open(ctx, node)
-        # Fetch the list at each node, because the first node replaces `ctx.messages` with a new list.
+        # Save the reference to the run's messages again at each node of the agent's graph, because the first node
+        # replaces `ctx.messages` with a new list.
         self._messages = ctx.messages
         if self.is_running and (final := getattr(node, "final_result", None)):
             self._recorder.output_call = final.tool_call_id
         return node
 
     async def _open(self, ctx: RunContext[Any], node: UserPromptNode[Any, Any]) -> UserPromptNode[Any, Any]:
-        """Gives the run the history that it continues."""
+        """Sets `ctx.messages` to the history that the run continues, and loads the files that its prompts link to."""
         answers = node.deferred_tool_results
         given = list(ctx.messages)
         await self._do(self._recorder.open(given, node.user_prompt is not None, answers is not None))
@@ -206,8 +209,8 @@ class RunHistory(AbstractCapability[Any]):
             part.content = await self._with_files(part.content)
         if node.user_prompt is not None:
             node.user_prompt = await self._with_files(node.user_prompt)
-        # Restore what earlier runs have loaded if the history comes from the log. That includes a run with a browser's
-        # history, which records no loaded tools and was replaced above.
+        # Restore the tools, capabilities and `@agent.state` values of earlier runs if the history comes from the log.
+        # That includes a run with a browser's history, which records no loaded tools and was replaced above.
         is_from_log = not given or any(map(framework.ui_id, given))
         if is_from_log and (turn.history or node.user_prompt is not None):
             earlier = await self._do(self._recorder.earlier_parts())
@@ -296,7 +299,8 @@ class RunHistory(AbstractCapability[Any]):
         call = describe(request, request.messages)
         made = await self._guards.after_hooks(ctx, request, outgoing.messages, messages)
         drift = await self._do(self._recorder.after_hooks(messages, call, made))
-        # Mark the sent messages as handled now, because `run_stream` runs tools before this request ends.
+        # Keep this request's messages from being stored a second time. Do so now, because `run_stream` runs tools
+        # before this request ends, and each tool call stores the run's new messages.
         self._recorder.unsaved.skip_sent(ctx.messages)
         return Drift.ADDED if await self._guards.before_model(ctx, request) else drift
 
@@ -316,8 +320,9 @@ class RunHistory(AbstractCapability[Any]):
             if may_repeat:
                 request = await self._guards.repeat(ctx, request, window)
             else:
-                # The hooks may not run again, so keep their output, which contains their masks, and add the new user
-                # messages. If that request is too long, the retry uses the new window.
+                # With `trials=False`, the hooks must not run again. Keep their output, which contains their masks, and
+                # add the user messages that have arrived since. If the provider rejects that request as too long, the
+                # retry uses the new window.
                 request.messages = [*request.messages, *self._guards.joined()]
         # Check again whether the request differs from the window. The hooks' changes to the new input are stored by
         # now, so they no longer count as a difference.
@@ -344,7 +349,8 @@ class RunHistory(AbstractCapability[Any]):
         args: dict[str, Any],
         handler: WrapToolExecuteHandler,
     ) -> Any:
-        # Do not store the calls of a nested agent, or calls that one tool makes to another without the model.
+        # Run the tool without storing its call if these hooks do not store this run (`_is_nested`), or if another tool
+        # of this run, instead of the model, has made the call.
         if self._is_nested or any(caller is self for caller in callers.get()):
             return await handler(args)
         self._messages = ctx.messages
@@ -377,7 +383,10 @@ class RunHistory(AbstractCapability[Any]):
         return result
 
     async def _with_files(self, prompt: str | Sequence[m.UserContent]) -> str | Sequence[m.UserContent]:
-        """Replaces Fastpaca's links by their files, which a model can read and a retry can compare with the log."""
+        """Replaces each link to a file that Fastpaca stores with the file's bytes.
+
+        The model can then read the file, and a retried prompt can be compared with the stored one.
+        """
         store = self._setup.store
         content = [] if isinstance(prompt, str) else list(prompt)
         chat = store.conversation(self.chat_id)
@@ -388,7 +397,10 @@ class RunHistory(AbstractCapability[Any]):
         return prompt
 
     async def _do(self, work: Work[T]) -> T:
-        """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""
+        """Runs `work` under the run's `busy` lock, so that `Recorder` calls never overlap.
+
+        If the run is cancelled, `work` still runs to its end.
+        """
         with self._outage.shared():
             return await to_the_end(self._setup.store.run(work), self.busy)
 

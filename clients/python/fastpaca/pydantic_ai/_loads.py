@@ -1,4 +1,4 @@
-"""Carries the tools and capabilities that a model has loaded into later runs.
+"""Lets later runs keep the tools and capabilities that the model has loaded on demand.
 
 Pydantic AI finds them in the run's own messages, which do not include the stored history. So each event's metadata
 records what was loaded.
@@ -77,7 +77,10 @@ def removed_by(part: object) -> Sequence[str]:
 
 
 def preamble_id(messages: Sequence[m.ModelMessage], offered: Collection[str]) -> str | None:
-    """Returns a digest of the run's unstored changes to tools and instructions, which invalidate earlier reasoning."""
+    """Returns a digest of the run's changes to its tools, capabilities and instructions, or `None` without any.
+
+    Such changes are not stored, but they invalidate the model's earlier reasoning, so window reads report this digest.
+    """
     changes: list[str] = []
     # Include each change's position in the digest, because the next run may make the same change later in the chat.
     position: object = ""

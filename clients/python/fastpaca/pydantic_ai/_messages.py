@@ -1,4 +1,4 @@
-"""Converts between the messages of Pydantic AI and events. A request becomes one event for each stored part."""
+"""Converts between Pydantic AI's messages and events. Each user message or tool result becomes its own event."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ FROM_LOG = datetime.fromtimestamp(0, timezone.utc)
 
 
 def is_data(part: object) -> TypeGuard[m.CapabilityPart]:
-    """Whether a capability has added this part to the conversation, as it does with the values of `@agent.state`."""
+    """Whether this part is a capability's data, such as an `@agent.state` value. Instructions do not count."""
     return isinstance(part, m.CapabilityPart) and not isinstance(part, m.InstructionCapabilityPart)
 
 
 def is_input(part: object) -> TypeGuard[m.UserPromptPart | m.RetryFeedbackPart | m.CapabilityPart]:
-    """Whether a request's part is input, which is stored only after the guards have checked it.
+    """Whether a request's part is input: a user prompt, retry feedback for the model, or a capability's data.
 
-    Such parts are identified by their timestamps.
+    Input is stored only after the guards have checked it, and is identified by its timestamp.
     """
     return isinstance(part, (m.UserPromptPart, m.RetryFeedbackPart)) or is_data(part)
 
@@ -91,8 +91,8 @@ def request_events(
             parts = [each for each in request.parts if each is part or (part is prompts[-1] and is_data(each))]
             yield to_event("user", prompt_parts(part), replace(request, parts=parts, instructions=None))
         elif isinstance(part, m.RetryFeedbackPart) or (is_data(part) and not prompts):
-            # Store this part as a system message. A user message would begin a new turn, so the window could drop the
-            # user's real request.
+            # Store retry feedback, or a capability's data without a prompt, as a system message. A user message would
+            # begin a new turn, so the window could drop the user's real request.
             yield to_event("system", list(content_parts([part])), replace(request, parts=[part], instructions=None))
 
 
@@ -140,7 +140,10 @@ def to_messages(events: list[Json], conversation_id: str | None) -> list[m.Model
 
 
 def converted(events: list[Json]) -> list[m.ModelMessage]:
-    """Converts each step of each event to a message. Pass only clones to Pydantic AI: later reads share the results."""
+    """Converts events to Pydantic AI's messages. An event with several tool results becomes several messages.
+
+    The messages are cached and shared with later reads, so pass only copies to Pydantic AI.
+    """
     return list(filter(None, shared.converted(events, to_message)))
 
 
@@ -190,7 +193,10 @@ def parsed(original: Json) -> m.ModelMessage:
 
 
 def rebuilt_response(parts: list[Json], event: Json, original: Json) -> m.ModelMessage:
-    """Rebuilds a response that the window has changed. Restores its signatures, and its reasoning if that was kept."""
+    """Rebuilds a model response that the window has changed, for example by shortening it.
+
+    Copies from `original` the provider's signatures of the tool calls, and the reasoning unless the window omits it.
+    """
     response = plain_response(parts, event)
     signed = {part["tool_call_id"]: part for part in original["parts"] if part["part_kind"] == "tool-call"}
     for call in response.tool_calls:
@@ -277,8 +283,8 @@ def merged(messages: Sequence[m.ModelMessage]) -> list[m.ModelMessage]:
 def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -> list[m.ModelMessage]:
     """Adds the parts of the run's messages that are never stored, such as system prompts.
 
-    Each such part stays after the response or prompt that it followed. If that message has left the window, the part
-    moves to the start.
+    Each such part stays after the response or prompt that it followed. If that prompt has left the window, the part
+    follows the previous prompt or response instead. If that response has left the window, the part moves to the start.
     """
     present = timestamps(stored)
     after: dict[datetime | None, list[m.ModelRequestPart]] = {}
@@ -314,7 +320,10 @@ def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -
 
 
 def lost_state(stored: Sequence[m.ModelMessage], run: Sequence[m.ModelMessage]) -> list[m.ModelRequestPart]:
-    """Returns the current parts of the run's state that have left the window, and so are missing from `stored`."""
+    """Returns the `StatePart`s (values of `@agent.state`) that must be sent again, because the window omits them.
+
+    Takes the newest `StatePart` of each kind and key in `run`, unless that part is withdrawn or is still in `stored`.
+    """
     latest = {(part.kind, part.key): part for message in run for part in message.parts if isinstance(part, STATE)}
     present = timestamps(stored) if latest else set()
     return [part for part in latest.values() if part.timestamp not in present and not part.withdrawn]

@@ -1,4 +1,7 @@
-"""Applies a window's `Layout` to a request of Pydantic AI, which sends each part as a message of its own."""
+"""Rearranges a Pydantic AI request to follow the provider's rules for the order of roles (the window's `Layout`).
+
+Pydantic AI sends each part of a request as a message of its own, so the rules apply to the parts.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from ._messages import FROM_LOG, merged
 
 
 class Parts:
-    """The `Dialect` with which a `Layout` reads and writes Pydantic AI's responses and single-part requests.
+    """Reads, creates and joins Pydantic AI's messages for `Layout`, which puts roles in the order a provider requires.
 
     A request with several parts has the role `user` if any part is a user prompt.
     """
@@ -66,7 +69,11 @@ def lay_out(request: ModelRequestContext, layout: Layout) -> None:
 
 
 def with_one_prompt(parts: list[m.ModelRequestPart], request: ModelRequestContext) -> list[m.ModelRequestPart]:
-    """Moves the summaries to the end of the request's instructions, or else of the application's system prompt."""
+    """Merges the leading summaries into one system text, and returns the remaining request parts.
+
+    The summaries are appended to the request's instructions, or else to the application's last leading system prompt.
+    If there is neither, the summaries become one system prompt.
+    """
     leading = takewhile(lambda part: not isinstance(part, m.UserPromptPart), parts)
     prompts = [part for part in leading if isinstance(part, m.SystemPromptPart)]
     summaries = [prompt for prompt in prompts if prompt.timestamp == FROM_LOG]

@@ -37,7 +37,7 @@ class Drift(IntEnum):
     """How the last window differs from the request that the hooks have seen, from least to most."""
 
     NONE = auto()
-    # The window contains the same messages, but the stored input differs in form from the request's.
+    # The window has only gained the run's input, but the stored input differs from the original, as after a mask.
     INPUT = auto()
     # The window has shortened, edited or dropped some of the messages.
     CHANGED = auto()
@@ -58,7 +58,7 @@ class Recorder:
         self.changes = Changes(run.chat, run_id, self.window)
         # The names of all tools that this run has offered to the model.
         self.offered: set[str] = set()
-        # The ID of the call that holds the run's output.
+        # The ID of the model's call of an output tool, whose arguments are the run's final output.
         self.output_call: str | None = None
         self._is_read_ahead = False
         # Once set, `before_tool` raises this error, so that no further tool starts.
@@ -83,9 +83,13 @@ class Recorder:
         self.unsaved.has_prompt = has_prompt
 
     async def earlier_parts(self) -> list[m.ModelRequestPart]:
-        """Returns the parts that restore what earlier runs have loaded, and the state that the model still sees."""
-        # Read the window early, to find the tools and the state that earlier runs have loaded. Size it for the previous
-        # model call, so that this run's first request can probably reuse it.
+        """Returns the request parts that restore the tools and capabilities that earlier runs have loaded.
+
+        Also returns the capabilities' data, such as `@agent.state` values, that is in the window but not in the run's
+        history.
+        """
+        # Read the window early, to find the loaded tools and the `@agent.state` values of earlier runs. Size the window
+        # for the previous model call, so that this run's first request can probably reuse it.
         if not self.writer.turn.history and (guess := self._chat.last_call()):
             self.window.read_for = guess
             await self.writer.read_window()
@@ -162,7 +166,10 @@ class Recorder:
                 await self.writer.write(events)
 
     async def before_hooks(self, messages: list[m.ModelMessage], has_processors: bool, call: ModelCall) -> None:
-        """Stores the responses and tool results that need not wait for the request's hooks, and reads the window."""
+        """Stores the run's new responses and reads the window, before the hooks of a model request run.
+
+        Also stores the remaining tool results, unless a history processor may still mask them.
+        """
         unsaved = self.unsaved
         if unsaved.taken is None:
             if unsaved.round.resumed is None:
@@ -224,7 +231,11 @@ class Recorder:
         return max(drift, Drift.CHANGED)
 
     async def read_again(self) -> Drift:
-        """Reads the window again after a chat that it quotes was erased. The new window may omit reasoning."""
+        """Reads the window again after the available excerpts of other chats have changed, as when a chat was erased.
+
+        The new window omits reasoning that was based on the old excerpts. Keeps the old window if this conversation has
+        changed meanwhile.
+        """
         window = await self._chat.read_again(self.window.version)
         return self._replace_window(window) if window else Drift.NONE
 
@@ -233,7 +244,8 @@ class Recorder:
         self.changes.note(kept := self.window.clones(), are_stored=True)
         request = convert.with_unstored([*kept, *self.unsaved.messages], messages)
         if self.window.waiting_results():
-            # Merge a failed run's tool results into the newest message, because some hooks check only that message.
+            # Merge the unchecked tool results, such as a failed run's, into the newest message, because some hooks
+            # check only that message.
             start = after_last_response(request)
             request[start:] = convert.merged(request[start:])
         if isinstance(last := messages[-1], m.ModelResponse):
@@ -331,16 +343,18 @@ class Recorder:
         if isinstance(request, m.ModelRequest):
             content = self.unsaved.tool_content(request)
             prompts = [prompt for prompt in prompts_of([request]) if prompt not in content]
-            # Do not check another writer's message. It was read from the log, where its parts may have another format.
+            # Exempt queued or appended user messages from the check that the prompt is stored. They were read from the
+            # log, where their parts may have another format.
             foreign = set(map(convert.time_of, guards.unguarded(FRAMEWORK, self.window.events)))
             newest = next((p for p in reversed(prompts) if p.timestamp != FROM_LOG), None)
             asked = convert.prompt_parts(newest) if newest and newest.timestamp not in foreign else None
-            # Do not check results that precede a prompt. They are from the given history, which the log overrides.
+            # Check that the tool results are stored only if the request has no prompt. Results before a prompt come
+            # from the caller's `message_history`, which need not match the log.
             calls = [] if prompts else [result.tool_call_id for result in results_of([request])]
             await self._chat.check_turn(FRAMEWORK, self.window.events, asked, calls)
 
     def _final_events(self) -> list[Json]:
-        """The last events of a run that has finished."""
+        """Returns the events that a successful run still has to store, and marks the last one with `ENDS_RUN`."""
         events = self.unsaved.pop()
         events += self.unsaved.events([self.unsaved.round.output(self.output_call)])
         for event in events[-1:]:
@@ -348,7 +362,7 @@ class Recorder:
         return events
 
     async def _interrupted(self, is_failure: bool, is_blocked: bool) -> list[Json]:
-        """The last events of a run that has failed or was cancelled."""
+        """Returns the events that a failed or cancelled run still has to store."""
         unsaved = self.unsaved
         end = unsaved.response_end
         is_cut = end > 0 and unsaved.messages[end - 1].state == "interrupted"

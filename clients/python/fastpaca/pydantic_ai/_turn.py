@@ -27,7 +27,7 @@ ENDS_RUN = "ends_run"
 
 @dataclass
 class Turn:
-    # The history for the framework to begin with.
+    # The messages that the Pydantic AI run starts with, as `ctx.messages`.
     history: list[m.ModelMessage]
     # The messages of `history` that still have to be stored, such as a history from another conversation.
     adopted: list[m.ModelMessage] = field(default_factory=list)
@@ -38,7 +38,8 @@ class Turn:
     # The IDs of the last response's tool calls that have no stored result yet, and of its calls that have one.
     open_calls: set[str] = field(default_factory=set)
     answered: set[str] = field(default_factory=set)
-    # Whether the history ends with a request that an earlier run has sent.
+    # Whether the run continues from a message that is already stored, as in a retry, a regenerate or a reply to a
+    # queued message.
     is_repeated: bool = False
     # Set if the application has replaced an output tool's result in the history, for example to object to the output:
     # the stored event, and its replacement.
@@ -103,7 +104,8 @@ async def regenerated(chat: Chat, request: m.ModelMessage) -> Json | None:
 async def continue_after(chat: Chat, id: str | None, turn: Turn, end: list[m.ModelMessage], awaits: bool) -> None:
     """Fills in `turn` by comparing the log with `end`, the given history from its last response on.
 
-    `awaits` is true if the run resumes that response's tool calls. It then raises `moved_on` if the log has continued.
+    `awaits` is true if the run resumes that response's tool calls. This function then raises `moved_on` if the
+    transcript does not contain the response, or has continued beyond the response's tool results.
     """
     response = end[0]
     assert isinstance(response, m.ModelResponse)
@@ -194,7 +196,10 @@ async def user_message(chat: Chat, id: str) -> Json | None:
 
 
 async def count_unanswered(chat: Chat, asked_id: str | None, replaces: Json | None) -> int:
-    """Counts the user messages that the log keeps after its last finished turn, or after the message `asked_id`."""
+    """Counts the stored user messages after the last finished turn or the message `asked_id`, whichever is later.
+
+    Ignores the events from `replaces` on, which the run will rewind.
+    """
 
     def is_kept(event: Json) -> bool:
         return not replaces or event["seq"] < replaces["seq"]

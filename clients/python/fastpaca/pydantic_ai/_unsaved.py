@@ -27,7 +27,7 @@ class Round:
     called_at: str = ""
     # The IDs of the tool calls that have no stored result yet.
     open: set[str] = field(default_factory=set)
-    # The `content` that the tools have returned, which is stored with their results.
+    # The extra `ToolReturn.content` values that are already stored with their results, and must not be stored again.
     stored_content: list[object] = field(default_factory=list)
     # The calls that were stored ahead of their response, each in its own event. `run_stream` runs the tools of its last
     # response before it reports that response, and never reports their results.
@@ -56,7 +56,11 @@ class Round:
         return with_own_metadata(response, {CONTINUES: True}) if self.early else response
 
     def ends_with(self, call: m.ToolCallPart) -> bool:
-        """Whether nothing else of the round is left to store after this call's result."""
+        """Whether the conversation can be unlocked together with storing this call's result.
+
+        True if `call` is its response's only tool call, and was neither resumed from an earlier run nor stored ahead of
+        its response.
+        """
         return self.calls == [call] and self.resumed is None and not self.early
 
     def output(self, call_id: str | None) -> m.ModelRequest:
@@ -95,11 +99,11 @@ class Unsaved:
         return after_last_response(self.messages)
 
     def start(self, messages: list[m.ModelMessage]) -> int:
-        """The position of the run's first own message."""
+        """Returns the index of the first message that this run has created, or `len(messages)` if there is none."""
         return next((at for at, message in enumerate(messages) if message.run_id == self._run_id), len(messages))
 
     def take(self, messages: list[m.ModelMessage]) -> bool:
-        """Adds the run's new messages, and returns whether a response is among them."""
+        """Adds the run's new messages, unless suspended, to the unsaved list. Returns whether any is a response."""
         new = messages[self.start(messages) if self.taken is None else self.taken :]
         new = [message for message in new if message.state != "suspended"]
         self.taken = len(messages)
@@ -124,7 +128,7 @@ class Unsaved:
         self.messages = [rest for request in self.messages if (rest := self._unstored(request, known)).parts]
 
     def events(self, messages: Sequence[m.ModelMessage], content: list[m.UserPromptPart] | None = None) -> list[Json]:
-        """Converts the next messages to events. Marks their tool calls as open, and calls with a result as closed."""
+        """Converts messages to events, and updates `round.open`, the IDs of the tool calls without a result."""
         events: list[Json] = []
         for message in messages:
             if isinstance(message, m.ModelResponse):

@@ -22,7 +22,8 @@ class LastWindow:
     def __init__(self, chat: Chat, conversation_id: str | None) -> None:
         self._chat = chat
         self.conversation_id = conversation_id
-        # The model call that the window must fit, and that call's `preamble_id`.
+        # The arguments for reading the window: the model call that the window must fit, and the digest of the run's
+        # changes to its tools and instructions (`preamble_id`).
         self.read_for: tuple[ModelCall, str | None] = {}, None
         self.events: list[Json] = []
         self.version = 0
@@ -49,9 +50,12 @@ class LastWindow:
         self.is_uncached = window.get("uncached", False)
 
     def conceal_errors(self, response: m.ModelResponse) -> None:
-        """Removes the details of failed attempts from a response, because they may quote excerpts of other chats."""
-        # Keep only the text before the first colon of each error. Older versions of Pydantic AI have no
-        # `failed_attempts`.
+        """Removes the error messages from a response's `failed_attempts`, if the run has sent excerpts of other chats.
+
+        A provider's error may quote those excerpts, which must not be stored in this conversation.
+        """
+        # Reduce each failed model request's error from "ExceptionType: message" to "ExceptionType", because the message
+        # may quote excerpts of other chats. Older versions of Pydantic AI have no `failed_attempts`.
         if self._chat.has_sent_excerpts and (attempts := getattr(response, "failed_attempts", None)):
             attempts[:] = [replace(each, error=each.error and each.error.partition(":")[0]) for each in attempts]
 
@@ -76,27 +80,35 @@ class LastWindow:
         return self._converted[1]
 
     def as_read(self) -> list[m.ModelMessage]:
-        """Returns the messages as the hooks have received them, without their changes."""
+        """Returns new copies of the window's messages, as they were before any hook changed them."""
         return merged(to_messages(self.kept_events(), self.conversation_id))
 
     def count_pieces(self) -> int:
-        """Counts the events that store the model's last response. Each event has its own tool results."""
+        """Counts the events that store the model's last response.
+
+        There is usually one. With `run_stream`, each tool call may be stored as a separate event.
+        """
         return 1 + sum(map(guards.is_response, guards.unseen(self.kept_events())))
 
     def waiting_results(self) -> list[Json]:
-        """Returns the unchecked tool results: a failed run's, and those that `run_stream` has stored early."""
+        """Returns the tool result events that no model has seen, and that guards may still need to check.
+
+        Examples are a failed run's results, and results that `run_stream` has stored before its response ended. Fixed
+        notices, such as the result of an interrupted call, are omitted.
+        """
         results = [event for event in guards.unseen(self.kept_events()) if has_results(event)]
         if not results or (is_finished(results[-1]) and self.count_pieces() == 1):
             return []
         return [x for x in results if not guards.is_notice(x, m.INTERRUPTED_TOOL_RETURN_CONTENT, FINAL_RESULT)]
 
     def shortened_calls(self) -> set[str]:
-        """Returns the IDs of the calls whose results no model has seen, and this window has shortened."""
+        """Returns the call IDs of the tool results that this window has shortened and that no model has seen yet."""
         unseen = guards.unseen(self.kept_events())
         own = [x for x in unseen if x["role"] == "tool" and FRAMEWORK in x["metadata"]]
         calls = {part.get("toolCallId") for x in own if not shared.is_whole(FRAMEWORK, x) for part in x["parts"]}
         kept = self.kept()
-        # Another writer's result has no digest, so only its text shows whether it was shortened.
+        # Check other writers' tool results for the "characters omitted" marker of a shortened text. Unlike this
+        # adapter's results, they have no stored digest to compare with.
         foreign = (x for x in kept[after_last_response(kept) :] if x.run_id is None)
         return calls | {call for x in foreign if (call := call_of(x)) and shared.is_shortened(x.parts)}
 
@@ -107,7 +119,7 @@ class LastWindow:
         return merged(arranged([own for _, own in self._clones.values()], self.conversation_id))
 
     def _with_times(self, events: list[Json]) -> list[Json]:
-        """Restores the timestamps of the events that the fallback has rewritten.
+        """Restores the timestamps of the events that the server has simplified after a provider rejected a request.
 
         `with_unstored` needs these timestamps to position system prompts and other parts that are never stored.
         """

@@ -68,7 +68,7 @@ class Writer:
         said = max((at for at, event in enumerate(events) if event["role"] == "assistant"), default=len(events))
         await self.write(events[:said])
         if events[said:] and not self.run.end_with(events[said:]):
-            # Ignore a stopped reply, because the server has already stored its text.
+            # Ignore the error if the reply has ended, as after a stop. The server has already stored the streamed text.
             with ignoring("reply_ended"):
                 await self.write(events[said:])
 
@@ -142,7 +142,11 @@ class Writer:
         self.window.replaced = None
 
     async def _append(self, events: list[Json]) -> None:
-        """Appends events. Outside a reply, raises if a user message has arrived since the model was called."""
+        """Appends events.
+
+        If they begin with a model response, and the run has no reply or lock, raises `moved_on` instead if a queued or
+        appended user message has arrived since the window was read. Another run's input does not count.
+        """
         version = self.version if self.run.reply is None and events[0]["role"] == "assistant" else None
         for _ in range(0 if version is None else ATTEMPTS_MAX - 1):
             with ignoring("conflict"):
@@ -158,7 +162,10 @@ class Writer:
             raise overtaken(self._chat)
 
     async def _retry(self, events: list[Json]) -> bool:
-        """Continues the log's last turn, if it is unfinished and the run has the same user message or none."""
+        """Prepares to continue the log's last turn, if it is unfinished and the run has the same user message or none.
+
+        Returns whether the run continues that turn, in which case `events` need not be stored.
+        """
         window = self.window.events
         asked = [event for event in window if is_user(event) and "to_seq" not in event]
         if not asked or is_finished(window[-1]) or any(not is_user(event) for event in events):
@@ -184,8 +191,8 @@ class Writer:
         if replaces := self.turn.replaces:
             is_same = self.turn.message_id or self.turn.is_repeated or not replaces.get("erased")
             if len(events) == 1 and is_user(events[0]) and is_user(replaces) and "id" in replaces and is_same:
-                # Use `sync`, with which the server keeps an unchanged user message, and does not restore a
-                # redacted one.
+                # Replace the user message with `sync` instead of `append`. The server then keeps the stored message if
+                # it is unchanged, and does not restore a redacted message.
                 await self.run.sync([events[0] | {"id": replaces["id"]}], rewind=True)
             elif events:
                 await self.run.append(events, rewind_to=replaces["seq"] - 1, if_version=version)

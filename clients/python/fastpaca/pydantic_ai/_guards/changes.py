@@ -25,7 +25,8 @@ Messages = Sequence[m.ModelMessage]
 class HookOutput(NamedTuple):
     """The messages after the hooks have run.
 
-    `own` are the run's own messages, whose changes take precedence. `lists` are the hooks' versions of the `window`.
+    `window` contains the events that the hooks received, and each of `lists` contains the window's messages with the
+    hooks' changes. `own` are the run's own messages, whose changes take precedence over the changes in `lists`.
     """
 
     own: Messages
@@ -49,7 +50,7 @@ class Changes:
         self._stored: set[Key] = set()
         # Whether the log contains tool results that have not yet passed the hooks before a model request.
         self.has_new_results = False
-        # The calls whose results the hooks have objected to.
+        # Maps the call ID of each blocked tool result to the `Stop` that describes how the hooks ended the run.
         self.blocked: dict[str, guards.Stop] = {}
 
     def note(self, messages: Messages, *, are_stored: bool = False) -> None:
@@ -70,8 +71,8 @@ class Changes:
         # Record the stored versions as unchanged. The run's messages may contain the full text of a message that the
         # window has shortened, and that difference must not count as a hook's change.
         self.note(log.messages)
-        # Another writer's edit takes precedence over the run's messages, and over the hooks' changes to an older
-        # window.
+        # Find the prompts and tool results that another writer has appended or edited. The run's own copies must not
+        # overwrite them, and neither must the hooks' changes to a window from before that edit.
         foreign = log.foreign_keys()
         changes = [*in_window, *((key, piece) for key, piece in in_run if key not in foreign)]
         new = self._replacements(log, {key: piece for key, piece in changes if self._is_change(key, piece)}, made)
@@ -132,11 +133,11 @@ def replacement(
 ) -> Replacement | None:
     """Returns the replacement for a stored message that the guards have checked, or `None` to keep the message.
 
-    `whole` is the verdict of a trial, an extra call of the hooks, on the unshortened message. That verdict is
-    preferred, unless it passes text that the real run has masked. Otherwise the real run's masked message is used.
+    `whole` is the replacement from an extra call of the hooks on the unshortened message. It is preferred, unless it
+    keeps a word that the hooks have masked in the real run. Otherwise the real run's masked message is used.
 
-    `new` and `short` are keyed by the `id()` of a stored piece. `new` contains the piece after the hooks, and `short`
-    the shortened piece that the hooks received, if any.
+    `new` and `short` are keyed by the `id()` of a stored response, prompt or tool result. `new` contains its version
+    after the hooks, and `short` the shortened version that the hooks received, if any.
     """
     masked = with_pieces(old, new)
     shown = next((short[id(each)] for each in (old, *old.parts) if id(each) in short), None)

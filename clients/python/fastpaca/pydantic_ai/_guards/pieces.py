@@ -24,7 +24,8 @@ Piece = m.ModelResponse | Text
 # result by its response's timestamp and its call ID. A tool's extra `content` is also identified by its response's
 # timestamp and its position after that response.
 Key = tuple[datetime | None, str | int | None]
-# Matches a word. JSON's punctuation separates words too, because compact JSON has no spaces.
+# Matches a word: text between whitespace, backslashes, commas, braces or square brackets. Whitespace alone would not
+# split compact JSON.
 WORD = re.compile(r"[^\s\\,{}\[\]]+")
 
 
@@ -56,8 +57,8 @@ def with_pieces(message: m.ModelMessage, new: dict[int, Piece]) -> m.ModelMessag
     if isinstance(message, m.ModelResponse):
         other = new.get(id(message), message)
         assert isinstance(other, m.ModelResponse)
-        # Ignore a change that drops a tool call. It comes from trimming, and the log must show that the tool may have
-        # run.
+        # Accept the hooks' version of a response only if it has the same tool call IDs, in order. A hook that trims the
+        # history may drop a call, but the log must show that the tool may have run.
         has_calls = [call.tool_call_id for call in other.tool_calls] == [c.tool_call_id for c in message.tool_calls]
         return replace(message, parts=other.parts) if has_calls and form(other) != form(message) else message
     parts = list(message.parts)
@@ -81,7 +82,7 @@ def content_of(piece: Piece) -> list[Json]:
 
 
 def form(piece: Piece) -> str:
-    """Returns a digest of the content of a response, a prompt or a tool result."""
+    """Returns a digest of the content of a response (without its reasoning), a prompt or a tool result."""
     return shared.digest(content_of(piece))
 
 

@@ -73,6 +73,8 @@ async def taken_for_repeats(trial: Trial, round: LastRound, left: Messages) -> s
 def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages], None]:
     """Returns a function that undoes a second run of the hooks on the texts that their first run has already checked.
 
+    Only the prompts and tool results after the last response are restored.
+
     `guarded` is the output of the first run, and `window` is the input of the second.
     """
     before = contents(guarded)
@@ -86,7 +88,7 @@ def keeping_guarded(guarded: Messages, window: Messages) -> Callable[[Messages],
 
 
 def contents(messages: Messages) -> dict[object, Any]:
-    """Returns the newest results and prompts by `key`.
+    """Returns the content of each tool result (by call ID) and prompt (by timestamp) after the last response.
 
     Omits prompts that share a timestamp, as those of one append do.
     """

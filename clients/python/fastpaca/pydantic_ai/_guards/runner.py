@@ -1,4 +1,4 @@
-"""Runs *trials* at each point of a run, and corrects the transcript if the hooks mask or block a text.
+"""Runs *trials* before a run and its model calls, and corrects the transcript if the hooks mask or block a text.
 
 A trial is an extra call of the agent's hooks on a stored text, without a model call.
 
@@ -78,8 +78,8 @@ class GuardRunner:
         if not ((hooks := self._hooks(ctx)) and self._unpassed(turn := await self._last_turn())):
             return
         if ctx.prompt is None and self._writer.run.is_conditional:
-            # Take the lock before checking the messages. Workers compete for the lock with `if_version`, which would
-            # fail once the check has edited a message.
+            # Lock the conversation, by beginning the reply, before the hooks check the queued or appended messages.
+            # Workers compete for the lock with `if_version`, which would fail once the check has edited a message.
             await self._do(self._writer.run.lock())
         window = (await self._do(self._chat.guess_window()))["messages"]
         found = await Trial(ctx, hooks, hooks, hooks).of_messages(window, self._unpassed(turn))
@@ -87,8 +87,8 @@ class GuardRunner:
         self._admitted |= found.passed
         await self._do(guards.carry_out(self._chat, found.verdicts))
         if found.undecided:
-            # Repeat the check with only the `wrap_run` hooks, and leave the remaining hooks until the first model
-            # request. They may have failed only because the run's settings do not exist yet.
+            # The hooks have failed, but not clearly because of a message. Check the messages again with only the
+            # `wrap_run` hooks. The other hooks may need the run's settings, so they wait until the first model request.
             waiting = self._unadmitted(ctx, await self._last_turn())
             found = await Trial(ctx, around_run=hooks).of_messages(window, waiting)
             self._admitted |= found.passed
@@ -137,7 +137,8 @@ class GuardRunner:
     ) -> HookOutput:
         """Collects the hooks' changes to the request's messages, `given`, and to the run's messages, `own`.
 
-        Also calls the hooks again with the full text of each tool result that the window has shortened.
+        Unless `trials=False`, also calls the hooks again with the full text of each new tool result that the window has
+        shortened.
         """
         window = self._window
         trial = Trial(ctx, around_request=self._hooks(ctx), request=request)
@@ -159,7 +160,10 @@ class GuardRunner:
         return HookOutput(own, window.kept_events(), lists, whole, doubted)
 
     async def before_model(self, ctx: Context, request: ModelRequestContext) -> bool:
-        """Checks the messages that were appended while the hooks ran. Returns whether the window has changed."""
+        """Checks the messages that were appended while the hooks ran. Returns whether the window has changed.
+
+        With `trials=False`, instead stores the hooks' changes to queued or appended messages.
+        """
         has_changed = await self._follow_masks(ctx) or await self._try_waiting(ctx, request)
         # Reject the run if a user message has arrived that the `wrap_run` hooks have not checked. Confirm with the log,
         # because an accepted message looks new if the window has shortened it.
@@ -223,7 +227,8 @@ class GuardRunner:
     async def _follow_block(self, ctx: Context, error: Exception) -> None:
         """Handles one of `guard_errors` with `trials=False`, when the hooks cannot be called again to find the cause.
 
-        The offending text is unknown, so all new tool results count as blocked.
+        The offending text is unknown, so all new tool results count as blocked. A queued or appended message is removed
+        only if it was the only new text.
         """
         if self._changes.has_new_results:
             self._changes.blocked = dict.fromkeys(Logged(await self._last_turn()).results, guards.Stop(error))
@@ -272,7 +277,8 @@ class GuardRunner:
             made = HookOutput([], window.events, [with_results_of(calls - set(blocked), left)], whole, doubted)
             await self._do(self._store_tried(ctx, given, made, blocked))
             self._tried |= calls
-            # Update the timestamp of the run's prompt, because an edit changes the timestamps of all later messages.
+            # If the run's prompt is a queued or appended message, copy its new timestamp from the window. Editing a
+            # tool result changes the timestamps of the messages that follow it.
             follow_verdicts(ctx.messages[-1], before, window.events, [])
 
     async def _store_tried(
@@ -298,7 +304,7 @@ class GuardRunner:
         return await WholeResults(trial, round, turn, passed, are_new=not self._has_earlier_results).check()
 
     def _follows_earlier_results(self) -> bool:
-        """Whether this is the run's first request, and the window ends with tool results from before this run.
+        """Whether this is the run's first request, and earlier tool results follow the window's last response.
 
         Returns false if the run resumes or replaces the turn of those results.
         """
@@ -337,7 +343,8 @@ def newest_prompts(messages: Messages) -> list[m.UserPromptPart]:
 def masks_of(given: list[m.UserPromptPart], messages: Messages, *, is_end: bool = False) -> dict[str, m.UserPromptPart]:
     """Returns the prompts that hooks have changed, each keyed by the digest of its original in `given`.
 
-    With `is_end`, `messages` may contain only the last of the given prompts.
+    With `is_end`, `messages` may contain just the last of the given prompts. Returns `{}` if the prompts cannot be
+    matched by position, because the hooks have changed their number or order.
     """
     left = newest_prompts(messages) if given else []
     times = [prompt.timestamp for prompt in given]
@@ -359,7 +366,7 @@ def masks_of(given: list[m.UserPromptPart], messages: Messages, *, is_end: bool 
 
 
 def with_results_of(calls: set[str], messages: Messages) -> Messages:
-    """Keeps only the results of these calls in the messages, which it changes in place."""
+    """Removes the results of all tool calls except `calls` from the messages, in place. Prompts and responses stay."""
     for message in messages:
         if isinstance(message, m.ModelRequest):
             message.parts = [part for part in message.parts if getattr(part, "tool_call_id", None) in {None, *calls}]

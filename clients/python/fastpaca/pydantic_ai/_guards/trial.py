@@ -1,7 +1,7 @@
 """Runs one trial: calls an agent's capabilities on a stored text, without calling the model.
 
-The text is a queued or appended message, or a failed run's last tool results. In the real run, a guard that checks
-`ctx.prompt` or the newest message would miss these texts.
+The text is a queued or appended message, or a tool result. In the real run, a guard that checks only `ctx.prompt` or
+the newest message could miss such a text.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class LastRound:
         return [*self.history, self.request()]
 
     def with_results(self, stored: Mapping[str, m.ModelMessage]) -> LastRound:
-        """Returns a copy of the round in which these messages, by call ID, replace the results."""
+        """Returns a copy in which the messages in `stored`, by call ID, replace the tool results and extra content."""
         other = copy.copy(self)
         other.results = self.results | {id: message.parts[0] for id, message in stored.items()}
         other.content = self.content | {id: message.parts[1:] for id, message in stored.items()}
@@ -82,7 +82,10 @@ class LastRound:
         return self.with_results(notices)
 
     def histories(self) -> list[list[m.ModelMessage]]:
-        """Returns the whole history and, if the turn has earlier tool rounds, a second history without them."""
+        """Returns the histories with which to show this round's tool results to the hooks.
+
+        The first is the whole history. If the turn has earlier tool calls and results, a second history omits them.
+        """
         end = len(self.history) - 1
         while end > 2 and any(isinstance(part, m.ToolReturnPart) for part in self.history[end - 1].parts):
             end -= 2
@@ -124,9 +127,9 @@ class Trial:
         return await trials.try_messages(self, history, waiting, user_messages, asking(trials.GREETING))
 
     async def of_results(self, round: LastRound, *, are_new: bool) -> dict[str, Stop]:
-        """Returns the results that have made the hooks fail, by call ID.
+        """Finds the tool results that have made the hooks fail, and returns each failure (a `Stop`) by call ID.
 
-        `are_new` is true if this run has produced them.
+        `are_new` is true if this run has produced the results.
         """
 
         async def ask(withheld: set[str]) -> list[m.ModelMessage] | Stop:
@@ -137,7 +140,8 @@ class Trial:
 
     async def of_lost_results(self, round: LastRound) -> tuple[list[m.ModelMessage] | Stop, dict[str, Stop]]:
         async def ask(history: list[m.ModelMessage], withheld: set[str]) -> list[m.ModelMessage] | Stop:
-            # Present the results as a later step, because a hook may expect a prompt at the first step.
+            # Pass `run_step + 1`, so that the hooks do not take these tool results for the run's first model request,
+            # in which they may expect a user prompt.
             return await self.of_request([*history, round.withholding(withheld).request()], self.ctx.run_step + 1)
 
         ask_without = functools.partial(self.of_request, round.without(), self.ctx.run_step)
@@ -205,9 +209,9 @@ class Trial:
 
 
 def through(wrapper: Callable[..., Any], inner: Callable[..., Any]) -> Callable[..., Any]:
-    """Wraps `inner` in a hook.
+    """Returns a function that calls the hook `wrapper`, such as `wrap_run`, with `inner` as its handler.
 
-    If the hook responds without calling `inner`, calls it anyway, so that inner guards run.
+    If the hook responds without calling `inner`, the function calls `inner` itself, so that the inner guards run.
     """
 
     async def call(*arguments: Any) -> None:

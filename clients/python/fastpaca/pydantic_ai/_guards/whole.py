@@ -58,10 +58,10 @@ class WholeResults:
         return {call: Replacement(x, blocked.get(call)) for call, x in (masked | short).items() if call not in cut}
 
     async def _cut_whatever_they_say(self, masked: Results, blocked: set[str]) -> set[str]:
-        """Returns the IDs of the calls whose results the hooks have cut for their size or as duplicates.
+        """Returns the call IDs of the tool results that the hooks have shortened only for their size or as duplicates.
 
-        Such a cut does not depend on the content, so the test is whether the hooks also cut a harmless text of the same
-        length.
+        The test is to run the hooks on a harmless text of the same length. If that text loses more than half as many
+        characters as the real result did, the result's content was not the cause.
         """
         losses = {call: loss for call, x in masked.items() if (loss := length(self._whole[call]) - length(x)) > 0}
         if not losses:
@@ -76,11 +76,12 @@ class WholeResults:
     async def _ask(self, replaced: set[str]) -> Results | Stop:
         """Runs the hooks on the full-length tool results, with harmless text substituted for the calls in `replaced`.
 
-        Returns the results after the hooks.
+        Returns the results with the hooks' changes, or a `Stop` if a hook raises an error.
         """
         results = self._whole | {call: self._stand_ins[call] for call in replaced}
         given = self._round.with_results(results).messages()
-        # Present a failed run's results as a later step, because a hook may expect a prompt at the first step.
+        # For a failed run's tool results, add 1 to `run_step`, so that the hooks do not take the results for the run's
+        # first model request, in which they may expect a user prompt.
         left = await self._trial.of_request(given, self._trial.ctx.run_step + (not self._are_new))
         if isinstance(left, Stop):
             return left
