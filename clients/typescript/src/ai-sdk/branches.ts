@@ -33,9 +33,9 @@ interface Node {
 }
 
 /**
- * Loads a chat with all its edits and regenerated replies, as a tree. This takes one request for each branch. IDs are
- * unique in the tree, so it omits messages without an ID, and the old text of a message that was edited under the same
- * ID.
+ * Loads a chat with all its edits and regenerated replies, as a tree. This takes at least one request for each branch.
+ * IDs are unique in the tree, so it omits messages without an ID, and the old text of a message that was edited under
+ * the same ID.
  */
 export async function branches<Message = any>(
   client: Fastpaca,
@@ -62,7 +62,8 @@ export async function branches<Message = any>(
   const add = async (parentId: string | null, branch?: number): Promise<string | null> => {
     const read = await readEvents(client, id, branch ?? 1, { media, branch, versions: true });
     // Skip the events up to and including the parent message, which are already in the tree. The read can return them
-    // because a branch switch copies messages, which may give the parent a later seq than `branch`.
+    // because switching the transcript to another branch copies messages, which may give the parent a later seq than
+    // `branch`.
     const events = read.events.slice(read.events.findIndex(({ message }) => message.id === parentId) + 1);
     for (const [at, event] of events.entries()) {
       const isRepeated = nodes.has(event.message.id);
@@ -77,8 +78,9 @@ export async function branches<Message = any>(
       if (!isRepeated) nodes.set(event.message.id, { parentId, event });
       parentId = event.message.id;
     }
-    // The branch may end with a user message whose replies a regenerate has rewound. Add those replies, and show the
-    // newest one if the regenerate failed.
+    // Handle a branch that ends with a user message whose replies were rewound by a regenerate. Add those replies to
+    // the tree. If this is the current branch and no reply is running, the regenerate failed, so show the newest old
+    // reply.
     const { message, next_versions = [] } = events.at(-1) ?? {};
     if (message?.role !== "user" || next_versions.length === 0) return parentId;
     for (const seq of next_versions) if (!seqs.has(seq)) unread.set(seq, parentId);

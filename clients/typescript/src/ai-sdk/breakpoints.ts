@@ -8,9 +8,9 @@ import { partsOf, withEachPart } from "./parts.js";
 
 /** The most cache breakpoints that Claude accepts in one request. */
 const MARKS_MAX = 4;
-/** Claude looks this many blocks back from a breakpoint for a cached prefix. */
+/** How many content blocks before a prompt cache breakpoint Claude searches for a cached prefix. */
 const LOOKBACK_BLOCKS = 20;
-/** The provider option in which the server sets a breakpoint, for each provider. */
+/** The provider option in which the server sets a prompt cache breakpoint, for each provider. */
 const FIELDS = { anthropic: "cacheControl", bedrock: "cachePoint" };
 
 type Mark = Record<string, object>;
@@ -71,7 +71,7 @@ function holderIn(message: ModelMessage): Holder {
   return partsOf(message).filter(hasMark).at(-1) ?? results.at(-1) ?? message;
 }
 
-/** Returns the provider options that form a message's breakpoint, with each field mapped through `value`. */
+/** Returns the provider options that form a message's cache breakpoint, with each field mapped through `value`. */
 function markOf(message: ModelMessage, value = (field: unknown) => field): Mark | undefined {
   const { providerOptions = {} } = holderIn(message);
   const found = Object.entries(FIELDS).filter(([provider, name]) => providerOptions[provider]?.[name]);
@@ -79,7 +79,10 @@ function markOf(message: ModelMessage, value = (field: unknown) => field): Mark 
   return mark.length > 0 ? Object.fromEntries(mark) : undefined;
 }
 
-/** Returns a copy of the message with this breakpoint. If `mark` is omitted, removes the message's breakpoint. */
+/**
+ * Returns a copy of the message with the prompt cache breakpoint `mark`. If `mark` is omitted, removes the message's
+ * breakpoint.
+ */
 function withMark(message: ModelMessage, mark = markOf(message, () => undefined) ?? {}): ModelMessage {
   const holder = holderIn(message);
   return holder === message

@@ -28,7 +28,8 @@ export async function checkWindow(
   explained: () => Promise<NextRequest>,
 ): Promise<void> {
   const { messages } = window.request;
-  // Skip the check if the chat has changed, because the message may have been rewound or redacted since.
+  // Return if the window contains the newest message. Also return if the chat has changed since that message was
+  // stored, because the message may have been rewound or redacted.
   if (
     window.version !== version ||
     (message.role === "user" ? hasTexts(messages, message) : hasResults(messages, message))
@@ -67,8 +68,8 @@ function hasTexts(messages: ModelMessage[], { parts }: UIMessage): boolean {
 }
 
 /**
- * Whether the request contains all of the message's tool results. Call IDs are compared by prefix, because the server
- * appends a suffix to a reused ID.
+ * Whether the request contains all of the message's tool outputs and tool errors. Call IDs are compared by prefix,
+ * because the server appends a suffix to a reused ID.
  */
 function hasResults(messages: ModelMessage[], { parts }: UIMessage): boolean {
   const sent = resultIds(messages);

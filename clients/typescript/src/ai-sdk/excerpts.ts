@@ -15,7 +15,7 @@ export class Excerpts {
    * If so, the stored receipt no longer describes what the model received.
    */
   hasChanged = false;
-  /** The window that was read last. */
+  /** The most recent window (the stored messages for a model call) that the server returned. */
   private window?: NextRequest;
   /**
    * Identifies which excerpts of other chats could not be loaded: `first` at the start of the turn, and `newest` for

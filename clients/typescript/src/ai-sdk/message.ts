@@ -1,5 +1,5 @@
-// Extracts what a browser may add to the log: user messages, and approvals or results for open tool calls. Only known
-// fields are copied, so that a browser cannot set fields such as `token_count` or `created_at`.
+// Extracts what a browser may add to the log: user messages, and approvals or results for the tool calls that await
+// them. Only known fields are copied, so that a browser cannot set fields such as `token_count` or `created_at`.
 
 import { base64 } from "../data/json.js";
 import { timed } from "../data/times.js";

@@ -12,7 +12,7 @@ export interface WindowFields {
   cached_tokens?: number;
   reserved_tokens?: number;
   steps?: StoredSteps;
-  /** The model's name in the provider's response, if the request used an alias. */
+  /** The model's name in the provider's response, if it differs from the name in the request, as for an alias. */
   model_id?: string;
   /** Set if the reply responds to a queued message. Only this package reads it. */
   from_queue?: true;

@@ -24,10 +24,12 @@ export interface Retries {
 }
 
 /**
- * Wraps a model so that it retries rejected requests. The SDK has no callback that could do so before the stream fails.
+ * Wraps a model so that a streaming call is retried with a shorter or simpler request if the provider rejects it. The
+ * SDK has no callback that could retry before the stream fails.
  */
 export function withRecovery(model: Model, recovery: Recovery, retries: Retries): Model {
-  // Keep the corrected prompt, because the SDK's own retries, as after a 429, pass in the original prompt again.
+  // Remember the shortened or simplified prompt, because the SDK's own retries, as after a 429, pass in the original
+  // prompt again.
   let prompt: ModelCall["prompt"] | undefined;
   const lastResorts = retries.lastResorts();
   let lastResort: Prompt | undefined;

@@ -29,7 +29,8 @@ export async function* withModelOutputs(
       yield chunk;
       continue;
     }
-    // Ignore a failed conversion. The SDK reports that error itself, and the tool's result must still be stored.
+    // Store an empty text if `toModelOutput` throws. The SDK reports that error itself, and the tool's result must
+    // still be stored.
     const convert = async () => textOf(await modelOutputOf(tool, { toolCallId, input: call.input, output }));
     const modelOutput = await convert().catch(() => "");
     yield { ...chunk, toolMetadata: { ...(chunk.toolMetadata ?? call.toolMetadata), modelOutput } };

@@ -35,12 +35,13 @@ export interface History<Message> {
   history?: string;
   /** The user messages that wait for the current turn to end. To cancel one, pass its `queued` number to `withdraw`. */
   queued?: { queued: number; message: Message }[];
-  /** Set if queued messages have joined the transcript, and no reply to them has begun. */
+  /** Set if queued user messages have finished waiting, and no reply to them has begun. Request the reply. */
   due?: true;
   /** Set if there are older messages. Pass it to `history` as `cursor` to read them. */
   cursor?: number;
   /**
-   * Each message's position, date and other versions, by message ID. `metadata` contains the keys from `patchEvent`.
+   * Each message's sequence number (`seq`), date and finish reason, by message ID. With the option `versions`, also the
+   * seqs of its alternatives from edits and regenerates. `metadata` contains the keys that `patchEvent` has set.
    */
   details: Record<
     string,
@@ -118,7 +119,8 @@ export interface State {
 
 /**
  * Reads a chat's version and queue. Call this before reading the events, so that a reply that ends in between is
- * replayed rather than missed. For a share token, returns version 0 and an empty queue.
+ * replayed rather than missed. If the client may not read the queue, as with a share token, returns version 0 and an
+ * empty queue.
  */
 export async function stateOf(client: Fastpaca, id: string): Promise<State> {
   type Queue = { version: number; queue?: QueueState; messages: State["queued"] };
@@ -132,7 +134,10 @@ export async function stateOf(client: Fastpaca, id: string): Promise<State> {
   }
 }
 
-/** Reads the newest events from `fromSeq` on. Returns them oldest first, with a cursor if older ones remain. */
+/**
+ * Reads the transcript's events from `fromSeq` on, or only the newest `options.limit` of them. Returns the events
+ * oldest first, with a cursor if older events remain.
+ */
 export async function readEvents(
   client: Fastpaca,
   id: string,
@@ -196,8 +201,8 @@ export function asShown({ message }: Pick<Event, "message">): UIMessage {
 }
 
 /**
- * Removes the metadata that the server added to a message. That metadata may contain a provider's error text, and the
- * live stream of a reply omits it too.
+ * Removes `metadata.reply` and the reserved fields of `metadata.window` from a message before it goes to a page.
+ * `metadata.reply` may contain a provider's error text, and the live stream of a reply omits these fields too.
  */
 function removeServerFields(message: UIMessage, hasReport: boolean): void {
   if (hasReport) delete message.metadata.reply;
@@ -238,7 +243,10 @@ export async function resume(
   return resumeFor(owned(client, id, options), id, afterVersion, lastMessageId, false);
 }
 
-/** Implements `resume`. `namesRequester` adds a chunk with the requester's token, which only the hook understands. */
+/**
+ * Implements `resume`. With `namesRequester`, the stream includes a chunk with the random token of the request that
+ * began the reply. Only `useStoredChat` understands that chunk.
+ */
 export async function resumeFor(
   client: Fastpaca,
   id: string,
@@ -275,8 +283,9 @@ export async function resumeFor(
 }
 
 /**
- * Whether the page shows the message that the reply follows. If the page has not loaded that message yet, as when
- * another tab sent it, the reply must not be streamed to the page.
+ * Whether the page ends with the reply itself, or with the message that the reply follows. That message is sought only
+ * among the newest `TAIL_MAX` events. If the page has not loaded that message yet, as when another tab sent it, the
+ * reply must not be streamed to the page.
  */
 async function belongsOnPage(
   client: Fastpaca,

@@ -1,5 +1,5 @@
-// Simplifies an open reply's messages after a provider has rejected them. The server has the same fallback steps, but
-// can apply them only to messages in the log.
+// Simplifies the messages that a running reply has generated so far, after a provider has rejected them. The server
+// applies the same simplifications (fallback steps), but only to messages in the log.
 
 import type { ModelMessage, ToolResultPart } from "ai";
 
@@ -38,8 +38,8 @@ function callIds(messages: ModelMessage[]): string[] {
 }
 
 /**
- * Keeps only text, files, and the application's tool calls and results, and gives the calls simple IDs. The result of
- * an approved call keeps its ID, because that call is in the stored window.
+ * Keeps only text, files, and the application's tool calls and results, and gives the calls simple IDs. A result keeps
+ * its ID if its call is in an earlier, stored message, as after an approval.
  */
 function cleaned(messages: ModelMessage[]): ModelMessage[] {
   const ids = new Map<string, string>();
@@ -81,7 +81,8 @@ function asRecords(messages: ModelMessage[]): ModelMessage[] {
 }
 
 /**
- * Formats a call or result as text. Lines that begin with `[` are indented, so that data cannot imitate the end marker.
+ * Formats a tool call or result as text that ends with `[End of the record]`. Lines that begin with `[` are indented,
+ * so that the tool's data cannot imitate that end marker.
  */
 function recordOf(part: any): string {
   const tool = `the tool ${part.toolName.replace(/[\p{Cc}[\]]/gu, "")}`;

@@ -11,7 +11,7 @@ import type { WindowFields } from "./metadata.js";
 import { partsOf } from "./parts.js";
 import { Chunk, isRunningResult, Tools } from "./sdk.js";
 
-/** What the model was sent for a reply. */
+/** Describes the requests that were sent to the model for one reply. */
 export interface Sent {
   /** The receipt and the billed tokens of the first request. */
   first: WindowFields;

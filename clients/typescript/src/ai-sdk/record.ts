@@ -25,7 +25,10 @@ export interface StoredSteps {
   span: number;
   /** The comma-separated names of the last step's tools with a `toModelOutput`, or `null` if the list is too long. */
   converted: string | null;
-  /** The last step's request. It is absent if the message's own receipt already describes that request. */
+  /**
+   * The receipt and token counts of the last model call. Absent if the message consists of a single model call, whose
+   * request the message's own receipt describes.
+   */
   last?: { receipt: string | null; whole_steps: number; billed_tokens: number | null; cached_tokens: number | null };
 }
 
@@ -44,7 +47,10 @@ export class StepRecord {
   private count = 0;
   private tokens: Tokens[] = [];
   private span = 1;
-  /** The requests of this reply. If it continues a message, that message's earlier steps are not included. */
+  /**
+   * The request of each model call in this reply. If the reply continues a stored message, that message's earlier model
+   * calls are not included.
+   */
   private readonly requests: StepRequest[] = [];
   /** How many of `requests` already have their billed tokens recorded in `tokens`. */
   private billed = 0;

@@ -16,7 +16,8 @@ import type { Stored } from "./store.js";
 const SHORTENED = /\[\.\.\. \d+ characters omitted \.\.\.\]/;
 /**
  * If the server has shortened a tool result to this many characters or fewer, the files that `toModelOutput` returns
- * for that result are replaced with placeholders, because they would not fit the context.
+ * for that result are replaced with placeholders, because they would not fit the context. Applies only with the option
+ * `context_tokens`.
  */
 const CUT_CHARACTERS_MAX = 512;
 
@@ -26,7 +27,10 @@ export interface Prompt {
   allowSystemInMessages?: boolean;
 }
 
-/** Reads and checks a window, and applies `toModelOutput`, approvals and denials to its `request`. */
+/**
+ * Reads a window (the stored messages for a model call), and checks that the newest message was not lost. Then applies
+ * `toModelOutput`, approvals and denials to the window's `request`.
+ */
 export async function readWindow(
   client: Fastpaca,
   id: string,
@@ -97,7 +101,8 @@ async function* storedCalls(client: Fastpaca, id: string): AsyncGenerator<Part> 
 }
 
 /**
- * Whether a result in the request may belong to a stored call. The server adds a suffix such as `_2` to a reused ID.
+ * Whether a tool result in the request may belong to a stored tool call: the tool names and call IDs must match, apart
+ * from a suffix such as `_2`, which the server adds to a reused ID.
  */
 function isResultOf({ toolName, toolCallId }: any, call: Part): boolean {
   const id = call.toolCallId as string;
@@ -105,8 +110,8 @@ function isResultOf({ toolName, toolCallId }: any, call: Part): boolean {
 }
 
 /**
- * Applies each tool's `toModelOutput` to its results. The outputs are read from the log, as the window may shorten
- * them.
+ * Applies each tool's `toModelOutput` to its results. The full outputs are read from the log, because the server may
+ * have shortened them in the request. In that case, the converted output is shortened too.
  */
 async function applyToModelOutput(
   client: Fastpaca,

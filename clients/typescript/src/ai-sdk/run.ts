@@ -35,7 +35,7 @@ const CONTEXT_SHARE = 0.95;
 const OUTPUT_TOKENS_MAX = 4_096;
 /** Caps the ratio of billed to estimated tokens. A higher ratio indicates uncounted input, such as a linked file. */
 const RATIO_MAX = 2;
-/** A context size in which anything fits, for requests that only count tokens. */
+/** A context size so large that any text fits, for requests to the server that only count tokens. */
 const COUNT_TOKENS_MAX = 1e9;
 /**
  * The maximum number of characters that are sent to the server for counting tokens, to stay within its body limit. The
@@ -66,13 +66,16 @@ export interface RunContext {
   read(query: RequestOptions, tools?: Tools): Promise<NextRequest>;
 }
 
-/** The application's own messages before and after the window. */
+/** The unstored messages that the application has added before and after the stored messages of a request. */
 export type Added = [before: ModelMessage[], after: ModelMessage[]];
 
 export class Run {
-  /** The request of each step that has begun. */
+  /** Describes the request of each model call that has begun. */
   readonly requests: StepRequest[] = [];
-  /** How many of this run's steps, counted from the first, may have been shortened or dropped from the request. */
+  /**
+   * How many of this run's steps (model responses with their tool results), counted from the first, may have been
+   * shortened, simplified or dropped in the request.
+   */
   private reducedSteps = 0;
   /** The instructions as the application gave them, and as they were last sent. */
   private instructions: { given?: Step["instructions"]; sent?: Step["instructions"] } = {};
@@ -83,9 +86,9 @@ export class Run {
    * messages, and the set of steering messages, which the SDK passes again after an interrupted step.
    */
   private readonly taken = { responses: 0, steering: new Set<ModelMessage>() };
-  /** The newest messages of `tail`, which `tail.tokens` does not include yet. */
+  /** The most recently generated messages, which are in `tail.messages` but not yet counted in `tail.tokens`. */
   private uncounted: ModelMessage[] = [];
-  /** How many messages of `tail` are new since the previous request. */
+  /** How many of the generated messages in `tail` were added since the previous model call. */
   private fresh = 0;
   /**
    * Converts a token estimate to the number that the provider is expected to bill: `ratio` times the estimate, plus
@@ -105,7 +108,7 @@ export class Run {
    * the parameters, because the server does not apply them on its own until the reply is stored.
    */
   private retry: Recovery["query"] = {};
-  /** The retry state of the newest step. */
+  /** Tracks the provider's rejections of the newest model call, and decides how to retry the call. */
   private recovery?: Recovery;
   /**
    * The window that the provider rejected in the newest step, and the query parameters with which it was read. Both are
@@ -131,8 +134,8 @@ export class Run {
   ) {}
 
   get sent(): Sent {
-    // Report billed tokens only for the first model call. Only that call's request consists entirely of stored
-    // messages, so only its billed tokens can be compared with the server's own count.
+    // Report billed tokens only for the first model call, and only if its request contained no generated messages, such
+    // as an approved tool's result. No other figure can be compared with the server's own count.
     const billed_tokens = this.first.reserved_tokens === undefined ? undefined : billed(this.results[0]);
     const first = billed_tokens
       ? { ...this.first, billed_tokens, cached_tokens: cached(this.results[0]) }
@@ -195,7 +198,9 @@ export class Run {
     return { ...own, instructions: system, system, messages, model };
   }
 
-  /** Returns the messages that are new since the previous step, and marks them as taken. */
+  /**
+   * Returns the messages that are new since the previous model call, and records them so that none is returned twice.
+   */
   private take({ responseMessages, experimental_steeringMessages = [] }: Step): ModelMessage[] {
     const { taken } = this;
     const steering = experimental_steeringMessages.filter((message) => !taken.steering.has(message));
@@ -266,7 +271,10 @@ export class Run {
     await this.readAgain(this.room);
   }
 
-  /** Whether the request fits even at one token per byte. If so, the server need not be asked for an exact count. */
+  /**
+   * Whether the request fits the model's context even at one token per byte. If so, the server need not be asked for an
+   * exact count.
+   */
   private surelyFits(fresh: ModelMessage[], bill = 0): boolean {
     const atMost = (messages: ModelMessage[]) => {
       const { text, tokens } = this.measure(messages);
@@ -302,7 +310,10 @@ export class Run {
     }
   }
 
-  /** The tools given to `turn`, plus the call's own, such as those created inside `createUIMessageStream`. */
+  /**
+   * The tools passed to `turn`, plus the tools passed directly to `streamText`, such as tools that are created inside
+   * `createUIMessageStream`.
+   */
   get tools(): Tools {
     return { ...this.context.options.tools, ...this.call.tools };
   }
@@ -345,7 +356,8 @@ export class Run {
     this.retry = query;
     if (overflow) this.limit = overflow.max_tokens;
     await this.readAgain(this.room);
-    // Replace the retry token with the new window's receipt, so that later reads use exactly the same fallback step.
+    // Set the query parameter `retry` to the new window's receipt, so that the server simplifies later windows of this
+    // run in exactly the same way (with the same fallback step).
     if (query.retry && !wasProbe) this.retry = { ...query, retry: this.window.receipt };
     if (overflow && this.hasTail) await this.cut();
   }
@@ -413,8 +425,8 @@ export class Run {
   }
 
   /**
-   * Makes the request fit the context. First shrinks the window of stored messages to between a quarter and a half of
-   * the available tokens. Then shortens the messages of this run's earlier steps, if they still do not fit.
+   * Makes the request fit the context. First tries to shrink the window of stored messages to between a quarter and a
+   * half of the available tokens. Then shortens the messages of this run's earlier steps, if they still do not fit.
    */
   private async cut(): Promise<void> {
     const available = this.available();
@@ -434,7 +446,9 @@ export class Run {
   }
 
   /**
-   * Shrinks the window to `tokens`, or to a larger size if its user messages or pinned messages would not stay whole.
+   * Reads a smaller window of stored messages, with a budget of `tokens` but at least an eighth of the current size.
+   * Raises the budget while the server rejects it as too small, or shortens more user messages than before. Keeps the
+   * current window if no smaller budget works.
    */
   private async shrinkWindow(tokens: number): Promise<void> {
     const { used_tokens, reserved_tokens = 0, version } = this.window;

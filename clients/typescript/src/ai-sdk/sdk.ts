@@ -80,8 +80,8 @@ export const CHUNK_TYPES = [
 ] as const;
 
 /**
- * The known fields of a step that contain messages. The adapter rebuilds each request, so messages in any other field
- * would never reach the model.
+ * The fields of the argument of `prepareStep` that are known to contain messages. The adapter rebuilds each request, so
+ * messages in any other field would never reach the model.
  */
 const MESSAGE_FIELDS = ["messages", "initialMessages", "responseMessages", "experimental_steeringMessages"];
 
@@ -157,7 +157,7 @@ export function inCallOrder(messages: ModelMessage[]): ModelMessage[] {
     const calls = partsOf(messages[at - 1]).flatMap((part) => (part.type === "tool-call" ? [part.toolCallId] : []));
     const positionOf = (part: ModelPart) => {
       if (part.type !== "tool-result") return -1;
-      // The late result of an asynchronous tool follows the results of this step's own calls.
+      // Sort a result last if its call was made in an earlier step, as happens with an asynchronous tool.
       return calls.includes(part.toolCallId) ? calls.indexOf(part.toolCallId) : calls.length;
     };
     return { ...message, content: [...message.content].sort((a, b) => positionOf(a) - positionOf(b)) };
@@ -188,7 +188,10 @@ export function loadedTools(tools: Tools = {}, steps: Step["steps"] = []): Tools
   );
 }
 
-/** Resolves the model that the application's `prepareStep` chose, and adapts it to the interface version of `own`. */
+/**
+ * Resolves the model that the application's `prepareStep` chose, and adapts it to the interface version of `own`, the
+ * model that the SDK passed to `prepareStep`.
+ */
 export async function resolved(chosen: LanguageModel, own: LanguageModel): Promise<Model> {
   const { specificationVersion } = Object(own);
   if (typeof chosen !== "string" && chosen.specificationVersion === specificationVersion) return chosen as Model;

@@ -1,5 +1,5 @@
-// Implements the second route of `useStoredChat`, which polls, loads older messages, resumes and stops.
-// `react/protocol.ts` describes its requests and responses.
+// Implements `serveChat`, the route through which `useStoredChat` polls for changes, loads older messages, and resumes
+// or stops a reply. `react/protocol.ts` describes the requests and responses.
 
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
@@ -15,7 +15,7 @@ import { history, HistoryOptions, resumeFor, State, stateOf } from "./page.js";
 const LOOKUPS_MAX = 100;
 const ABSENT: State = { version: 0, queued: [] };
 
-/** Reads the messages that `limit`, `cursor` and `from_seq` name. */
+/** Loads the range of the chat's messages that `limit`, `cursor` and `from_seq` select. */
 type Read = (range: HistoryOptions) => Promise<Loaded<any>>;
 
 /** The options of `serveChat`. */
@@ -106,7 +106,8 @@ async function updateFor(
 /** Reloads the whole range that the page has loaded, so that the page learns of a change to any of its messages. */
 async function readFrom(from_seq: number, read: Read): Promise<Loaded<any>> {
   const stored = from_seq > 0 ? await read({ from_seq, limit: undefined }) : undefined;
-  // If a rewind or a restore has removed all messages in the page's range, load the newest messages instead.
+  // Load the newest messages instead if the page has loaded none yet, or if its range is now empty, as after a rewind
+  // or a restore from a backup.
   return stored?.messages.length ? stored : read({});
 }
 
@@ -124,8 +125,8 @@ async function repliesOf(
 }
 
 /**
- * Looks up the page's message IDs that are missing from the loaded chat, to distinguish messages that were stored and
- * then removed from messages that never reached the server.
+ * Looks up at most `LOOKUPS_MAX` of the page's message IDs that are missing from the loaded chat, to distinguish
+ * messages that were stored and then removed from messages that never reached the server.
  */
 async function lookUp(
   client: Fastpaca,
@@ -168,8 +169,9 @@ async function eventOf(
 }
 
 /**
- * Waits until the chat changes. It follows the chat's stream, because a long poll for events would miss rewinds,
- * redactions, queued messages and the start of a reply.
+ * Waits until the chat changes, a reply is running, `seconds` have passed, or the browser disconnects. Follows the
+ * chat's stream, because a long poll for events would miss rewinds, redactions, queued messages and the start of a
+ * reply.
  */
 async function untilChanged(
   client: Fastpaca,

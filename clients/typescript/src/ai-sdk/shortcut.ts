@@ -16,7 +16,10 @@ export class Shortcut {
     private readonly options: StoreOptions,
   ) {}
 
-  /** Appends the new message, or returns `undefined` if the fast path does not apply. */
+  /**
+   * Appends the new user message without reading the chat first. Returns `undefined` if that is not possible, for
+   * example because the chat has changed since this process wrote its last reply.
+   */
   async take(): Promise<Stored | undefined> {
     const {
       client,
@@ -52,7 +55,8 @@ export class Shortcut {
 
   /**
    * Caches the chat's version and the ID of its last reply, so that the next turn can append its message without
-   * reading the chat first.
+   * reading the chat first. Does so only if the reply responded to a user message and completed, and nothing else
+   * changed the chat meanwhile.
    *
    * @param replyId Absent if the reply has tool calls without results. Nothing is cached then, because the next request
    *   may contain the results, which only `Store` can save.
@@ -65,7 +69,8 @@ export class Shortcut {
     } = this;
     const isOnlyChange = status === "completed" && version === stored.version + 1;
     if (replyId === undefined || !isOnlyChange || messagesOf(body).at(-1)?.role !== "user") return;
-    // With `rewind`, also remember the page's message IDs, so that the next turn can tell whether the page deleted any.
+    // With `rewind`, also remember a digest of the page's message IDs, so that the next turn can tell whether the page
+    // deleted any.
     const page = rewind && !body.message ? digest([...this.ids, replyId]) : undefined;
     client.recent.update(body.id, { end: { version, replyId, settings: JSON.stringify(create), page } });
   }

@@ -7,14 +7,17 @@ import { OTHERS_TOOL, referenceOf, referencesIn, statedTokens } from "../recall/
 import { partsOf, withEachPart } from "./parts.js";
 import { isRunningResult } from "./sdk.js";
 
-/** The length to which a tool result is shortened once the model has read it: about 64 tokens. */
+/**
+ * The length, about 64 tokens, to which a reply's older tool inputs and results are shortened if the request does not
+ * fit the model's context.
+ */
 const CUT_CHARACTERS = 256;
 const CHARACTERS_PER_TOKEN = 4;
 
 /**
- * Shortens messages to `max` tokens. A round is one model response with its tool results. This function shortens old
- * tool results, then drops old rounds, and shortens the newest round only if necessary. It frees more tokens than
- * needed, so that the next steps can reuse the prompt cache.
+ * Shortens messages to `max` tokens, as far as possible. A round is one model response with its tool results. This
+ * function shortens old tool results, then drops old rounds, and shortens the newest round only if necessary. It frees
+ * more tokens than needed, so that the next steps can reuse the prompt cache.
  */
 export async function shortenTo(
   max: number,
@@ -43,7 +46,10 @@ export async function shortenTo(
   return [...old.flat(), ...newest];
 }
 
-/** Groups each model response with its tool results. A round lasts until its asynchronous tools have finished too. */
+/**
+ * Groups the messages into rounds: one model response with its tool results. While an asynchronous tool is running,
+ * later responses join the same round, so that a call is never separated from its result.
+ */
 function roundsOf(messages: ModelMessage[]): ModelMessage[][] {
   const rounds: ModelMessage[][] = [];
   const running = new Set<string>();
@@ -65,8 +71,8 @@ export function withoutReasoning(messages: ModelMessage[]): ModelMessage[] {
 }
 
 /**
- * Shortens the tool inputs and results of one model response to `length` characters each. Calls that the provider
- * executed itself are not shortened, because the provider requires them unchanged.
+ * Shortens each tool result, and each field of a tool input, in one model response to `length` characters. Calls that
+ * the provider executed itself are not shortened, because the provider requires them unchanged.
  */
 function shortened(round: ModelMessage[], length: number): ModelMessage[] {
   // Track how many characters remain for excerpts of other chats. A tool result contains only a reference to its
@@ -100,8 +106,8 @@ function lengthOf(reference: string): number {
 }
 
 /**
- * Shortens a tool's output to `length` characters. At the default length, which is used for old results, also replaces
- * each file with a placeholder.
+ * Shortens a tool's output, or each text part of the output, to `length` characters. At the default length, which is
+ * used for old results, also replaces each file with a placeholder.
  */
 export function cutOutput(output: any, length = CUT_CHARACTERS): any {
   if (output.type !== "content") {

@@ -26,7 +26,10 @@ export interface Callbacks {
   onStart?: (call: any) => any;
   /** The same callback as `onStart`, under the name that AI SDK 6 uses. */
   experimental_onStart?: (call: any) => any;
-  /** Fits each model call to the context. Do not override it: pass your own `prepareStep` to `turn`. */
+  /**
+   * The callback through which the adapter fits each model call to `context_tokens`, and inserts excerpts of other
+   * chats if `others` is set. Do not override it in `streamText`. Pass your own `prepareStep` to `turn` instead.
+   */
   prepareStep?: (step: any) => any;
 }
 
@@ -94,7 +97,10 @@ function unseen({ tools }: Call): StepRequest {
 export class Steps implements Calls {
   /** The SDK calls for which `onStart` has run, but `prepareStep` has not run yet. */
   private readonly started: Started[] = [];
-  /** The run of each SDK call. The key is the call's `steps` array, which stays the same object throughout the call. */
+  /**
+   * The `Run` that prepares the model calls of each `streamText` or `generateText` call. The key is the call's `steps`
+   * array, which stays the same object throughout the call.
+   */
   private readonly runs = new Map<unknown[], Run>();
   /** A copy of the messages in `request`, to detect whether the application has changed them. */
   private readonly given: ModelMessage[];
@@ -173,7 +179,7 @@ export class Steps implements Calls {
     return run?.requests[step] ?? unseen(this.context.options);
   }
 
-  /** The runs of the SDK calls that may stream into the reply: all calls except those of `generateText`. */
+  /** The `Run` objects of the SDK calls that may stream into the reply: all calls except those of `generateText`. */
   private get streams(): Run[] {
     return [...this.runs.values()].filter(({ call }) => call.operationId !== "ai.generateText");
   }

@@ -19,7 +19,10 @@ import {
   withResponses,
 } from "./message.js";
 
-/** The maximum number of messages to examine in a search, as for a message that the page and the log both contain. */
+/**
+ * The maximum number of posted messages or stored events that most searches in this file examine, such as the search
+ * for the page's newest message that is already stored.
+ */
 const LOOKUPS_MAX = 100;
 const REQUESTER = /^[\w-]{1,64}$/;
 
@@ -28,8 +31,8 @@ export interface TurnBody {
   /** The chat's ID. It comes from the browser, so pass `owned_by` or check the owner yourself. */
   id: string;
   /**
-   * The page's `UIMessage`s, oldest first. Only new user messages, approvals and tool results are stored from this
-   * list. It can be omitted if `message` is set.
+   * The page's `UIMessage`s, oldest first. Only new or edited user messages, approvals and tool results are stored from
+   * this list. It can be omitted if `message` is set.
    */
   messages?: unknown[] | undefined;
   /**
@@ -49,13 +52,13 @@ export interface TurnBody {
   /**
    * The IDs of all messages that the page has shown, including messages that it has since removed. `turn` uses the IDs
    * to reject a stale page with status 409, instead of rewinding messages that the user never saw. If omitted, this
-   * check is skipped. `useStoredChat` always sends the field.
+   * check is skipped. `useStoredChat` sends the field automatically.
    */
   seen?: string[] | undefined;
   /**
-   * A random token that identifies this request. The token is stored with the reply, so that only the requesting tab
-   * runs the reply's client-side tools. `useStoredChat` sends it if the option `post` is set. If omitted, each tab
-   * infers from message IDs whether it requested the reply.
+   * A random token that identifies this request: 1 to 64 letters, digits, `_` or `-`. Any other value is ignored. The
+   * token is stored with the reply, so that only the requesting tab runs the reply's client-side tools. `useStoredChat`
+   * sends it if the option `post` is set. If omitted, each tab infers from message IDs whether it requested the reply.
    */
   fastpaca_requester?: string | undefined;
 }
@@ -82,7 +85,10 @@ export interface Stored extends Newest {
 
 type Event = FormattedEvent<UIMessage>;
 
-/** Makes one attempt to store a request. Throws `conflict` if the conversation has changed since it was read. */
+/**
+ * Makes one attempt to store the messages that a browser has posted. Throws `conflict` if the conversation has changed
+ * since it was read, so that `turn` tries again.
+ */
 export class Store {
   constructor(
     private readonly client: Fastpaca,
@@ -115,8 +121,8 @@ export class Store {
     if (known?.erased) throw movedOn("the message was redacted");
     // Check for a stale page, unless the request only continues a stored message, which rewinds nothing.
     if (!known || last.role === "user" || trigger === "regenerate-message") await this.checkSeen();
-    // If the page's last message is on another branch, switch to that branch. Do not switch for an edit, because the
-    // edited text would be lost.
+    // With the option `rewind`, if the page continues or regenerates from a message on another branch, make that branch
+    // the transcript. Do not switch for an edit, because the edited text would be lost.
     if (
       event?.taken_back &&
       !event.erased &&
@@ -131,7 +137,9 @@ export class Store {
   }
 
   /**
-   * Throws `moved_on` if the page has not seen the newest message, so that it cannot rewind what its user never saw.
+   * Throws `moved_on` if the page has not seen the newest stored message, so that a stale page cannot rewind messages
+   * that its user never saw. Ignores messages that a page may omit, such as system messages and interrupted replies.
+   * Checks nothing if the body omits `seen`.
    */
   private async checkSeen(): Promise<void> {
     const { seen } = this.body;
@@ -148,7 +156,7 @@ export class Store {
     const { id } = this.body;
     const { queue, messages } = await this.queue();
     // Move queued messages to the transcript if they no longer have a turn to wait for (the state `due`). Messages can
-    // be left in the queue in this state after a restore.
+    // be left in the queue in this state after a restore from a backup.
     if (queue === "due" && messages.length > 0) await http.json("POST", path(id, "/queue/take"), {});
     // Use the chat's version from before the queue was read, so that the reply begins only if nothing has changed
     // since.
@@ -201,8 +209,9 @@ export class Store {
   }
 
   /**
-   * Stores a new user message with `add`. If an earlier unstored message in the list is too large, retries without that
-   * message. `useChat` posts a rejected message again with every new message, which would otherwise block the chat.
+   * Stores a new user message with `add`. If the server responds with `too_large`, and the largest unstored message is
+   * an earlier one, retries without that message. `useChat` posts a rejected message again with every new message,
+   * which would otherwise block the chat.
    */
   private async addWhatFits(sent: UIMessage[]): Promise<Stored> {
     const lost: UIMessage[] = [];
@@ -220,7 +229,7 @@ export class Store {
 
   /**
    * Stores a new user message, preceded by any earlier user messages that are unstored because their requests failed.
-   * Also adds those earlier messages to the array `lost`.
+   * Searches only the last `LOOKUPS_MAX` posted messages for those earlier messages, and adds them to the array `lost`.
    */
   private async add(sent: UIMessage[], lost: UIMessage[]): Promise<Stored> {
     const rewind = this.options.rewind && !this.body.message;
@@ -243,12 +252,13 @@ export class Store {
         lost.push(message);
         rest.unshift(userMessage(message, this.options.convertDataPart));
       } else if (message.parts.length > 0) {
-        // This reply is not in the log, so it and the user messages before it were erased. Do not store them again.
+        // This message, usually a reply, is on the page but not in the log, so assume that it was erased. Do not store
+        // the user messages before it again, because they were erased too.
         isNew = false;
       }
     }
-    // The list begins with a placeholder for a stored message, but that message was redacted or erased. Reject the
-    // request, because the messages before the placeholder would otherwise count as deleted by the page.
+    // Reject the request if the posted list begins with a placeholder for a stored message that has since been redacted
+    // or erased. The messages before the placeholder would otherwise count as deleted by the page.
     if (isMarker(sent[0])) throw movedOn("the page has a message that was redacted or erased");
     const unloaded = rewind && sent.length <= LOOKUPS_MAX ? await this.newestUnseen() : undefined;
     if (unloaded) return this.sync([unloaded.message, ...(await this.unshown(unloaded)), ...rest], { rewind });
@@ -276,8 +286,8 @@ export class Store {
   }
 
   /**
-   * Switches to the earlier branch that the page shows, and throws `conflict`, so that the turn starts again. Unlike
-   * appending the messages again, a switch keeps their dates and patched metadata.
+   * Switches the transcript to the earlier branch that the page shows, and throws `conflict`, so that `turn` starts
+   * again. Unlike appending the messages again, switching branches keeps their dates and patched metadata.
    */
   private async returnTo({ seq }: Event): Promise<never> {
     const options = { if_version: this.conversation?.version, if_replying: this.options.if_replying };
@@ -335,7 +345,7 @@ export class Store {
 
   /**
    * Whether the event is followed only by user messages that still need a reply, because they came from the queue or
-   * because their reply failed.
+   * because their reply failed. Examines at most the next `LOOKUPS_MAX` events.
    */
   private async isFollowedByDue({ seq }: Event): Promise<boolean> {
     if (seq >= this.lastSeq) return false;
@@ -357,7 +367,7 @@ export class Store {
 
   /**
    * Returns the messages directly after an event that even an up-to-date page may omit: system messages, interrupted
-   * replies, and messages without an ID.
+   * replies, and messages without an ID. Stops at the first other message, or after `LOOKUPS_MAX` events.
    */
   private async unshown({ seq }: Event): Promise<UIMessage[]> {
     if (seq >= this.lastSeq) return [];
@@ -369,7 +379,8 @@ export class Store {
   }
 
   /**
-   * Syncs a list that begins at a stored event. With `rewind`, also rewinds earlier messages that the page has deleted.
+   * Syncs the log with `list`, whose first message is already stored as the given event. If the option `rewind` of
+   * `turn` is set, also removes from the transcript any earlier messages that the page has deleted.
    */
   private async syncFrom({ seq }: Event, list: UIMessage[], options: SyncOptions = {}): Promise<Newest> {
     const kept = this.options.rewind && this.sent.length > 1 ? await this.keptBefore(seq) : [];
@@ -419,8 +430,8 @@ export class Store {
   }
 
   /**
-   * Finds the transcript's newest event that satisfies `fits`. That is usually the last event, so it is read alone
-   * first.
+   * Returns the newest event that satisfies `fits` among the transcript's last `LOOKUPS_MAX` (100) events, or
+   * `undefined` if none of them does. The last event usually matches, so the first request reads only that event.
    */
   private async newest(fits: (event: Event) => boolean): Promise<Event | undefined> {
     const query = { order: "desc", include_taken_back: false, media: "link" } as const;
@@ -460,7 +471,8 @@ export class Store {
     if (rewound && this.options.rewind && this.body.seen === undefined) {
       this.client.http.warnOnce("with `rewind`, a stale tab can rewind newer messages. Let the page send `seen`.");
     }
-    // Compare the version here too, because the server ignores `if_version` when a sync writes nothing.
+    // Throw `conflict` if the sync wrote nothing and the chat's version has changed. The server does not check
+    // `if_version` for such a sync.
     if (appended.length === 0 && !rewound && version !== if_version) throw changed();
     return { version, seq, message: list[list.length - 1], appended };
   }
@@ -496,7 +508,10 @@ export function isMessage(message: UIMessage | undefined): message is UIMessage 
   return typeof message?.id === "string" && message.id !== "" && Array.isArray(message.parts);
 }
 
-/** Whether an event can be part of a synced list. Redacted events and events of another format cannot. */
+/**
+ * Whether an event's message can be included in the list that is passed to `sync`. It cannot if it was redacted, or is
+ * not valid in the AI SDK's format.
+ */
 function fitsList({ erased, format }: Event): boolean {
   return !erased && format !== null;
 }

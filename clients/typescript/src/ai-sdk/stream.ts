@@ -54,7 +54,10 @@ export async function drain(reader: ReadableStreamDefaultReader<Chunk>): Promise
   cancel();
 }
 
-/** Yields the chunks of this process's reply once they are stored. Ends only when the message is in the log. */
+/**
+ * Yields the chunks of the reply that this process is writing, once they are stored, and then waits for the reply to
+ * end on the server. Adds an `abort` chunk if the reply neither completed nor failed, as after a stop.
+ */
 export async function* written(reply: Reply<Chunk>): AsyncGenerator<Chunk> {
   yield* reply;
   if (!["completed", "failed"].includes((await reply.wait()).status)) yield { type: "abort" };
@@ -108,8 +111,9 @@ export async function* withoutAutoSend(chunks: AsyncIterable<Chunk>, continuedId
 }
 
 /**
- * Drops the chunks and fields that the installed SDK would reject. The server generates some chunks in the format of AI
- * SDK 7: `reset-step`, `abort`, and those that replay a continued message.
+ * Drops the chunks in `NEWER_TYPES` and the fields in `OPTIONAL_FIELDS` if the installed SDK would reject them. The
+ * server generates some chunks in the format of AI SDK 7: `reset-step`, `abort`, and those that replay a continued
+ * message.
  */
 export async function* forInstalledVersion(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
   const knowsResponses = await isAccepted({ type: "tool-approval-response", approvalId: "", approved: true });

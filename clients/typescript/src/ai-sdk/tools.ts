@@ -1,4 +1,4 @@
-// Provides the recall tools, and wraps the application's tools so that they run only once their call is stored.
+// Provides the recall tools, and wraps the application's tools so that they wait until their call is stored.
 
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
@@ -56,8 +56,9 @@ export function checkNames(tools?: Tools): void {
 }
 
 /**
- * Wraps each tool so that it waits until its call is stored. The log therefore contains the call of every tool that has
- * run, and no tool starts after a stop. `isStored` rejects if the reply has ended.
+ * Wraps each tool so that it waits until its call is stored, and does not start after the reply was stopped. A call
+ * that never appears in the reply's stream, such as a subagent's, runs unstored after a short wait. `isStored` rejects
+ * if the reply has ended.
  */
 export function waitingUntilStored<T extends Tools>(
   tools: T,
@@ -71,7 +72,8 @@ export function waitingUntilStored<T extends Tools>(
       await isStored(options.toolCallId);
       return tool.execute(input, { ...options, [TOOLS]: tools });
     };
-    // The wrapper must be a generator if the tool is one, because the SDK detects progress reports by the return value.
+    // Wrap an async generator in another async generator, because the SDK streams a tool's preliminary results only if
+    // `execute` directly returns an async iterable.
     const reportsProgress = tool.execute[Symbol.toStringTag] === "AsyncGeneratorFunction";
     const execute = reportsProgress
       ? async function* (...call: Parameters<typeof start>) {

@@ -22,7 +22,7 @@ import { requesterOf, Store, Stored, TurnBody } from "./store.js";
 import { checkNames, waitingUntilStored } from "./tools.js";
 import { Streamed, Writer } from "./writer.js";
 
-/** The most attempts at a turn that conflicts with concurrent writes. */
+/** The maximum number of times that `turn` tries to store the message and begin the reply, if other writes conflict. */
 const ATTEMPTS_MAX = 8;
 
 /**
@@ -94,9 +94,9 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
    */
   instructions?: Instructions | undefined;
   /**
-   * The tools that the model can call, by name. `request` contains wrapped copies, which run only after their tool call
-   * is stored. Each tool's `toModelOutput` is also applied to that tool's results from earlier turns. The default is
-   * the tools of `agent`, or else no tools.
+   * The tools that the model can call, by name. `request` contains wrapped copies, which wait until their tool call in
+   * the reply's stream is stored. Each tool's `toModelOutput` is also applied to that tool's results from earlier
+   * turns. The default is the tools of `agent`, or else no tools.
    */
   tools?: T | undefined;
   /**
@@ -117,16 +117,19 @@ export interface TurnOptions<T extends Tools | undefined = undefined> extends Om
    */
   rewind?: boolean | undefined;
   /**
-   * Converts a `data-*` part of a user message to text or a file for the model. It runs once, when the message is
-   * stored. By default, the model does not receive data parts.
+   * Converts a `data-*` part of a user message to text or a file for the model. The result is stored with the message,
+   * so later turns do not convert the part again. By default, the model does not receive data parts.
    */
   convertDataPart?: ConvertDataPart | undefined;
-  /** Generates the reply's message ID. The default is the ID in the stream's `start` chunk, or else a random ID. */
+  /**
+   * Generates the message ID of a new reply. Not called if the page already shows the reply under an ID, as when a
+   * message is continued after an approval. The default is the ID in the stream's `start` chunk, or else a random ID.
+   */
   generateMessageId?: (() => string) | undefined;
   /**
    * How many seconds the server waits without a heartbeat from this process before it ends the reply as abandoned, for
-   * example after a crash. Heartbeats are automatic, so a slow model does not cause this timeout. The value must be
-   * from 5 to 600, and the default is 30.
+   * example after a crash. Heartbeats are automatic, so a slow model does not cause this timeout, although any reply is
+   * abandoned after one hour. The value must be from 5 to 600, and the default is 30.
    */
   idle_seconds?: number | undefined;
   /**
@@ -145,7 +148,8 @@ export interface Turn<T extends Tools | undefined = undefined> {
   request: Prompt & Callbacks & { abortSignal: AbortSignal } & (T extends Tools ? { tools: T } : unknown);
   /**
    * Stores a UI message stream as the reply, even if the browser disconnects, and returns the stream to send to the
-   * browser. Prefer to pass a function that creates the stream: if that function throws, the reply ends as failed.
+   * browser. Prefer to pass a function that creates the stream: if that function throws, the reply ends as failed. The
+   * reply also fails if you do not call `save` within two minutes.
    */
   save<C extends { type: string }>(stream: Streamed<C>): ReadableStream<C>;
   /**
@@ -156,8 +160,9 @@ export interface Turn<T extends Tools | undefined = undefined> {
 }
 
 /**
- * A `Turn` whose `request` always contains `onStart` and `prepareStep`. TypeScript therefore reports a call in which
- * spreading `request` would overwrite your own callbacks.
+ * The result of `turn` with `context_tokens` or `others`. The type of its `request` declares `onStart` and
+ * `prepareStep` as required. TypeScript therefore reports a call in which spreading `request` would overwrite your own
+ * callbacks.
  */
 export type FittedTurn<T extends Tools | undefined = undefined> = Turn<T> & { request: Required<Callbacks> };
 

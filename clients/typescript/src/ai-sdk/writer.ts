@@ -27,7 +27,10 @@ export type Streamed<C> = ReadableStream<C> | (() => ReadableStream<C> | Promise
 export class Writer {
   private provide!: (stream: Streamed<Chunk>) => void;
   private readonly provided = new Promise<Streamed<Chunk>>((resolve) => (this.provide = resolve));
-  /** The IDs of the tool calls that have been handed to the reply for storing, and whose tools have not started. */
+  /**
+   * The IDs of the tool calls whose tools may start but have not yet: the calls that were passed to the `Reply` for
+   * storing, and the stored calls that required an approval.
+   */
   private readonly calls = new Set<string | undefined>();
   /** The IDs of the tool calls that have no result yet. */
   private readonly open = new Set<string | undefined>();

@@ -1,5 +1,5 @@
-// Extends the SDK's `Chat` with the two abilities that a stored chat needs: to render the backlog of a resumed reply at
-// once, and to show a failure that no stream has reported.
+// Extends the SDK's `Chat` with the two abilities that a stored chat needs: to show the replayed chunks of a resumed
+// reply in a single render, and to show a failure that no stream has reported.
 
 import { Chat } from "@ai-sdk/react";
 import type { ChatInit, UIMessage } from "ai";

@@ -1,4 +1,5 @@
-// The state that all parts of a tab share: its copy of the log, its pending work, and its open requests.
+// The state that the helper classes of a `Tab` (one chat in one browser tab) share: the copy of the stored chat, the
+// work that the server has not confirmed, and the open requests.
 
 import type { UIMessage } from "ai";
 
@@ -50,9 +51,9 @@ export class Context<Message extends UIMessage> {
   }
 
   /**
-   * The record of the messages, tool responses and stop that the server has not confirmed. The record is looked up on
-   * first use, not in the constructor, which also runs during server rendering and before the previous component for
-   * this chat has unmounted.
+   * The record of the user messages, approvals, tool results and stop request that the server has not confirmed. The
+   * record is looked up on first use, not in the constructor, which also runs during server rendering and before the
+   * previous component for this chat has unmounted.
    */
   get ledger(): Ledger {
     const { id, user } = this.tab.options;
@@ -66,7 +67,7 @@ export class Context<Message extends UIMessage> {
 
   /**
    * The request that `resend()` can retry: the newest request to `turn`, if that request failed and the page still ends
-   * with the message that it posted.
+   * with the posted message, apart from error notices. A request that failed with 409 or 413 cannot be retried.
    */
   get failedPost(): Post | undefined {
     const { post } = this;

@@ -103,7 +103,10 @@ function digestsOf({ messages, details }: Load): string[] {
   });
 }
 
-/** Returns a 52-bit hash. It is not cryptographic, because `crypto.subtle` is unavailable on pages without HTTPS. */
+/**
+ * Returns a 52-bit hash of the value's JSON. The hash is not cryptographic, because `crypto.subtle` is unavailable on
+ * pages without HTTPS.
+ */
 function digestOf(value: unknown): string {
   const text = JSON.stringify(value);
   let [high, low] = [0x811c9dc5, 0x9e3779b9];

@@ -12,7 +12,7 @@ import type { Call } from "./messages.js";
 
 /**
  * The maximum length, in characters, of a file's data URL that is saved in the session storage with an unsent message.
- * The storage is small, and is shared with the application.
+ * A larger file is replaced by its name, because the storage is small and is shared with the application.
  */
 const SAVED_URL_MAX = 100_000;
 /**
@@ -81,7 +81,8 @@ export interface PendingWork {
   postedSteps?: number;
   /**
    * A message ID that only the tab's newest request can have stored: the ID of its new user message, or the reply's ID
-   * from its response. Without a requester token, this ID is the evidence that a reply belongs to this tab.
+   * from its response. If no request token (`fastpaca_requester`) is stored with the reply, this ID is the evidence
+   * that a reply belongs to this tab.
    */
   proof?: string;
   /**
@@ -108,8 +109,8 @@ export class Ledger {
    */
   ranBeforeReload: CallName[];
   /**
-   * The headers and body fields of the newest request, for retries. They may contain credentials, so they are not
-   * saved.
+   * The headers and body fields of the newest request, for retries. They may contain credentials, so they are not saved
+   * in the session storage.
    */
   options: ChatRequestOptions = {};
   /**
@@ -243,7 +244,7 @@ function withoutUserInput(pending: PendingWork): PendingWork {
   return { ...pending, messages: [], answers: pending.answers.filter(({ fields }) => fields.approval === undefined) };
 }
 
-/** Replaces each large file with its name, so that the user sees what to attach again. */
+/** Replaces each file whose URL exceeds `SAVED_URL_MAX` with its name, so that the user sees what to attach again. */
 function withoutLargeFiles(message: UIMessage): UIMessage {
   const parts = message.parts.map((part) =>
     part.type === "file" && part.url.length > SAVED_URL_MAX

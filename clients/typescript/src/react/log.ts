@@ -15,7 +15,7 @@ const REQUEST_MAX_MS = 60_000;
  * parallel, and `interrupt` may abort the poll.
  */
 const SLOW_MS = 4_000;
-/** How many message IDs one poll asks the route to look up. The IDs must fit into a URL. */
+/** The maximum number of message IDs for which one poll asks whether they are stored. The IDs must fit into a URL. */
 const LOOKUPS_MAX = 50;
 
 /**
@@ -42,11 +42,14 @@ interface Timing {
 export class Log<Message extends UIMessage> {
   queued: Queued<Message>[];
   /**
-   * The IDs of all messages that the page has ever shown. They are sent to `turn`, which uses them to prevent a stale
-   * page from rewinding messages that its user never saw.
+   * The IDs of all messages that the page has loaded or shown. They are sent to `turn`, which uses them to prevent a
+   * stale page from rewinding messages that its user never saw.
    */
   readonly seen = new Set<string>();
-  /** The token of the request that produced the last message, if the route has reported one. */
+  /**
+   * The random token that identifies which request produced the last reply, and so which tab runs the reply's tools.
+   * The route reports the token only if the reply contains tool calls.
+   */
   requester?: string;
   /** How long the route waits for a change during a long poll. Absent if the route does not offer long polls. */
   waitSeconds?: number;
@@ -126,8 +129,8 @@ export class Log<Message extends UIMessage> {
   }
 
   /**
-   * Aborts the poll in flight, and invalidates its result. The tab calls this method whenever it changes the chat,
-   * because a poll that began earlier may not reflect the change.
+   * Aborts the poll in flight, and invalidates its result. The tab calls this method when it sends a message or loads
+   * older messages, because a poll that began earlier may not reflect the change.
    */
   outdate(): void {
     this.generation++;
@@ -145,7 +148,7 @@ export class Log<Message extends UIMessage> {
     this.needsLoad = false;
   }
 
-  /** Loads the previous page of messages, and returns them. Later polls then watch these messages for changes too. */
+  /** Loads the next batch of older messages, and returns them. Later polls watch these messages for changes too. */
   async loadOlder(): Promise<Message[]> {
     const asked = this.stored;
     const before = cursorOf(asked);

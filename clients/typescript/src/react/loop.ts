@@ -1,5 +1,5 @@
 // Polls the log while the hook is mounted. While the tab is `connected`, polls only detect stalled streams. While it is
-// `idle`, each poll updates the page, runs any tools whose calls the tab missed, and takes the step that `plan.ts`
+// `idle`, each poll updates the page, runs any tools whose calls the tab missed, and takes the action that `plan.ts`
 // chooses.
 
 import type { UIMessage } from "ai";
@@ -141,7 +141,10 @@ export class Loop<Message extends UIMessage> {
     }
   }
 
-  /** Shows an error, once, if the reply that this tab requested has failed without leaving a message in the log. */
+  /**
+   * Shows an error, once, if the reply that this tab requested has failed without leaving a message in the log. Shows
+   * nothing if the request or its stream has already reported an error.
+   */
   private reportMissedFailure(): void {
     const { ledger, log, failedPost, tab } = this.context;
     const awaitsReply = ledger.pending.turn.length > 0 && lastOf(log.transcript)?.role === "user";
@@ -153,14 +156,17 @@ export class Loop<Message extends UIMessage> {
     tab.options.onError?.(error);
   }
 
-  /** Clears the pending work that the poll shows to be finished: a stop, the tab's turn, or a wait for a reply. */
+  /**
+   * Clears the records that a poll shows to be obsolete: the unconfirmed request to stop a reply, the message IDs of
+   * this tab's turn, and the reminder to request a reply to a message from `queueMessage`.
+   */
   private forgetWhatIsOver(step: Step, replying: boolean): void {
     const { ledger, log, failedPost } = this.context;
     const { transcript } = log;
     const last = lastOf(transcript);
     const { unanswered } = ledger.pending;
-    // Clear the pending stop, unless it is about to be sent again, or a lost request may still reach the route and
-    // begin the reply that the user wanted to stop.
+    // Forget the user's unconfirmed request to stop the reply, unless that request is about to be sent again. Also keep
+    // it if a `POST` that seemed to fail may still reach the route, and begin the reply that the user wanted to stop.
     if (step !== "stop" && failedPost?.outcome !== "lost") ledger.record({ stop: undefined });
     // Once the reply has ended, mark this tab's turn as finished, unless tool calls still await results. A later reply
     // is then attributed to another tab.

@@ -4,6 +4,7 @@
 export const STORED_PART = "data-fastpaca-stored";
 
 /**
- * The chunk type with which a resumed stream names the token of the request that began the reply. See `ownership.ts`.
+ * The type of the chunk in which a resumed stream reports the random token of the request that began the reply. A tab
+ * recognises its own replies by this token. See `ownership.ts`.
  */
 export const REQUESTER_CHUNK = "data-fastpaca-requester";

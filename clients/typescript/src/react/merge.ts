@@ -1,6 +1,7 @@
-// Decides which messages a page shows after a new load. The page may differ from the log on purpose: it may show
-// another branch, a message whose request failed, or tool results that it has not sent yet. So its list is replaced
-// only if somebody else has changed the chat, or if the route has responded with 409 or 413.
+// Decides which messages a page shows after a poll has loaded the stored chat. The page may differ from the log on
+// purpose: it may show another branch, a message whose request failed, or tool results that it has not sent yet. So the
+// page's list is replaced only if the stored chat contains a change that the page does not show, if the page's messages
+// are out of order, or if the route has responded with 409 or 413.
 
 import type { UIMessage } from "ai";
 
@@ -21,7 +22,7 @@ export interface Change<Message> {
 
 export interface Merged<Message> {
   messages: Message[];
-  /** Whether the transcript has replaced the page's own list. */
+  /** Whether the page's messages were replaced by the stored transcript. */
   isChanged: boolean;
   /**
    * The unstored user messages at the end of the page's list that were removed when the transcript replaced the list.
@@ -46,7 +47,8 @@ export function merge<Message extends UIMessage>(page: Message[], change: Change
   const isDisordered = inPageOrder.join() !== [...now.keys()].filter((key) => shown.get(key)?.id).join();
 
   const transcript = transcriptOf(stored);
-  // Keep the page's tool responses only in the last message, because `turn` accepts none for earlier messages.
+  // Keep the page's unstored approvals and tool results only in the last message, because `turn` accepts none for
+  // earlier messages.
   const open = isOverruled ? undefined : lastOf(transcript);
   if (!(isOverruled || hasNew || hasLost || isDisordered)) {
     const closed = new Set(transcript.filter((message) => message !== open));

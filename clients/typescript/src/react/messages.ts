@@ -44,7 +44,7 @@ export function countSteps(message?: UIMessage): number {
   return message?.parts.filter(({ type }) => type === "step-start").length || callsOf(message).length;
 }
 
-/** Whether the message is a reply that was neither stopped nor has failed. */
+/** Whether the message is an assistant message that was not interrupted, for example by a stop or a failure. */
 export function isWholeReply(message?: UIMessage): message is UIMessage & { role: "assistant" } {
   return message?.role === "assistant" && !Object(message.metadata).interrupted;
 }
@@ -57,7 +57,7 @@ export function lacks(call: Call, state: string): boolean {
   return OPEN.includes(call.state) && (!OPEN.includes(state) || OPEN.indexOf(state) > OPEN.indexOf(call.state));
 }
 
-/** Returns the stored message, with the page's approvals and results applied to its open tool calls. */
+/** Returns the stored message, with the page's approvals and results applied to the tool calls that await them. */
 export function withResponses<Message extends UIMessage>(stored: Message, shown?: Message): Message {
   const [calls, responses] = [callsOf(stored), callsOf(shown)];
   const parts = stored.parts.map((part) => {
@@ -75,7 +75,8 @@ export function isSame(one?: UIMessage, other?: UIMessage): boolean {
 }
 
 /**
- * Serialises a message for comparison. It omits fields that change when a message is stored, and files' signed URLs.
+ * Serialises a message for comparison. Includes only each part's type, text and data, and each tool call's state and
+ * output. Other fields, such as a file's signed URL, may differ between the page's copy and the stored copy.
  */
 export function contentOf({ parts }: UIMessage): string {
   const content = (part: any) => [part.type, part.text, part.data, part.toolCallId && [part.state, part.output]];

@@ -23,10 +23,10 @@ export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored
    */
   user?: string | undefined;
   /**
-   * Which messages each request uploads: `"new"` for only those that are not stored yet, or `"all"` if your route reads
-   * older messages from the body. Either value adds the field `fastpaca_requester` to the body, which ensures that only
-   * the requesting tab runs `onToolCall`. By default, all messages are uploaded without that field, and the hook logs a
-   * warning in development.
+   * Which messages each request uploads: `"new"` to leave out the older messages that are known to be stored, or
+   * `"all"` if your route reads older messages from the body. Either value adds the field `fastpaca_requester` to the
+   * body, which ensures that only the requesting tab runs `onToolCall`. By default, all messages are uploaded without
+   * that field, and the hook logs a warning in development.
    */
   post?: "all" | "new" | undefined;
   /**
@@ -43,9 +43,10 @@ export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored
    */
   experimental_throttle?: number | undefined;
   /**
-   * Called with the loaded chat whenever the hook has loaded messages from the route, but not for the initial `stored`.
-   * `isChanged` is true if the stored transcript has replaced the page's `messages`, for example because another tab
-   * wrote to the chat. By default, no callback runs.
+   * Called with the loaded chat whenever the hook has loaded messages from the route, and when the hook resets the page
+   * after a response with status 409 or 413. Not called for the initial `stored`. `isChanged` is true if the stored
+   * transcript has replaced the page's `messages`, for example because another tab wrote to the chat. By default, no
+   * callback runs.
    */
   onLoad?: ((stored: Stored, load: { isChanged: boolean }) => void) | undefined;
 }
@@ -63,7 +64,8 @@ export interface TabState<Message> {
   queued: { queued: number; message: Message }[];
   /**
    * The user messages that could not be stored, and are no longer in `messages`. Offer `resend(message)` for each. They
-   * are discarded when the user sends a new message.
+   * are discarded when the user sends or edits a message, or regenerates a reply. Resending or queueing a message does
+   * not discard them.
    */
   unsent: Message[];
   /**

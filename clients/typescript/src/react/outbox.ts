@@ -49,7 +49,7 @@ export class Outbox<Message extends UIMessage> {
     this.ledger().addMessage(message, this.find(message.id)?.isEdit);
   }
 
-  /** Stops tracking a message, because it is stored or is being sent again under a new ID. */
+  /** Stops tracking a message, because it is stored or is about to be added again for a resend. */
   remove(message: UIMessage): void {
     this.ledger().removeMessages((outgoing) => isSame(outgoing.message, message));
   }

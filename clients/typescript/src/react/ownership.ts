@@ -11,7 +11,10 @@ import { countSteps, isWholeReply, lastOf } from "./messages.js";
 
 export type Ownership = "own" | "in-doubt" | "other";
 
-/** Decides whether this tab requested the finished reply at the end of the transcript. */
+/**
+ * Decides whether this tab requested the reply at the end of the transcript. Returns `other` if that reply was
+ * interrupted, or if the transcript does not end with a reply.
+ */
 export function ownershipOfLastReply<Message extends UIMessage>(context: Context<Message>): Ownership {
   const { transcript, requester, stored } = context.log;
   const { tokens, proof, postedSteps = 0 } = context.ledger.pending;

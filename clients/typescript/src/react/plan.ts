@@ -1,4 +1,4 @@
-// Chooses what an idle tab does after a poll has updated the page. `loop.ts` carries out the step.
+// Chooses what an idle tab does after a poll has updated the page. `loop.ts` carries out the action.
 
 import type { UIMessage } from "ai";
 
@@ -35,7 +35,7 @@ export interface Situation {
   due: boolean;
   hasPendingStop: boolean;
   ownsLastReply: boolean;
-  /** Whether the open reply has already streamed an error. Resuming it would repeat or clear that error. */
+  /** Whether the stream of the running reply has delivered an error. Resuming would repeat or clear that error. */
   hasReplyFailed: boolean;
 }
 

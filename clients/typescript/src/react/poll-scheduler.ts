@@ -5,7 +5,7 @@
 const PAUSE_MIN_MS = 250;
 /** The longest delay that `setTimeout` supports. A longer timer would fire immediately. */
 const TIMER_MAX_MS = 2 ** 31 - 1;
-/** The poll interval is an eighth of the time since the last activity, within these bounds. */
+/** The bounds of the default poll interval, which is an eighth of the time since the last user input or chat change. */
 const POLL_MIN_MS = 2_000;
 const POLL_MAX_MS = 15_000;
 const IDLE_TIME_DIVISOR = 8;
@@ -16,7 +16,7 @@ export class PollScheduler {
   private isPollRequested = false;
   private wake?: () => void;
   private wokeAt = Date.now();
-  /** When the user last interacted with the page, or the chat last changed. */
+  /** When the user last interacted with the page, the chat last changed, or `requestPoll` was last called. */
   private activeAt = Date.now();
 
   constructor(private readonly interruptPoll: () => void) {}
@@ -45,14 +45,14 @@ export class PollScheduler {
     on(["visibilitychange", "focus", "online"], this.requestPoll);
     // End any long poll on blur, because only the focused window may keep one open.
     on(["blur"], this.interruptPoll);
-    // Poll when the user starts typing after a long pause, so that the page is current before the message is sent.
+    // Poll when the user types or clicks after a long pause, so that the page is current before a message is sent.
     on(["keydown", "pointerdown"], () => (this.pollMs > POLL_MIN_MS ? this.requestPoll() : this.recordActivity()));
     signal.addEventListener("abort", this.requestPoll);
   }
 
   /**
    * Waits until `requestPoll` is called, or until `intervalMs` have passed since the previous wait ended. A hidden tab
-   * ignores the interval, unless `isUrgent` is set.
+   * keeps waiting after the interval, unless `isUrgent` is set.
    */
   async wait(intervalMs: number, isUrgent: boolean): Promise<void> {
     await pause(this.wokeAt + PAUSE_MIN_MS - Date.now());

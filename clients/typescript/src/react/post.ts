@@ -4,7 +4,10 @@ import type { UIMessage } from "ai";
 
 import { isRejection } from "./routes.js";
 
-/** The trigger that requests the reply to queued messages. It reaches the transport as the request's `metadata`. */
+/**
+ * The value of the body's `trigger` field that requests the reply to queued messages. The SDK has no such trigger, so
+ * the hook passes the value to the transport as the `metadata` of a `regenerate` call.
+ */
 export const FOR_QUEUE = "reply-to-queue";
 
 export type Outcome =

@@ -17,7 +17,7 @@ import type { History } from "../ai-sdk/page.js";
 import type { Kept } from "./delta.js";
 import { lastOf } from "./messages.js";
 
-/** A chat as a page loads it. */
+/** A stored chat as `history` or `branches` returns it. */
 export type Loaded<Message> = History<Message> | Branches<Message>;
 
 export interface Queued<Message> {
@@ -27,11 +27,17 @@ export interface Queued<Message> {
 
 /** The response to a poll. */
 export interface Update<Message, Stored> {
-  /** The newly loaded chat. Absent if the page already shows the current version. */
+  /**
+   * The newly loaded chat. Absent if the page has already loaded the current version, or if the poll asked only for the
+   * progress of a running reply.
+   */
   stored?: Stored;
   /** The positions of the unchanged messages that `stored` omits, and that the page copies from its previous result. */
   kept?: Kept[];
-  /** The token of the request that produced the last message of `stored`. */
+  /**
+   * The random token that identifies which request produced the last reply in `stored`, and so which tab runs the
+   * reply's tools. Set only if that reply contains tool calls.
+   */
   requester?: string;
   /**
    * The message IDs that the poll asked about (in its parameter `unloaded`) and that exist in the log, although
@@ -45,7 +51,10 @@ export interface Update<Message, Stored> {
   queued?: Queued<Message>[];
   due?: boolean;
   replying: boolean;
-  /** The last reply's ID, if it failed before its first token. The cause is omitted, since it may be confidential. */
+  /**
+   * The last reply's ID, if the reply failed or was abandoned without storing a message. The cause is omitted, because
+   * it may be confidential.
+   */
   failed?: string;
   /** An opaque value that changes whenever an open reply gains a chunk. */
   progress?: string;

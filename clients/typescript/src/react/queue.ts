@@ -1,4 +1,4 @@
-// Stores a user message that waits for the current turn to end.
+// Implements `queueMessage`: posts a user message that waits on the server until the current turn has ended.
 
 import { convertFileListToFileUIParts, type UIMessage } from "ai";
 
@@ -17,7 +17,10 @@ export async function partsOf(given: NewMessage): Promise<object[]> {
   return [...(Array.isArray(files) ? files : await convertFileListToFileUIParts(files)), { type: "text", text }];
 }
 
-/** Posts a message to the queue. If that fails, moves the message to `unsent` and throws. */
+/**
+ * Posts a message to the server's queue. If that fails, moves the message to `unsent` and throws. A chat's first
+ * message is sent with `sendMessage` instead.
+ */
 export async function enqueue<Message extends UIMessage>(context: Context<Message>, message: Message): Promise<void> {
   const { routes, log, outbox, ledger, tab } = context;
   // Send a chat's first message with `sendMessage` instead of queueing it, because `enqueue` cannot create a chat.

@@ -1,4 +1,4 @@
-// Starts the requests that the hook itself makes through the SDK's `Chat`: the steps from `plan.ts`, and `resend`.
+// Starts the requests that the hook itself makes through the SDK's `Chat`: the actions from `plan.ts`, and `resend`.
 
 import type { UIMessage } from "ai";
 
@@ -41,7 +41,8 @@ export class Requests<Message extends UIMessage> {
   }
 
   /**
-   * Sends a message from `unsent` under its original ID, so that it is stored once even if its first request arrived.
+   * Sends a message from `unsent` again, through the queue if `mustWait` is set. The message keeps its ID, so that it
+   * is stored once even if its first request arrived. A failed edit is the exception: it is sent as a new message.
    */
   async resend(unsent: Message, mustWait: boolean): Promise<void> {
     const { outbox, ledger, tab } = this.context;

@@ -1,4 +1,4 @@
-// The hook's requests to the application's two routes.
+// Sends the hook's requests to the application's two routes, which call `turn` and `serveChat`.
 
 type Resolvable<T> = T | (() => T | PromiseLike<T>);
 

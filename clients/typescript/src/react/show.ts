@@ -44,7 +44,10 @@ export function show<Message extends UIMessage>(context: Context<Message>, resul
   options.onLoad?.(stored, { isChanged: merged.isChanged });
 }
 
-/** Shows the pending work that was left by a previous component for this chat, or from before a reload. */
+/**
+ * Shows the unsent messages, approvals and tool results that remain from before a reload, or from a previous component
+ * for this chat.
+ */
 export function showPendingWork<Message extends UIMessage>(context: Context<Message>): void {
   const { log, outbox, ledger, tab } = context;
   const { chat } = tab;

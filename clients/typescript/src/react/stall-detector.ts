@@ -1,6 +1,6 @@
 // Ends requests whose connections have died without an error, as they do when a phone sleeps. Silence alone proves
-// nothing: a model may think for minutes, and an upload may be slow. So the tab polls, and compares the request with
-// the log.
+// nothing: a model may think for minutes, and an upload may be slow. So the tab polls, and compares what the request
+// has sent and received with what the server has stored.
 
 import type { UIMessage } from "ai";
 
@@ -18,7 +18,10 @@ import type { PostedMessage, StreamRequest } from "./stream-request.js";
  */
 const SILENCE_MS = 4_000;
 const POLL_MAX_MS = 15_000;
-/** How long a stored chunk may take to arrive on a healthy stream. */
+/**
+ * How long a chunk that the server has stored may take to reach the page on a healthy stream. The tab waits this long
+ * after a poll before it decides that a stream is dead.
+ */
 export const GRACE_MS = 1_000;
 /**
  * How long a request may receive no bytes, while no reply is running, before the tab aborts the request. The limit is
@@ -102,6 +105,7 @@ export class StallDetector<Message extends UIMessage> {
 
   /**
    * Whether the transcript contains the posted message, edit or tool responses. If so, the request reached the route.
+   * Returns false while the old reply that an edit or a regenerate should replace is still in the transcript.
    */
   private hasStored(posted: PostedMessage, transcript: Message[]): boolean {
     const at = transcript.findIndex(({ id }) => id === posted.message.id);

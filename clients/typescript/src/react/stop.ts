@@ -1,5 +1,6 @@
 // Stops the reply on the server. The stream stays open briefly, so that the page ends with exactly the stored text. The
-// ledger records the stop until the route confirms it, so that the tab can repeat it after an outage or a reload.
+// stop request is recorded (see `ledger.ts`) until the route confirms it, so that the tab can repeat it after an outage
+// or a reload.
 
 import type { UIMessage } from "ai";
 
@@ -51,7 +52,10 @@ export class Stop<Message extends UIMessage> {
     return this.context.ledger.pending.stop === (lastUserMessage(transcript)?.id ?? "");
   }
 
-  /** Sends the stop again, unless the last attempt was too recent. After a failure, the stop stays pending. */
+  /**
+   * Repeats the request to stop the reply, unless the last attempt ended less than `REPEAT_MS` ago. Errors are ignored,
+   * because the stop stays recorded as unconfirmed.
+   */
   repeat(): void {
     if (Date.now() - this.endedAt >= REPEAT_MS) this.send().catch(() => {});
   }
@@ -73,8 +77,8 @@ export class Stop<Message extends UIMessage> {
       const mayBeEarly = covered.some((request) => request.isUploading);
       const { stopped } = await jsonWithin<{ stopped: number }>(REQUEST_MAX_MS, send);
       if (stopped === 0 && mayBeEarly) continue;
-      // Keep the stop pending if a lost request may still begin its reply, or if the user has stopped a newer request
-      // too.
+      // Keep the stop recorded as unconfirmed, so that it is repeated, in two cases: a `POST` that seemed to fail may
+      // still begin its reply, or the user has also stopped a request that began after this stop was sent.
       const mayBeginLater = stopped === 0 && this.context.failedPost?.outcome === "lost";
       const hasNewer = [...openRequests].some((request) => request.isStopped && !covered.includes(request));
       if (!mayBeginLater && !hasNewer) ledger.record({ stop: undefined });

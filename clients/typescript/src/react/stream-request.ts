@@ -34,9 +34,12 @@ export class StreamRequest {
   hasFinished = false;
   /** Whether the response of `turn` has delivered a `start` chunk with the reply's message ID. */
   hasStarted = false;
-  /** The token of the request that began the reply. Set only for a resumed stream that has reported the token. */
+  /**
+   * The random token that identifies which request, and so which tab, began the reply. Set only for a resumed stream
+   * that has reported the token.
+   */
   requester?: string;
-  /** How long the upload of the body may take. */
+  /** The extra time that the request's timeout allows for uploading the body. */
   uploadMs = 0;
   private readonly connection = new AbortController();
   private readonly aborted = whenAborted(this.connection.signal);

@@ -62,7 +62,10 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
     return () => this.listeners.delete(listener);
   };
 
-  /** Starts polling, and returns the cleanup function. React's strict mode opens, closes and reopens the same tab. */
+  /**
+   * Starts polling, and returns the cleanup function. In React's strict mode, this method runs again on the same `Tab`
+   * after the cleanup.
+   */
   open(): () => void {
     const { ledger } = this.context;
     const closed = new AbortController();

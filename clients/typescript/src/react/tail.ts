@@ -7,7 +7,10 @@ import { STORED_PART } from "./markers.js";
 import { idsOf, isSame } from "./messages.js";
 import { Loaded, messagesOf, transcriptOf } from "./protocol.js";
 
-/** How many of the newest message IDs are sent in `seen`, so that `turn` can tell that the page is not stale. */
+/**
+ * How many of the newest message IDs are included in the body's `seen` field, so that `turn` can tell that the page is
+ * not stale. The number applies separately to IDs inside and outside the loaded transcript.
+ */
 const SEEN_MAX = 20;
 
 export interface Posted<Message> {
@@ -59,7 +62,8 @@ function startOf(page: UIMessage[], log: UIMessage[]): number {
   while (end < page.length - 1 && page[end].id === log[end + shift]?.id) end++;
   for (let at = end - 1; at >= first; at--) {
     const { id, role, metadata } = log[at + shift];
-    // Skip system messages and interrupted replies, because `turn` ignores them when it checks for a stale page.
+    // Do not choose a system message or an interrupted reply as the start of the uploaded list, because `turn` ignores
+    // such messages when it checks for a stale page.
     if (id && role !== "system" && !Object(metadata).interrupted && isSame(page[at], log[at + shift])) return at;
   }
   return -1;

@@ -38,7 +38,7 @@ export class ToolResponses {
     if (shown) this.add(shown.name, { state: "approval-responded", approval });
   }
 
-  /** Returns `messages` with the pending responses applied to the calls of the last message. */
+  /** Returns `messages` with the unstored approvals and tool results applied to the last message's tool calls. */
   shownIn<Message extends UIMessage>(messages: Message[]): Message[] {
     const last = lastOf(messages)!;
     const missing = this.all.filter((response) => isMissingIn(last, response));
@@ -50,7 +50,10 @@ export class ToolResponses {
     return messages.map((message) => (message === last ? { ...last, parts } : message));
   }
 
-  /** Marks the responses in `message` as posted. Returns a function to call once the route has accepted them. */
+  /**
+   * Marks the approvals and tool results in `message` as posted. Returns a function that stops tracking them, to be
+   * called once the route has accepted the request.
+   */
   post(message: UIMessage): () => void {
     const isCarried = (response: ToolResponse) => callIn(message, response)?.state === response.fields.state;
     const answers = this.all.map((response) => (isCarried(response) ? { ...response, wasPosted: true } : response));
@@ -66,7 +69,7 @@ export class ToolResponses {
     const last = lastOf(transcript);
     this.keep((response) => {
       const stored = transcript.find(({ id }) => id === response.messageId);
-      // Keep the response if its call may belong to an open reply, which is not in the transcript yet.
+      // Keep the approval or result if its tool call may belong to a running reply, which is not in the transcript yet.
       if (stored === undefined) return last?.role === "user";
       return stored === last && (callIn(stored, response) === undefined || isMissingIn(stored, response));
     });

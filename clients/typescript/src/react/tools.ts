@@ -39,7 +39,7 @@ export class Tools<Message extends UIMessage> {
 
   /**
    * The tool calls in the last stored reply that await a result from the page, whether or not their tools have run.
-   * Empty if another tab requested the reply.
+   * Empty if another tab requested the reply, or if the reply was interrupted.
    */
   get openCalls(): Call[] {
     const calls = this.ownsLastReply ? callsOf(lastOf(this.context.log.transcript)) : [];
@@ -136,7 +136,7 @@ export class Tools<Message extends UIMessage> {
     return toolResponses.to(name) === undefined && !includes(ledger.pending.ran, name);
   }
 
-  /** Lets a call run again if a reload aborted its tool. */
+  /** Forgets that a tool call was started before the last page reload, so that its tool can run again. */
   private forgetInterrupted(name: CallName): void {
     const { ledger } = this.context;
     if (!includes(ledger.ranBeforeReload, name)) return;

@@ -161,8 +161,8 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     if (post.trigger !== FOR_QUEUE || response.status !== 409) return response;
     post.outcome = "rejected";
     if ((await response.clone().text()).includes("over_budget")) return response;
-    // End the request without showing an error. The 409 means that another tab has already requested the reply to the
-    // queued messages.
+    // End the request without showing an error. The 409 usually means that another tab has already requested the reply
+    // to the queued messages.
     throw abortError();
   }
 
@@ -203,8 +203,9 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     if (request.posted === undefined || request.hasStarted) return;
     request.hasStarted = true;
     const { role, id } = request.posted.message;
-    // Track the reply's ID instead of the posted message's, so that another tab's regenerate does not count as this
-    // tab's turn. If this tab has made a newer request, keep both IDs.
+    // Record the reply's ID in place of the posted message's ID. If another tab later regenerates the reply to that
+    // message, this tab then does not mistake the new reply for its own. If this tab has made a newer request, keep
+    // both IDs.
     ledger.addToTurn(messageId, request === this.newest ? id : undefined);
     ledger.record({ proof: messageId, ...(id !== messageId && { postedSteps: 0 }) });
     // End the stream if the tab posted approvals or tool results, but the route began a new message instead of
