@@ -79,9 +79,9 @@ type Spread<Messages extends object[]> = Messages &
 type NotList<T> = T extends readonly unknown[] ? never : unknown;
 
 interface SeqBounds {
-  /** The seq of the oldest event to read, in either order. The default is 1. */
+  /** The seq of the oldest event to read, whatever the `order`. The default is 1. */
   from_seq?: number;
-  /** The seq of the newest event to read, in either order. The default is the end of the log. */
+  /** The seq of the newest event to read, whatever the `order`. The default is the end of the log. */
   to_seq?: number;
 }
 
@@ -108,8 +108,8 @@ export interface StopOptions {
 
 /**
  * The options of `Fastpaca.conversation`. The `Settings` apply only when the conversation is created. If an existing
- * conversation has different settings, it keeps them and a warning is logged: call `update` to change them. The `Room`
- * options, such as `context_tokens`, apply to every read of the window.
+ * conversation has different settings, it keeps them and a warning is logged: call `update` to change them. The options
+ * that describe the model call (`Room`), such as `context_tokens`, apply to every read of the window.
  */
 export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestOptions, "cache_ttl"> {
   /**
@@ -129,9 +129,9 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
    */
   fallback?: boolean | undefined;
   /**
-   * The user's IANA time zone, such as `Europe/Berlin`. If it is set, new user messages are timestamped, and model
-   * requests include a line with the local time at which each was sent. Chat pages do not show that line. An unknown
-   * zone throws a `TypeError`. By default, no times are added.
+   * The user's IANA time zone, such as `Europe/Berlin`. If it is set, new user messages are timestamped (in a sync,
+   * only the list's last message), and model requests include a line with the local time at which each was sent. Chat
+   * pages do not show that line. An unknown zone throws a `TypeError`. By default, no times are added.
    */
   time_zone?: string | null | undefined;
 }
@@ -200,11 +200,11 @@ export class Chat {
 
   /**
    * Stores a list of messages that you hold, so that the transcript ends with that list. If the list extends this
-   * handle's previous one, only the new messages are sent. Leading system messages are not stored, and become the
-   * default `instructions` of `request`.
+   * handle's previous one, and `rewind` is not set, only the new messages are sent. Leading system messages are not
+   * stored, and become the default `instructions` of `request`.
    *
    * Throws `Refused` with the code `moved_on` if the list contradicts the transcript and `rewind` is not set, or
-   * `replying` while a reply is open.
+   * `replying` if it adds a user message or rewinds while a reply is open.
    *
    * ```ts
    * await chat.sync(messages, { rewind: true });
@@ -273,14 +273,15 @@ export class Chat {
 
   /**
    * Passes the next `request` to `call`, appends the model's response that `call` returns, and resolves to that
-   * response. If the provider rejects the request, `call` runs again with a shorter or simpler one. So it must call the
-   * model once, and run no tools.
+   * response. If the provider rejects the request, `call` runs again with a shorter or simpler one. So `call` must call
+   * the model once, and run no tools.
    *
-   * `call` may also return the `Response` of `fetch`. A stream of OpenAI's Responses API is stored once you have read
-   * it to the end.
+   * `call` may also return the `Response` of `fetch`. If that `Response` is a stream of OpenAI's Responses API, it is
+   * stored when you read its last event. Other streams need `reply`.
    *
-   * Throws the provider's first error if no attempt succeeds. Throws `Refused` with the code `over_budget` if a
-   * required message does not fit, or `awaiting_results` if a tool call has no result yet.
+   * If no attempt succeeds, throws the provider's first rejection of an invalid request, or the last error if that is
+   * of another kind. Throws `Refused` with the code `over_budget` if a required message does not fit, or
+   * `awaiting_results` if a tool call has no result yet.
    *
    * ```ts
    * const response = await chat.complete((request) => openai.chat.completions.create({ model, ...request }));
@@ -444,7 +445,9 @@ export class Chat {
     return this.others.search(input, options);
   }
 
-  /** Returns the messages that a result of `recall_other_chats` quotes, except those that are no longer available. */
+  /**
+   * Returns the conversation ID and seq of each still available message that a result of `recall_other_chats` quotes.
+   */
   sources(result: string): Promise<ExcerptSource[]> {
     return this.others.sources(result);
   }
@@ -467,8 +470,9 @@ export class Chat {
   }
 
   /**
-   * Merges the handle's `Room` options with the options of one read. Returns no options if only `instructions` is set,
-   * because an application that states no context size expects the whole token budget to be available for messages.
+   * Merges the handle's options that describe the model call (`Room`) with those of one read. Returns no options if
+   * only `instructions` is set, because an application that states no context size expects the whole token budget to be
+   * available for messages.
    */
   private roomWith(given: Room): Room {
     const { instructions, ...room } = { ...splitRoom(this.options)[0], ...given };
@@ -481,7 +485,8 @@ export class Chat {
 
   /**
    * Returns all messages as they were appended, without notes and rewound or redacted messages. If some are in another
-   * format than the handle's, the server translates the transcript.
+   * format than the handle's, the server translates the transcript, unless it contains `UIMessage`s and the format is
+   * `ai-sdk`. Without a format, returns the stored events. A missing conversation returns an empty list.
    */
   async messages<Message = any>({ media }: Pick<ShowOptions, "media"> = {}): Promise<Message[]> {
     const messages: Message[] = [];
@@ -639,8 +644,8 @@ export class Chat {
   }
 
   /**
-   * Reports which messages the model was sent for a reply, and why the others were left out. Name the reply by its seq
-   * or its ID.
+   * Reports which messages the model was sent for a reply, and why the others were left out. Pass the seq or the ID of
+   * the reply's stored message.
    */
   sent(reply: number | string, options: SentOptions = {}): Promise<Sent> {
     return readSent(this.client.http, this.id, reply, options);
@@ -712,7 +717,9 @@ export class Chat {
     return this.client.put(this.id, { ...this.create, fork_of: { ...claims, id: conversationId(source) } });
   }
 
-  /** Copies the first `atSeq` events, or all, to a new conversation. */
+  /**
+   * Copies the settings and the first `atSeq` events, by default all, to the new conversation `id`. Returns its handle.
+   */
   async fork(id: Id, atSeq?: number): Promise<Chat> {
     const fork = new Chat(this.root, id, this.options);
     await this.owner?.check();
@@ -726,8 +733,8 @@ export class Chat {
   }
 
   /**
-   * Returns the conversation's current version and a digest of its history, which fix the messages that a share link
-   * shows. Store both values with the link, and pass them to `token` for each guest.
+   * Returns the conversation's current version and a digest of its history, which identify the messages that a share
+   * link shows. Store both values with the link, and pass them to `token` for each guest.
    */
   fingerprint(): Promise<{ at_version: number; fingerprint: string }> {
     return this.client.http.json("GET", path(this.id, "/fingerprint"));
@@ -793,7 +800,10 @@ export class Chat {
     return this.client.erase(this.id);
   }
 
-  /** Signs a token with which a browser can read this conversation. */
+  /**
+   * Signs a token with which a browser can read this conversation. With `owned_by` or `others`, first checks the owner,
+   * and creates the conversation if it does not exist.
+   */
   async token(user: string, options: TokenOptions = {}): Promise<string> {
     await this.owner?.check(this.create);
     return this.root.token(user, { ...options, conversation: this.id });

@@ -1,4 +1,4 @@
-// Defines the `Fastpaca` client. It inherits one method for each HTTP request from `Endpoints`, and adds
+// Defines the `Fastpaca` client. It inherits the methods that wrap HTTP routes from `Endpoints`, and adds
 // `conversation`, which returns a `Chat` handle for one conversation.
 
 import { Chat, ChatOptions } from "./chat.js";

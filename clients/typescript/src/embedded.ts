@@ -27,7 +27,10 @@ export interface EmbeddedOptions {
    * `fastpaca` from `PATH`.
    */
   binary?: string | undefined;
-  /** Settings of the server, by their names in a configuration file, such as `cors_origins`. None by default. */
+  /**
+   * Settings of the server, by their names in a configuration file, such as `cors_origins`. `data_dir`, `keys_file`,
+   * `log` and `log_format` cannot be set here. None by default.
+   */
   settings?: Record<string, string | number | boolean> | undefined;
 }
 
@@ -36,7 +39,7 @@ const opened = new Map<string, Promise<Fastpaca>>();
 /**
  * Starts a local server with a random API key, and returns a client for it. The server stops when you call `close()`,
  * or when this process exits. `path` is the data directory: without it, the data is temporary, and is removed when the
- * server stops. Opening the same path again returns the same client.
+ * server stops. While the server runs, opening the same path again returns the same client, and ignores `options`.
  */
 export function embedded(path?: string, options: EmbeddedOptions = {}): Promise<Fastpaca> {
   if (path === undefined) return start(undefined, options);

@@ -1,4 +1,4 @@
-// The state of a client, and one method for each request of the HTTP API.
+// The state of a client, and the methods that wrap the HTTP API's routes for conversations.
 
 import { conversationId, Id } from "./data/ids.js";
 import { hasResult, withMetadata } from "./data/metadata.js";
@@ -145,8 +145,8 @@ export class Endpoints {
   }
 
   /**
-   * Searches for conversations that contain every word of `q`. Returns the 20 most recently changed by default, with a
-   * `next_cursor` for more.
+   * Searches for conversations whose messages or metadata contain every word of `q`. Returns the 20 most recently
+   * changed by default, with a `next_cursor` for more.
    */
   async search(
     q: string,
@@ -462,7 +462,7 @@ export class Endpoints {
     return sign(this.#keyName, this.#key, user, options);
   }
 
-  /** Waits for the replies and summaries that are being written. */
+  /** Waits for this client's background jobs, such as the replies and summaries that it is writing. */
   async close(): Promise<void> {
     while (this.jobs.size > 0) await Promise.all(this.jobs.values());
   }

@@ -60,7 +60,8 @@ export async function* follow(
       } else if (isFinal(error)) throw error;
       failure = error;
     }
-    // Report a lost connection only after an attempt to connect has failed, since the first attempt usually succeeds.
+    // Report a lost connection only after an attempt to connect has failed, since the first attempt to reconnect
+    // usually succeeds.
     if (failures > 0 && !signal?.aborted) onConnection?.(false);
     await sleep(http.failOver(node, failures, failure), signal);
   }

@@ -9,7 +9,10 @@ import type { ConversationPage, ListOptions, SearchOptions } from "./types.js";
 const WAIT_SECONDS = 55;
 /** How long a response may be overdue after a long poll's wait has ended, before the node counts as failed. */
 const LATE_MAX_MS = 10_000;
-/** The shortest time between two requests, so that a busy list is not read after every message. */
+/**
+ * The shortest time between the starts of two successful long polls, so that a busy list is not read after every
+ * message.
+ */
 const REQUEST_INTERVAL_MS = 500;
 /** The time between two requests when long polls are unavailable, as with servers up to release 0.7.0. */
 const POLL_INTERVAL_MS = 5_000;

@@ -23,8 +23,9 @@ export interface StoredChatHelpers<Message extends UIMessage = UIMessage>
    */
   stop(): Promise<void>;
   /**
-   * Queues a user message on the server, without interrupting the current reply. The message gets its own reply once
-   * the current turn has ended. If the request fails, the promise rejects, and the message moves to `unsent`.
+   * Queues a user message on the server, without interrupting the current reply. The model replies to the queued
+   * messages once the current turn has ended. If the request fails, the promise rejects, and the message moves to
+   * `unsent`. A chat's first message is sent with `sendMessage` instead.
    */
   queueMessage(message: NewMessage<Message>): Promise<void>;
   /**
@@ -48,7 +49,8 @@ export function useStoredChat<Message extends UIMessage = UIMessage, Stored exte
 ): StoredChatHelpers<Message> {
   const { id, user, experimental_throttle, throttle = experimental_throttle } = options;
   const tab = useMemo(() => new Tab(options), [id, user]);
-  // Update only the current `Tab`. That way, requests still running for a previous chat keep that chat's options.
+  // Give the latest options only to the current chat's state object (`Tab`), so that requests still running for a
+  // previous chat keep that chat's options.
   tab.options = options;
   // Pass `throttle` as `experimental_throttle`, because AI SDK 6 supports only that name.
   const helpers = useChat({ chat: tab.chat, experimental_throttle: throttle });
@@ -77,7 +79,7 @@ function warnIfMissing(post: StoredChatOptions["post"]): void {
 
 function isDevelopment(): boolean {
   try {
-    // Bundlers replace this expression. Without a bundler, a browser has no `process`.
+    // Read `process.env.NODE_ENV`, which bundlers replace with a constant. In a browser without a bundler, it throws.
     return process.env.NODE_ENV !== "production";
   } catch {
     return false;

@@ -21,8 +21,8 @@ import { labelOf, withoutQuotes } from "./recall/quotes.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
 /**
- * The longest interval between heartbeats, which keep a reply open while the model is silent. With a short
- * `idle_seconds`, the interval is a sixth of `idle_seconds`.
+ * The default interval between heartbeats, which keep a reply open while the model is silent. If `idle_seconds` is
+ * below 30, the interval is a sixth of `idle_seconds`. Any `batch_ms` is added to the interval.
  */
 const HEARTBEAT_MAX_MS = 5_000;
 /**
@@ -65,7 +65,8 @@ export interface ReplyOptions {
   if_version?: number | undefined;
   /**
    * The server ends the reply as abandoned if it receives nothing from this process for this many seconds, from 5 to
-   * 600. The client sends heartbeats automatically, so a slow model does not cause this timeout. The default is 30.
+   * 600. The client sends heartbeats automatically, so a slow model does not cause this timeout. The default is 30. Any
+   * reply is also abandoned after one hour.
    */
   idle_seconds?: number | undefined;
   /**
@@ -100,7 +101,10 @@ export interface ReplyOptions {
   isUrgent?: ((chunk: any) => boolean) | undefined;
 }
 
-/** @internal The handle's state that a reply needs to record its request's receipt, and to retry a rejected call. */
+/**
+ * @internal The state of a `Chat` that a reply needs to record which model request produced it, and to retry a rejected
+ * call.
+ */
 export interface Requests {
   receipts: Receipts;
   caller: Caller;
@@ -268,7 +272,10 @@ export class Reply<T> implements AsyncIterable<T> {
     return seqs;
   }
 
-  /** Resolves with the outcome once the reply has ended and is stored. Rejects if the model's stream threw an error. */
+  /**
+   * Resolves with the outcome once the reply has ended and is stored. Rejects if the model call threw an error, or if a
+   * write to the server failed, as when another writer has taken over.
+   */
   wait(): Promise<Outcome> {
     this.isObserved = true;
     return this.outcome;
@@ -400,7 +407,10 @@ export class Reply<T> implements AsyncIterable<T> {
     }
   }
 
-  /** Writes chunks until the model ends, one request at a time. Chunks that arrive meanwhile form the next batch. */
+  /**
+   * Writes chunks until the model's stream ends, one request at a time. Chunks that arrive meanwhile form the next
+   * batch.
+   */
   private async writeChunks(): Promise<{ failed: boolean; error?: unknown }> {
     if (this.batches.isUrgent) await this.collect();
     for (let chunksMax = BATCH_CHUNKS_MAX; ;) {

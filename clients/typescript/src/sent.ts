@@ -7,7 +7,7 @@ import type { Format, LogEvent, SeqRange } from "./types.js";
 export interface SentRange extends SeqRange {
   state: "whole" | "reduced" | "summarised" | "left_out" | "unknown";
   reasons: string[];
-  /** Present if the reasons apply only to some messages of the range. */
+  /** Present if `reasons`, such as `shortened`, apply only to some messages of this `reduced` range. */
   approximate?: true;
 }
 
@@ -32,7 +32,7 @@ export interface Sent {
   summaries: (SeqRange & { redacted: boolean; messages: LogEvent[] })[];
   /** The events that were sent to the model, with their current content in the log. */
   events: LogEvent[];
-  /** The seqs of the sent events that have since been removed from the transcript. */
+  /** The seqs of the sent events that have since been removed, as by `Chat.remove`. */
   removed: number[];
   /**
    * The seqs of the events whose tool results the model received as excerpts of other chats. With `step: "last"`, they

@@ -56,7 +56,7 @@ export function missingMetadata({ metadata = {} }: Settings, conversation: Conve
 
 /**
  * Warns if a handle's settings have no effect, because the conversation already exists with other settings. The check
- * runs once for each conversation and its settings, in the background, so it never delays a model call.
+ * runs in the background, and is skipped if `client.checked` shows that these settings were already compared.
  */
 export function warnOfIgnored(client: Endpoints, id: string, settings: Settings, isNew = false): void {
   const key = encode([id, settings]);

@@ -5,12 +5,12 @@ import { describe } from "./model-call/recovery.js";
 import { estimatorFor, readFor } from "./model-call/room.js";
 import type { Plan, Room } from "./types.js";
 
-/** The most times that a summary is rewritten because its messages changed while the model was summarising them. */
+/** How many times one job may redo a summary because the messages changed while the model was summarising them. */
 export const STALE_MAX = 3;
 const CHARACTERS_PER_TOKEN = 4;
 /**
- * The smallest input with which a rejected summary is retried. Every model accepts this many tokens, so shortening the
- * input further would not help.
+ * The smallest input, in tokens, with which a summary is retried after the model has rejected its prompt. Every model
+ * accepts this many tokens, so shortening the input further would not help.
  */
 const INPUT_TOKENS_MIN = 400;
 /** Matches the line, such as `[Sent Friday 2027-03-26 10:00 +01:00]`, that tells the model when a message was sent. */

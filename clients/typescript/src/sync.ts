@@ -62,8 +62,9 @@ export class SyncBase {
     const first = found < 0 ? list.length : found;
     const messages = list.slice(first).map((message) => encode(message));
     const extended = last && digest(messages.slice(0, last.count)) === last.digest ? last : undefined;
-    // Do not shorten the list if the caller passes `base_version` or `idempotency_key`. In the first case, the caller
-    // tracks the base itself. In the second, a repeated call must send the same body.
+    // Upload the whole list, not only its new messages, if the caller passes `base_version` or `idempotency_key`. In
+    // the first case, the caller tracks the previous sync's version itself. In the second, a repeated call must send
+    // the same body.
     const isOwn = options.base_version !== undefined || options.idempotency_key !== undefined;
     const stored = isOwn || options.rewind ? undefined : extended?.stored;
     const known = stored ? first + stored.count : 0;
@@ -80,7 +81,8 @@ export class SyncBase {
     }
     // Choose the base, which is the version against which the server compares the next sync. Keep the old base if other
     // writers have appended messages that the list omits: the application may add those messages later, and the list
-    // would then match only the old base.
+    // would then match only the old base. Also keep it after a deduplicated retry, whose response does not report such
+    // messages.
     const next =
       isOwn || synced.unseen > 0 || synced.deduped
         ? stored

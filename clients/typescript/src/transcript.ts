@@ -10,18 +10,21 @@ import type { FollowOptions, Frame, LogEvent, Outcome, QueuedMessage, SeqRange, 
 export interface OpenReply {
   id: string;
   /**
-   * The reply's text so far. The text stays empty if the server sends a provider's raw chunks, which it does to clients
-   * that use an API key or a token with `see: "all"`. Read `chunks` in that case.
+   * The reply's text so far. For formats other than `text` and `ai-sdk`, the text stays empty if the client uses an API
+   * key or a token with `see: "all"`, because the server then sends the raw chunks. Read `chunks` in that case.
    */
   text: string;
   /**
-   * The reply's chunks so far. A chunk is `null` if the token may not see it, or if a retried model call has replaced
-   * it.
+   * The reply's chunks so far. A chunk is `null` if it has nothing that this client may see, only records a receipt or
+   * a restart, or was replaced by a retried model call.
    */
   chunks: unknown[];
 }
 
-/** A snapshot of what a chat page shows. Unchanged parts keep their object identity between snapshots. */
+/**
+ * A snapshot of what a chat page shows. Unchanged events and replies keep their object identity between snapshots,
+ * unless the log had to be read again.
+ */
 export interface Transcript {
   status: "active" | "tombstoned" | "erased";
   /** The messages, oldest first. Rewound events are left out, unless they belong to the selected `branch`. */
@@ -34,7 +37,10 @@ export interface Transcript {
 }
 
 export interface WatchOptions extends ShowOptions, Pick<FollowOptions, "onConnection"> {
-  /** Limits the initial transcript to this many of the newest events. By default, all events are loaded. */
+  /**
+   * Loads only this many of the newest events, at the start and whenever the log is read again, as after an edit. New
+   * events are added beyond this limit. By default, all events are loaded.
+   */
   last?: number | undefined;
   /**
    * If the conversation does not exist yet, yields an empty transcript and waits for its creation. The default is
@@ -138,8 +144,8 @@ async function* fromLog(
     if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
     if (frame.type === "compaction" && frame.removed) return;
     if (show.branch !== undefined && ["event", "rewind", "rewrite", "metadata"].includes(frame.type)) return;
-    // If only the newest `last` events were loaded, return after an edit, a switch, or a rewind of all loaded events.
-    // `watch` then reads the log again, because older events may now have to be shown.
+    // If only the newest `last` events were loaded, return after an edit, a switch of branches, or a rewind of all
+    // loaded events. `watch` then reads the log again, because older events may now have to be shown.
     if (
       last !== undefined &&
       (frame.type === "rewrite" || (frame.type === "rewind" && rewindsAll(transcript, frame.range)))
@@ -176,9 +182,9 @@ function rewindsAll({ events }: Transcript, { from_seq }: SeqRange): boolean {
 }
 
 /**
- * Returns the events after a `rewrite` frame, which reports an edit or a switch. Reuses the shown events that the
- * rewrite has copied, and reads only the rest. With `show.versions`, reads the copies too, because their message
- * versions may have changed.
+ * Returns the events after a `rewrite` frame, which reports an edit or a switch of branches. Reuses the shown events
+ * that the rewrite has copied, and reads only the rest. With `show.versions`, reads the copies too, because their
+ * message versions may have changed.
  */
 async function rewritten(
   client: Endpoints,
@@ -219,8 +225,9 @@ async function withOutcome(client: Endpoints, id: string, transcript: Transcript
 }
 
 /**
- * Returns a function that adds `versions` to the newest event, because frames omit that field. The function also reads
- * and caches the later events, so one read covers all the events that a switch has copied.
+ * Returns a function that adds `versions` (the seqs of a message's alternatives) and `copy_of` to the newest event,
+ * because stream frames omit these fields. The function also reads and caches the later events, so one read covers all
+ * the events that were appended together.
  */
 function versionReader(client: Endpoints, id: string): (events: LogEvent[]) => Promise<LogEvent[]> {
   const ahead = new Map<number, Pick<LogEvent, "versions" | "copy_of">>();

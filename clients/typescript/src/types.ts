@@ -12,8 +12,8 @@ export type Metadata = Record<string, any>;
 export type Query = Record<string, string | number | boolean | undefined>;
 /**
  * What a write does while a model's reply is still streaming. `reject` (the default) throws the error `replying`,
- * `stop` stops the reply first, and `proceed` writes while the reply continues. A write that rewinds supports only
- * `reject` and `stop`.
+ * `stop` stops the reply first, and `proceed` writes while the reply continues. A rewind or a switch of branches
+ * supports only `reject` and `stop`.
  */
 export type IfReplying = "reject" | "stop" | "proceed";
 /**
@@ -60,9 +60,12 @@ export interface LogEvent {
   token_count: number;
   /** When the server stored the message. */
   inserted_at: string;
-  /** When the message was written, if it was appended with a date or a `time_zone`. */
+  /**
+   * When the message was written. Present if it was appended with `created_at`, which `time_zone` adds to user
+   * messages.
+   */
   created_at?: string;
-  /** Whether the event was rewound, so that it is no longer in the transcript. */
+  /** Whether the event is no longer in the transcript, as after a rewind, an edit or a switch of branches. */
   taken_back?: boolean;
   /** Whether the event was redacted, so that a placeholder has replaced its content. */
   erased?: boolean;
@@ -73,19 +76,20 @@ export interface LogEvent {
   versions?: number[];
   /**
    * The seqs of rewound messages that directly followed this message. A page can use the seqs to offer the old reply
-   * after a regenerate has failed. Present only on the last event, if you read with `versions: true`.
+   * after a regenerate has failed. Present only on the transcript's last event, if you read with `versions: true`.
    */
   next_versions?: number[];
   /**
-   * The seq of the original event, if this event is a copy. Switching to another branch appends copies of that branch's
-   * events to the log. Present only if you read with `versions: true`.
+   * The seq of the original event, if this event is a copy. A switch of branches appends copies of the new branch's
+   * events. An edit, or a sync that changes an earlier message, appends copies of the later messages. Present only if
+   * you read with `versions: true`.
    */
   copy_of?: number;
   /** Where the search matched. Present only in search results. */
   hit?: Hit;
 }
 
-/** Where a search has matched. Pass it to `highlight` to mark the matches on a page. */
+/** Where a search has matched. Pass the hit to `highlight` to mark the matches on a page. */
 export interface Hit {
   /** The seq of the matching message. Absent if only the conversation's metadata matches. */
   seq?: number;
@@ -100,12 +104,14 @@ export interface Hit {
 export interface SearchOptions {
   /**
    * The search query. A result must contain every word of the query, and words in double quotes must occur as a phrase.
-   * By default, results are not filtered by text.
+   * A word also matches inside longer words, and case and accents are ignored. By default, results are not filtered by
+   * text.
    */
   q?: string | undefined;
   /**
-   * What `q` searches. `text` (the default) is what the user and the assistant wrote. `all` adds tool calls and
-   * results, reasoning, system messages and file names.
+   * What `q` searches. `text` (the default) is the text that the user and the assistant wrote. `all` adds tool calls
+   * and results, reasoning, system messages and file names. A search for conversations also covers the strings in their
+   * metadata.
    */
   q_in?: "text" | "all" | undefined;
   /**
@@ -122,7 +128,7 @@ export interface WindowMessage extends LogEvent {
 }
 
 interface WindowSize {
-  /** The conversation's version. */
+  /** The conversation's version that the window reflects: the current version, unless you pass `at_version`. */
   version: number;
   /** The total number of tokens in the window's messages. The total never exceeds the token budget. */
   used_tokens: number;
@@ -140,22 +146,26 @@ interface WindowSize {
   omitted?: number;
   /**
    * The number of tokens available for messages, after subtracting the instructions, tools, output and a safety margin
-   * from the context size. Present if you pass `Room` options, such as `context_tokens`.
+   * from the context size. The option `budget_tokens` can lower it. Present if you describe the model call, as with
+   * `context_tokens` or `tools`.
    */
   budget_tokens?: number;
   /**
-   * The number of tokens that the instructions, tools and output schema use. Present if you pass `Room` options, such
-   * as `context_tokens`.
+   * The number of tokens that the instructions, tools and output schema use. Present if you describe the model call, as
+   * with `context_tokens` or `tools`.
    */
   reserved_tokens?: number;
   /**
-   * The estimated number of input tokens that the provider will bill for the whole request. Present if you pass `Room`
-   * options, such as `context_tokens`.
+   * The estimated number of input tokens that the provider will bill for the whole request. Present if you describe the
+   * model call, as with `context_tokens` or `tools`.
    */
   input_tokens?: number;
-  /** Identifies this request. Pass it to `append` with the model's reply, to record what the model was sent. */
+  /**
+   * Identifies the model request that this window is for. Pass the receipt to `append` with the model's reply, to
+   * record what the model was sent.
+   */
   receipt?: string;
-  /** Whether the model rejects its earlier reasoning if anything before that reasoning has changed. */
+  /** Whether the provider rejects the model's signed reasoning if anything before it in the request has changed. */
   binds_reasoning?: boolean;
   /**
    * Present if the provider's token usage suggests that the model's server silently truncates long requests.
@@ -169,7 +179,7 @@ interface WindowSize {
   unread_reasoning_tokens?: number;
   /** The family of the named model, such as `claude`, if the server knows it. */
   family?: string;
-  /** Whether the model's provider requires a user message first. Present with `family`. */
+  /** Whether the model's provider requires a request's messages to begin with a user message. Present with `family`. */
   needs_opening?: boolean;
   /**
    * The name of the simplification (fallback step), such as `clean`, that the server applied to this window because the
@@ -181,7 +191,11 @@ interface WindowSize {
    * is built without these simplifications, to test whether they are still needed.
    */
   probe?: boolean;
-  /** The order of roles that the model requires. A request in a provider's format already follows it. */
+  /**
+   * The order of roles that the model requires. `joined` merges messages of one role that dropping others has made
+   * adjacent, `one_system` also allows only one system message, and `alternating` merges all adjacent messages of one
+   * role. A request in a provider's format already follows this rule.
+   */
   roles?: "joined" | "one_system" | "alternating";
 }
 
@@ -190,7 +204,10 @@ export interface Window extends WindowSize {
   messages: WindowMessage[];
   /** Names a required message, such as the newest user message, if it does not fit the budget. */
   over_budget?: { seq: number; token_count: number };
-  /** The ranges of the log that are not in the window, and why. Present with `explain` or `over_budget`. */
+  /**
+   * The ranges of the log that the window omits wholly or partly, and why. Without `explain`, it is present only with
+   * `over_budget`, and lists only the message that does not fit.
+   */
   left_out?: { from_seq: number; to_seq: number; reason: string }[];
 }
 
@@ -209,18 +226,21 @@ export type ModelRequest<F extends Format> = Format extends F ? any : RequestFie
 
 /** A window that was read with `format`, as a request for that provider. */
 export interface NextRequest extends WindowSize {
-  /** The seq of the first message after everything that was left out. */
+  /** The seq from which the window continues, after the older messages that were dropped or summarised. */
   cut_seq: number;
   /**
-   * The conversation's version when older content was last cut from the window. While this value stays the same, each
-   * request begins with the messages of the previous request, so the provider's prompt cache stays valid.
+   * The conversation's version when the window's older content was last dropped or changed. While this value stays the
+   * same, each request begins with the messages of the previous request, so the provider's prompt cache stays valid.
    */
   cut_version: number;
   /** The fields to spread into the model call. They are untyped, so that they fit any provider's SDK. */
   request: any;
-  /** The cache breakpoint for the instructions, in the request's format. */
+  /**
+   * The prompt cache breakpoint to add at the end of your instructions, in the request's format. Absent if caching is
+   * off, or the provider allows no further breakpoint.
+   */
   instructions_breakpoint?: object;
-  /** The ranges of the log that are not in the request, and why. Present with `explain`. */
+  /** The ranges of the log that the request omits wholly or partly, and why. Present with `explain`. */
   left_out?: Window["left_out"];
   /** What was left out of each message or changed in it. Present with `explain`. */
   notes?: { seq: number; text: string }[];
@@ -249,8 +269,8 @@ export interface Settings {
   trigger_ratio?: number | undefined;
   /**
    * The rule that selects which messages a model receives. If omitted, an existing conversation keeps its policy. A new
-   * conversation uses `last_n` (the newest messages), or `auto` if you pass `context_tokens` to `conversation()` or
-   * `turn`.
+   * conversation uses `last_n` (up to 400 of the newest messages), or `auto` if you pass `context_tokens` to
+   * `conversation()` or `turn`.
    */
   policy?: "auto" | "last_n" | "skip_parts" | "strip_tool_results" | "manual" | "budget" | Policy | undefined;
   /**
@@ -260,8 +280,9 @@ export interface Settings {
    */
   metadata?: Metadata | undefined;
   /**
-   * Erases the conversation this many seconds after its last change. `null` means never. Pass either this option or
-   * `expires_at`. With neither, an existing conversation keeps its expiry, and a new conversation never expires.
+   * Erases the conversation this many seconds after its last change (`updated_at`). `null` means never. Pass either
+   * this option or `expires_at`. With neither, an existing conversation keeps its expiry, and a new conversation never
+   * expires.
    */
   expires_in_seconds?: number | null | undefined;
   /**
@@ -314,11 +335,17 @@ export interface PutOptions extends Settings {
 /** A conversation's settings and state. */
 export interface Conversation extends Settings {
   id: string;
-  /** The conversation's status: `active`, or `tombstoned` after `delete` has made the conversation read-only. */
+  /**
+   * The conversation's status: `active`, or `tombstoned` after `delete`, or an append with `close`, has made the
+   * conversation read-only.
+   */
   status: string;
-  /** A counter that increases with every appended event and every other change to the conversation. */
+  /**
+   * A counter that increases with every appended event and with other changes, such as a rewind, a summary or new
+   * metadata. The chunks of an open reply do not increase it.
+   */
   version: number;
-  /** The seq of the newest event, or 0 if there is none. */
+  /** The seq of the log's newest event, even if that event is rewound, or 0 if the log is empty. */
   last_seq: number;
   /**
    * The maximum number of tokens in the window (the messages that a model receives), unless a read sets its own size.
@@ -345,8 +372,8 @@ export interface ListedConversation extends Conversation {
 }
 
 /**
- * Metadata values to filter by, such as `{ user: "42" }`. A stored array matches if it contains the value, so
- * `{ tags: ["a", "b"] }` requires both tags.
+ * Metadata values to filter by, such as `{ user: "42" }`. A stored array matches if the value is among its first 64
+ * items. Each item of a list is a separate filter, so `metadata: { tags: ["a", "b"] }` requires both tags.
  */
 export type MetadataFilter = Record<string, string | number | boolean | (string | number | boolean)[]>;
 
@@ -429,8 +456,8 @@ export interface Room {
   context_tokens?: number | undefined;
   /**
    * The tokens to keep free for the model's output. If neither the call nor its `Chat` sets it, the default is a
-   * quarter of the context, capped at 4,096. No tokens are kept free unless you set some `Room` option, such as
-   * `context_tokens`, `model` or `tools`.
+   * quarter of the context, capped at 4,096. No tokens are kept free unless some option describes the model call, such
+   * as `context_tokens`, `model` or `tools`. On a `Chat`, `instructions` alone is not enough.
    */
   output_tokens?: number | undefined;
   /**
@@ -451,9 +478,10 @@ export interface Room {
    */
   old_reasoning?: "read" | "dropped" | undefined;
   /**
-   * The system prompt, which is never stored. `request` and `complete` add it to the request, but `window` uses it only
-   * to count tokens. If neither the call nor its `Chat` sets it, `request` and `complete` use the leading system
-   * messages of the last `sync`, if any.
+   * The system prompt, which is never stored. `request` and `complete` add it to the request, but `window` only counts
+   * its tokens. A `Chat` counts them only together with another option such as `context_tokens` or `model`. If neither
+   * the call nor its `Chat` sets it, `request` and `complete` use the leading system messages of the last `sync`, if
+   * any.
    */
   instructions?: Instructions | undefined;
   /**
@@ -577,7 +605,7 @@ export interface ShowOptions {
   branch?: number | undefined;
   /**
    * How files are returned. `inline` (the default) embeds their data in the messages. `link` replaces the data with
-   * expiring URLs, which work in an `<img>`.
+   * URLs that work in an `<img>`. If the server requires keys, the URLs expire within two hours.
    */
   media?: "inline" | "link" | undefined;
 }
@@ -611,8 +639,9 @@ export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
    */
   include_taken_back?: boolean | undefined;
   /**
-   * How many seconds `events` waits for a new event if there is none yet, at most 60. Requires ascending order, and
-   * `cursor` or `after`. In a search or with `branch`, it throws `invalid_request`. By default, the read does not wait.
+   * How many seconds `events` waits for a new event if there is none yet. The server allows 60, but the client times
+   * out and retries after 35 seconds, or sooner with several nodes. Requires ascending order, and `cursor` or `after`.
+   * In a search or with `branch`, it throws `invalid_request`. By default, the read does not wait.
    */
   wait?: number | undefined;
   /**
@@ -641,9 +670,9 @@ export interface FormattedEvent<Message = any> extends Omit<
 
 export interface AppendOptions {
   /**
-   * A unique key for this write. The server applies a repeated call with the same key only once. Pass your own key if a
-   * job can run again after a crash. The default is a new random key for each call, which makes the client's automatic
-   * retries safe.
+   * A unique key for this write. The server applies a repeated call with the same key only once, and remembers at least
+   * a conversation's newest 1,000 keys. Pass your own key if a job can run again after a crash. The default is a new
+   * random key for each call, which makes the client's automatic retries safe.
    */
   idempotency_key?: string | undefined;
   /**
@@ -713,8 +742,8 @@ export interface AppendOptions {
   usage?: object | null | undefined;
   /**
    * Records which request produced the model's reply that you append: pass the `receipt` that was returned with that
-   * request's window. Omit it for notes and user messages. `Chat.append` defaults to the receipt of its last
-   * `request()`, and other methods record none by default.
+   * request's window. Omit it for notes and user messages. `Chat.append` defaults to the receipt of the `request()`
+   * that still awaits its reply, and other methods record none by default.
    */
   receipt?: string | undefined;
   /**
@@ -784,28 +813,33 @@ export interface Synced {
    */
   version: number;
   fingerprint?: string;
-  /** The seqs of the new events. */
+  /** The seqs of the appended events, including copies of stored messages that follow a changed message. */
   appended: number[];
   /** The range of events that the sync has rewound, if any. */
   rewound?: SeqRange;
   /** The seq of the list's last message. Absent if that message is not in the transcript. */
   seq?: number;
   /**
-   * The positions in the list of messages that were not stored again, for example because they had been redacted or
-   * rewound.
+   * The indexes in your list of the messages that were not stored again, because they had been rewound, redacted or
+   * erased.
    */
   skipped: number[];
   /** How many messages other writers have appended since `base_version` that are missing from your list. */
   unseen: number;
-  /** Whether this call has created the conversation. */
+  /**
+   * `true` if this write created the conversation. Absent with `owned_by` or `others`, because the ownership check
+   * creates the conversation first.
+   */
   created?: boolean;
-  /** Whether an earlier request had already made this change. */
+  /**
+   * `true` if an earlier request with this idempotency key was applied. `version` and `appended` describe that request.
+   */
   deduped?: boolean;
 }
 
 /**
  * Where the appended messages are in the log. For one message, the result has `seq` and `token_estimate`. For a list,
- * it has `first_seq` and `last_seq`.
+ * it has `first_seq` and `last_seq` instead. `Chat.append` treats a list of one message as one message.
  */
 export interface Appended {
   seq: number;
@@ -815,17 +849,21 @@ export interface Appended {
   first_seq?: number;
   last_seq?: number;
   seqs?: number[];
-  /** Whether this call has created the conversation. */
+  /**
+   * `true` if this write created the conversation. Absent with `owned_by` or `others`, because the ownership check
+   * creates the conversation first.
+   */
   created?: boolean;
-  /** Whether an earlier request had already made this change. */
+  /** `true` if nothing was appended, because the idempotency key or all of the messages' IDs were already stored. */
   deduped?: boolean;
 }
 
-/** The options of an append that waits for the current turn to end. */
+/** The options of an append whose messages wait in the server's queue while a reply or a tool call is unfinished. */
 export interface QueueOptions extends Omit<AppendOptions, "if_replying" | "rewind_to" | "replace" | "close"> {
   /**
-   * Queues the messages on the server, and appends them once no reply is streaming and no tool call awaits its result.
-   * If there is nothing to wait for, they are appended immediately. Required: messages are never queued by default.
+   * Queues the messages on the server, and appends them once no reply is streaming and no tool call awaits its result
+   * or approval. If there is nothing to wait for, they are appended immediately. Required: messages are never queued by
+   * default.
    */
   if_replying: "queue";
 }
@@ -840,7 +878,7 @@ export interface Queued {
    * needs a reply.
    */
   queue?: QueueState;
-  /** Whether an earlier request had already made this change. */
+  /** `true` if an earlier request with the same idempotency key or message IDs had already queued the messages. */
   deduped?: boolean;
 }
 
@@ -852,9 +890,9 @@ export interface RewindOptions {
   /** The provider format in which the result lists the rewound events. The default is Fastpaca's stored form. */
   format?: Format | undefined;
   /**
-   * A unique key for this write. The server applies a repeated call with the same key only once. Pass your own key if a
-   * job can run again after a crash. The default is a new random key for each call, which makes the client's automatic
-   * retries safe.
+   * A unique key for this write. The server applies a repeated call with the same key only once, and remembers at least
+   * a conversation's newest 1,000 keys. Pass your own key if a job can run again after a crash. The default is a new
+   * random key for each call, which makes the client's automatic retries safe.
    */
   idempotency_key?: string | undefined;
   /**
@@ -914,7 +952,9 @@ export interface Edited {
   version: number;
   /** The seq of the new message. */
   seq: number;
-  /** Whether the edit changed the message. `false` if the message already had this content. */
+  /**
+   * Whether the edit changed the message. `false` if the message already had this content, or the request was a retry.
+   */
   changed: boolean;
 }
 
@@ -936,16 +976,24 @@ export interface Plan {
   read_version: number;
   /** The maximum length of the summary in tokens. */
   max_tokens: number;
-  /** The messages and earlier summaries of the range, as plain text. */
+  /**
+   * The messages and earlier summaries to summarise, as plain text. Long tool calls and results are shortened, and
+   * reasoning is left out.
+   */
   transcript: string;
 }
 
 /** How a reply has ended. */
 export interface Outcome {
+  /**
+   * Why the reply ended. `completed` includes output that reached the token limit, and `failed` includes a stream that
+   * broke off. `abandoned` means that the writer was silent for `idle_seconds`, or the reply lasted an hour.
+   * `too_large` means that the reply exceeded a size limit of the server, and its message was truncated to fit.
+   */
   status: "completed" | "stopped" | "failed" | "abandoned" | "too_large";
-  /** The seqs of the events that store the reply. Empty if it left no message. */
+  /** The seqs of the events that store the reply. Empty if the reply left no message. */
   seqs: number[];
-  /** The conversation's version. */
+  /** The conversation's version when the reply ended, before any queued messages moved into the transcript. */
   version: number;
   /** Why the model's output ended, such as `stop`, `tool_calls` or `length`. */
   finish_reason?: string;

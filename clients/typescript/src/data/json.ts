@@ -58,8 +58,8 @@ export function chunkEncoder(): (chunk: unknown) => string {
 }
 
 /**
- * Returns a short hash of a value, ignoring its cache breakpoints. Avoids `crypto.subtle`, which is available only on
- * pages with HTTPS.
+ * Returns a short hash of a value, ignoring the fields `cache_control` and `providerOptions`, which hold cache
+ * breakpoints. Avoids `crypto.subtle`, which is available only on pages with HTTPS.
  */
 export function digest(value: unknown): string {
   const text = JSON.stringify(value, (name, each) =>

@@ -12,8 +12,9 @@ export interface Memory {
    */
   end?: { version: number; replyId: string; settings: string; page?: string };
   /**
-   * Whether the last turn found that another process had changed the conversation since this process cached `end`, as
-   * happens behind a load balancer. If so, the cached `end` will probably be outdated at the next turn too.
+   * Whether the last turn found that the conversation had changed since this process cached its state in `end`, as when
+   * another process behind a load balancer served a turn. If so, the cached `end` will probably be outdated at the next
+   * turn too.
    */
   wasOvertaken?: boolean;
   /** The messages of the last window, and the `delta` token that tells the server which messages are cached. */

@@ -17,8 +17,9 @@ export class Leaders {
   }
 
   /**
-   * Returns the node that leads a conversation. If no node has the leader's label yet, returns a node whose label is
-   * still unknown, since that node may be the leader. Returns `undefined` if there is no candidate.
+   * Returns the node that leads a conversation. If no node has identified itself as that leader yet, returns a node
+   * that is still unidentified, since it may be the leader. Skips nodes that failed recently. Returns `undefined` if no
+   * response has named the leader, or there is no candidate.
    */
   choose(conversation: string): number | undefined {
     const leader = this.leaderOf.get(conversation);
@@ -31,8 +32,8 @@ export class Leaders {
   learn(node: number, conversation: string, headers: Headers): void {
     const label = headers.get("fastpaca-node") ?? this.nodes[node].label;
     if (label) this.nodes[node].label = label;
-    // Avoid a node that sends no label, as when a proxy removes the header. Otherwise `choose` would keep trying this
-    // node as a possible leader of every conversation.
+    // Temporarily skip a node that has not identified itself in `fastpaca-node`, as when a proxy removes the header.
+    // Otherwise `choose` would keep trying this node as a possible leader of every conversation.
     else this.avoid(node);
     const leader = headers.get("fastpaca-leader");
     if (!leader) return;
@@ -40,7 +41,10 @@ export class Leaders {
     this.leaderOf.set(conversation, leader);
   }
 
-  /** Avoids a node for `AVOID_MS`. Also forgets the node's label, since another node may take over the address. */
+  /**
+   * Makes `choose` skip a node for `AVOID_MS`. Also forgets the label with which the node identified itself, since
+   * another node may take over the address.
+   */
   avoid(node: number): void {
     this.nodes[node] = { avoidUntil: Date.now() + AVOID_MS };
   }

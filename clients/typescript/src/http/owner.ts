@@ -15,8 +15,9 @@ export interface OwnerOptions {
   owned_by?: Metadata;
   /**
    * Selects the chats that the tool `recall_other_chats` may search, by metadata such as `{ user: "42" }`. The current
-   * conversation must match too, as for `owned_by`. That check is the only effect, except in a `Chat`, `turn` and
-   * `recallOthersTool`. By default, the search is off. `null` turns it off explicitly, and requires `owned_by`.
+   * conversation must match too, as for `owned_by`. Only a `Chat`, `turn` and `recallOthersTool` search, and other
+   * functions just make that ownership check. By default, the search is off. `null` turns it off explicitly, and
+   * requires `owned_by`.
    */
   others?: Metadata | null;
   /**
@@ -74,8 +75,9 @@ export class Owner<Client extends { http: Http }> {
   }
 
   /**
-   * Throws `not_owner` unless the conversation has the owner's metadata. If the conversation does not exist, creates it
-   * with the settings in `create`, or throws `not_found` if `create` is omitted.
+   * Throws `not_owner` unless the conversation has the owner's metadata, or has already passed this check. If the
+   * conversation does not exist, creates it with the settings in `create`, or throws `not_found` if `create` is
+   * omitted.
    */
   async check(create?: Settings): Promise<void> {
     if (this.isChecked) return;
@@ -131,7 +133,7 @@ export class Owner<Client extends { http: Http }> {
   }
 }
 
-/** @internal Returns a client that checks `owned_by` before its first request, if that option is set. */
+/** @internal Returns a client that checks `owned_by` before its first request, if `owned_by` or `others` is set. */
 export function owned<Client extends { http: Http }>(client: Client, id: Id, options: OwnerOptions): Client {
   return Owner.of(client, id, options)?.client ?? client;
 }

@@ -2,11 +2,11 @@
 
 import { Http, path, Refused } from "./transport.js";
 
-/** How long a stream may be silent before the client closes it as dead. The server pings at least every 30 s. */
+/** How long a stream may be silent before the client closes it as dead. By default, the server pings every 30 s. */
 const SILENCE_MAX_MS = 75_000;
 /**
- * How often a stream asks the server for pings, if the client has several nodes and the route supports the option.
- * After `PROBE_AFTER_MS` of silence, the client checks whether the node still responds.
+ * The interval between pings that a stream requests from the server, if the client has several nodes and the route
+ * supports the option. After `PROBE_AFTER_MS` of silence, the client checks whether the node still responds.
  */
 export const PING_SECONDS = 5;
 const PROBE_AFTER_MS = 6_000;

@@ -32,7 +32,7 @@ const OPTIONAL = ["rewrites", "converted", "probe_in_turn", "history", "wait"];
 export interface RetryBudget {
   /** The total time during which a failed request is retried. */
   totalMs: number;
-  /** The response timeout of the first attempt at each node. The timeout grows with each pass over the nodes. */
+  /** The response timeout of the first attempt at each node. It grows with each pass over the nodes, up to 35 s. */
   attemptMs?: number;
 }
 
@@ -46,8 +46,8 @@ export const OUTLASTS_OUTAGE: RetryBudget = { totalMs: 60_000 };
 export type Credential = string | (() => string | Promise<string>);
 
 /**
- * Thrown when the server rejects a request. Test `code`, such as `not_found`. `details` contains the other fields of
- * the error response.
+ * Thrown when the server, a proxy or a check in this client rejects a request. Test `code`, such as `not_found`.
+ * `details` contains the other fields of the error response.
  */
 export class Refused extends Error {
   override readonly name = "Refused";
@@ -80,8 +80,8 @@ export function isRefused(error: unknown, ...codes: string[]): error is Refused 
 
 export class Http {
   /**
-   * The index of the URL that receives requests when a conversation's leader is unknown. The index changes only when
-   * that node fails.
+   * The index of the URL that receives streams, and requests for which no leader is known. The index advances when that
+   * node fails, or a stream reconnects.
    */
   node = 0;
   /**
@@ -184,7 +184,8 @@ export class Http {
   }
 
   /**
-   * Sends a request, and returns the successful response with its body unread. Retries only to renew an expired token.
+   * Sends a request, and returns the successful response with its body unread. Retries only once, with a new token,
+   * after a 401 if the credential is a function.
    */
   async open(path: string, init: RequestInit, node = this.node, mayRenew = true): Promise<Response> {
     const token = this.authenticate();

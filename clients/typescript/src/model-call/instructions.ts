@@ -7,7 +7,7 @@ const MARK = /"(cache_control|cacheControl|cachePoint)":/;
 
 /**
  * Returns the instructions as the model receives them: a string, or the format's blocks if they contain more than text.
- * Returns `undefined` for empty instructions.
+ * For `openai-responses`, the result is never blocks. Returns `undefined` for empty instructions.
  */
 export function normalised(format: Format, instructions?: Instructions): string | object[] | undefined {
   if (typeof instructions !== "object") return instructions || undefined;
@@ -19,8 +19,9 @@ export function normalised(format: Format, instructions?: Instructions): string 
 }
 
 /**
- * Whether the instructions stay in their own blocks, instead of being joined with the summaries into one string. A
- * model's signed reasoning is valid only for the same layout, so callers include this flag in `preamble_id`.
+ * Whether the instructions are blocks or `cache_ttl` is set. Either can keep the instructions from being joined with
+ * the summaries into one string. A model's signed reasoning is valid only for the same layout, so callers include this
+ * flag in `preamble_id`.
  */
 export function staysApart(instructions?: string | object[], cache_ttl?: string): boolean {
   return typeof instructions === "object" || cache_ttl !== undefined;
@@ -34,8 +35,9 @@ export function withInstructions(
   isAuto = false,
 ): any {
   const { request } = window;
-  // Under the policy `auto`, keep the instructions in a separate block even if they get no cache breakpoint. The prompt
-  // cache and signed reasoning both require the start of the request to keep the same layout.
+  // Under the policy `auto`, keep the instructions in a separate block even if they get no cache breakpoint, if the
+  // format is `anthropic` or the model's signed reasoning depends on what precedes it. The prompt cache and signed
+  // reasoning both require the start of the request to keep the same layout.
   const isApart = isAuto && (format === "anthropic" || window.binds_reasoning);
   const own = marked(format, instructions, window.instructions_breakpoint);
   const before = (system?: Instructions) => {

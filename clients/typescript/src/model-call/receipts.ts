@@ -5,7 +5,10 @@
 import type { RetryQuery } from "./recovery.js";
 import type { GivenRequest } from "./tool-runs.js";
 
-/** The value that is stored instead of a receipt if the model's request was not the one that the server built. */
+/**
+ * The value that is stored instead of a receipt (a model request's identifier) if the request was modified after the
+ * server built it, or if it is unknown which request a reply belongs to.
+ */
 export const CHANGED = "changed";
 
 /**
@@ -24,7 +27,9 @@ export class Receipts {
   retry?: RetryQuery;
   /** The last request, if it was read with the parameters in `retry`. Only such a request can be retried. */
   repeatable?: { query: RetryQuery; given: GivenRequest; probe?: boolean };
-  /** The receipt for the most recent requests, and how many of these requests still await their reply. */
+  /**
+   * The receipt (identifier) of the most recent model requests, and how many of these requests still await their reply.
+   */
   private waiting = { receipt: CHANGED, count: 0 };
   private hasWritten = false;
 
@@ -43,8 +48,8 @@ export class Receipts {
   }
 
   /**
-   * Records that the handle has written to the conversation, or that a model call has failed. Clears the retry
-   * parameters, and makes the next `add` discard the receipts of earlier requests.
+   * Records that the handle has written to the conversation, or that a model call has responded or failed. Clears the
+   * retry parameters, and makes the next `add` discard the receipts of earlier requests.
    */
   moveOn(): void {
     this.hasWritten = true;

@@ -55,7 +55,7 @@ export interface Caller {
 export interface Attempt {
   /** The `receipt` that was returned with the request. */
   receipt?: string;
-  /** The tokens that the request contained in addition to its window. */
+  /** The tokens of messages that were added to the request after its window, such as output that is not stored yet. */
   added_tokens?: number;
 }
 
@@ -83,7 +83,10 @@ export interface RetryQuery {
 
 /** Tracks the attempts of one model call. The server decides when to stop retrying, so callers need no retry limit. */
 export class Recovery {
-  /** The error to throw when the retries end: the first rejection, unless a retry has failed in another way. */
+  /**
+   * The error to throw when the retries end: the first rejection of an invalid request, or the last error if that is of
+   * another kind, such as an overflow.
+   */
   error: unknown;
   /** The query parameters to add when reading the window for the next attempt of the model call. */
   query: RetryQuery;
@@ -145,7 +148,10 @@ export class Recovery {
     return advice.retry !== null;
   }
 
-  /** Reports that the provider has accepted the newest request, if that was a retry. Never rejects. */
+  /**
+   * Reports that the provider has accepted the newest request, and logs a warning, if that request was a retry. Does
+   * nothing if only a probe (a test request without fallback steps) had failed. Never rejects.
+   */
   async succeeded(): Promise<void> {
     if (!this.hasRetried) return;
     this.hasRetried = false;
@@ -279,9 +285,9 @@ function statusOf(error: any): number | undefined {
 }
 
 /**
- * Whether an error looks like a provider's: it has an HTTP status or a response body, or is a chunk of a stream. Other
- * errors may come from the application's own code. A web framework's HTTP error is excluded, because its status is
- * meant for the application's own response.
+ * Whether an error looks like a provider's: it has an HTTP status or a response body, comes from the AI SDK, or is not
+ * an `Error`, like a chunk of a stream. Other errors may come from the application's own code. A web framework's HTTP
+ * error is excluded, because its status is meant for the application's own response.
  */
 function isProviders(error: any): boolean {
   if (!(error instanceof Error)) return true;

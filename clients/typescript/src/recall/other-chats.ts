@@ -11,8 +11,9 @@ import { hasMisnamed, OTHERS_TOOL, referenceOf, scan, withReplaced } from "./ref
 import { countOf, ToolDefinition } from "./this-chat.js";
 
 /**
- * The retry budgets for searching and for expanding references. Retries end early, because a turn can continue without
- * excerpts. Each attempt's timeout is longer than the server's own timeouts for the request.
+ * The retry budgets for searching other chats, and for fetching the excerpts that stored tool results refer to. Retries
+ * end early, because a turn can continue without excerpts. Each attempt's timeout is longer than the server's own
+ * timeouts for the request.
  */
 const SEARCH: RetryBudget = { totalMs: 1_000, attemptMs: 15_000 };
 const EXPANSION: RetryBudget = { totalMs: 1_000, attemptMs: 5_000 };
@@ -47,7 +48,7 @@ export const OTHERS_DEFINITION: ToolDefinition = {
 };
 
 export interface RecallOthersOptions {
-  /** The maximum tokens of the excerpts that one call of the tool returns. The default is 2,000. */
+  /** The maximum tokens of the excerpts that one call of the tool returns, at least 200. The default is 2,000. */
   max_tokens?: number | undefined;
 }
 
@@ -66,7 +67,10 @@ interface Expansion {
   lacks: string | null;
 }
 
-/** Messages whose references have been replaced with excerpts. `lacks` identifies any unavailable excerpts. */
+/**
+ * Messages whose references to other chats have been replaced with excerpts. `lacks` identifies any unavailable
+ * excerpts.
+ */
 interface Expanded<Messages> {
   messages: Messages;
   lacks?: string;
@@ -172,9 +176,10 @@ export class Others {
   }
 
   /**
-   * Replaces the references in the messages with excerpts. Never rejects, so that a stored reference cannot fail a
-   * turn. `failed` collects the references that could not be fetched, so that an outage causes only one timeout. They
-   * are fetched again once a new reference appears, because a new reference shows that the server is back.
+   * Replaces the messages' references to other chats with the excerpts that they stand for. Never rejects, so that a
+   * stored reference cannot fail a turn. `failed` collects the references that could not be fetched, so that an outage
+   * causes only one timeout. They are fetched again once a new reference appears, because a new reference shows that
+   * the server is back.
    */
   async expand<Messages extends object[]>(
     messages: Messages,
@@ -219,8 +224,8 @@ export class Others {
 }
 
 /**
- * Converts a tool's argument to a string that fits into a URL. Returns `undefined` for `null` or an empty string, which
- * a model may pass for an unused argument.
+ * Converts a tool's argument to a string, truncated to 1,000 characters so that it fits into a URL. Returns `undefined`
+ * for `null` or an empty string, which a model may pass for an unused argument.
  */
 function textOf(value: unknown): string | undefined {
   return String(value ?? "").slice(0, ARGUMENT_CHARACTERS_MAX) || undefined;

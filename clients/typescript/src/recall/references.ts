@@ -27,8 +27,9 @@ const NOT_CONTENT = ["type", "cache_control", "providerOptions"];
 type Place = [holder: any, key: string];
 
 /**
- * Finds the references to other chats in the messages. Pass `isPlain` if a fallback step may have rewritten the
- * messages. A reference is misplaced if it is not at the start of its tool result, as after `JSON.stringify`.
+ * Finds the references to other chats in the messages. Pass `isPlain` if the server may have rewritten tool results as
+ * plain text after a provider's rejection. A reference is misplaced if it is not at the start of its tool result, as
+ * after `JSON.stringify`.
  */
 export function scan(messages: readonly object[], isPlain: boolean): { references: string[]; hasMisplaced: boolean } {
   const places = [...placesIn(messages, isPlain)];
@@ -64,12 +65,12 @@ export function hasMisnamed(messages: readonly object[]): boolean {
   return [...placesIn(messages, false, Boolean)].some(([[holder, key]]) => referenceOf(holder[key]));
 }
 
-/** Returns the reference at the start of a tool result, if there is one. */
+/** Returns the reference to other chats at the start of a tool result, if there is one. */
 export function referenceOf(result: unknown): string | undefined {
   return typeof result === "string" ? result.match(IN_RESULT)?.[0] : undefined;
 }
 
-/** Returns the token count of a reference's excerpts, which the reference states in its text. */
+/** Returns the token count in a reference such as `[excerpts of other chats, 500 tokens: ...]`. */
 export function statedTokens(reference: string): number {
   return Number(reference.match(/\d+/));
 }

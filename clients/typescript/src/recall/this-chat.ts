@@ -34,7 +34,7 @@ export const RECALL_DEFINITION: ToolDefinition = {
 };
 
 export interface RecallOptions {
-  /** The maximum tokens that one call of the tool returns. The default is 2,000. */
+  /** The maximum tokens that one call of the tool returns, from 200 to 100,000. The default is 2,000. */
   max_tokens?: number | undefined;
   /**
    * The names of AI SDK tools whose raw output the model must not read, because they define `toModelOutput`. Recall
@@ -61,7 +61,7 @@ export async function recall(http: Http, id: string, input: unknown, options: Re
   return (await http.json<{ text: string }>("GET", path(id, "/recall", given))).text;
 }
 
-/** Parses a tool's argument as a positive integer. Returns `undefined` for any other value. */
+/** Parses a tool's argument as a positive integer of up to 15 digits. Returns `undefined` for any other value. */
 export function countOf(value: unknown): number | undefined {
   return /^[1-9]\d{0,14}$/.test(String(value)) ? Number(value) : undefined;
 }
