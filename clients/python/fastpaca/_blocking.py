@@ -66,7 +66,10 @@ class Reply:
 
     @property
     def waiting(self) -> int:
-        """How many messages are queued behind this reply. The number is refreshed about once a second."""
+        """How many messages wait in the conversation's queue (`if_replying="queue"`) for this reply to end.
+
+        The number is refreshed about once a second or more often, until the reply ends.
+        """
         return self._inner.waiting
 
 
@@ -138,8 +141,9 @@ class Conversation(Generic[Request]):
     ) -> T:
         """Calls your model with the next request, appends its response, and returns that response.
 
-        If the provider rejects the request, `call` runs again with shorter or simpler requests. If none succeeds, the
-        provider's first error is raised.
+        If the provider rejects the request, `call` runs again with shorter or simpler requests. If the provider rejects
+        them all as invalid, its first error is raised. If the last attempt fails in another way, such as a timeout,
+        that error is raised.
 
         Args:
             call: Receives the result of `request`, and returns the SDK's whole response. Since it may be repeated, it
@@ -221,13 +225,13 @@ class Fastpaca(Client):
     ) -> Conversation[Any]:
         """Returns a handle for one conversation, without sending a request.
 
-        The first `append` or `sync` creates the conversation with the given settings and metadata. An
-        existing conversation keeps its own until you `update` them.
+        The first `append` or `sync` creates the conversation with the given settings and metadata. An existing
+        conversation keeps its stored settings and metadata until you `update` them.
 
         Args:
             id: The conversation's ID, which you choose: a string, a number or a UUID.
             format: The provider API whose messages you append and whose requests you read. By default, the server
-                detects the format of each message, and each `request` must name one.
+                detects the format of each message, and each `request`, `complete` and `sync` must name a format.
             summarise: A function that passes a prompt to your model and returns the text. It runs in the background to
                 summarise old turns when the window fills up. By default, no summaries are written.
         """

@@ -57,13 +57,13 @@ class AsyncFastpaca(Endpoints):
     ) -> AsyncConversation[Any]:
         """Returns a handle for one conversation, without sending a request.
 
-        The first `append` or `sync` creates the conversation with the given settings and metadata. An
-        existing conversation keeps its own until you `update` them.
+        The first `append` or `sync` creates the conversation with the given settings and metadata. An existing
+        conversation keeps its stored settings and metadata until you `update` them.
 
         Args:
             id: The conversation's ID, which you choose: a string, a number or a UUID.
             format: The provider API whose messages you append and whose requests you read. By default, the server
-                detects the format of each message, and each `request` must name one.
+                detects the format of each message, and each `request`, `complete` and `sync` must name a format.
             summarise: A function that passes a prompt to your model and returns the text. It runs in the background to
                 summarise old turns when the window fills up. By default, no summaries are written.
         """

@@ -82,7 +82,8 @@ else:
 
 T = TypeVar("T")
 
-# The most conversations for which a client remembers that `_check_settings` has already run.
+# How many conversations a client remembers as already compared with their handle's settings (`_check_settings`). At
+# this limit, the client forgets them all.
 CHECKED_MAX = 10_000
 STOP_POLL_SECONDS = 0.1
 
@@ -151,7 +152,8 @@ class AsyncConversation(Generic[Request]):
     def _requests(self) -> Requests:
         """Returns the tracker that pairs each model request with the response that is stored for it.
 
-        Code that runs inside a reply uses the reply's tracker, whichever handle of the conversation it calls.
+        Code that produces an open reply's stream uses that reply's tracker if there is one, whichever handle of the
+        conversation it calls.
         """
         reply = _reply.current.get()
         if reply is None or reply._chat.id != self.id or reply._has_ended:
@@ -208,7 +210,7 @@ class AsyncConversation(Generic[Request]):
 
         Raises:
             Refused: With the code `moved_on` if the list has dropped or changed a stored message, unless you pass
-                `rewind=True`. It also has the codes of `append`.
+                `rewind=True`. The codes of `append` can occur too.
             ValueError: If neither the handle nor the call names a format.
 
         Example:
@@ -244,7 +246,8 @@ class AsyncConversation(Generic[Request]):
         try:
             response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
         except Refused as rejection:
-            # Never retry a rewinding sync without its base, because it could rewind other writers' messages.
+            # Retry without `base` only if the server does not know that base, and the sync may not rewind. A rewinding
+            # sync without a base could remove other writers' messages.
             if not (base and rejection.body.get("unknown_base")) or options.get("rewind"):
                 raise
             # The server no longer knows the base, as after a restore from a backup. Send the whole list, which either
@@ -255,8 +258,8 @@ class AsyncConversation(Generic[Request]):
         await self._check_settings(response)
         skipped = [len(history.instructions) + positions[at] for at in response["skipped"]]
         removed = [positions[at] for at in response["skipped"]]
-        # Work out the version before the messages that this sync and other writers have appended, each of which adds
-        # one version. If the result differs from the base's version, somebody may have rewound or erased messages.
+        # Subtract one version for each message that this sync sent or another writer appended. If the result is not the
+        # previous sync's version, something else has changed, so messages may have been rewound or erased.
         before = response["version"] - len(positions) - response["unseen"]
         if base and options.get("partial") and before != base["version"]:
             removed += await self._removed_since(history, base, options["format"])
@@ -354,8 +357,9 @@ class AsyncConversation(Generic[Request]):
     ) -> Any:
         """Calls your model with the next request, appends its response, and returns that response.
 
-        If the provider rejects the request, `call` runs again with shorter or simpler requests. If none succeeds, the
-        provider's first error is raised.
+        If the provider rejects the request, `call` runs again with shorter or simpler requests. If the provider rejects
+        them all as invalid, its first error is raised. If the last attempt fails in another way, such as a timeout,
+        that error is raised.
 
         Args:
             call: Receives the result of `request`, and returns the SDK's whole response. Since it may be repeated, it
@@ -494,7 +498,8 @@ class AsyncConversation(Generic[Request]):
 
         # Mark the summary's future as running, so that cancelling a task that waits for it cannot cancel the future.
         job.set_running_or_notify_cancel()
-        # Use an empty context, or a framework would treat the summary as output of the current run.
+        # Start the summary without the caller's context variables, or a framework would treat the summary as output of
+        # the current run.
         contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background(call), on_end=end)
         if client._waits_for_summaries.is_set():
             await self._http.runtime.wait(job)
@@ -502,8 +507,8 @@ class AsyncConversation(Generic[Request]):
     async def report_overflow(self, error: object = None) -> bool:
         """Reports that the provider has rejected this handle's last request, so that the next one can be shorter.
 
-        Returns `True` if the request was too long. Then call the model again with a new `request()`. `complete` and
-        `reply` do all of this for you.
+        Returns `True` if the server has recorded that the request was too long. Then call the model again with a new
+        `request()`. `complete` and `reply` do all of this for you.
 
         Args:
             error: The provider's error, as an exception, a string or JSON. The server examines it to decide whether the
@@ -730,8 +735,9 @@ class AsyncConversation(Generic[Request]):
     async def summarise(self, /, **call: Unpack[ModelCall]) -> int:
         """Writes the summaries that the conversation needs now, and returns how many were written.
 
-        Call it where background work is impossible. The options describe the model call that the summarised
-        conversation must fit. If you pass no option at all, those of this handle's last request or window apply.
+        Call it where background work is impossible. The handle needs a `summarise` function. The options describe the
+        model call that the summarised conversation must fit. If you pass no option at all, those of this handle's last
+        request or window apply.
         """
         return await self._write_summaries(self._limits | call if call else self._call)
 
@@ -777,7 +783,10 @@ class AsyncConversation(Generic[Request]):
                 log.exception("Could not summarise %r. The next window tries again.", self.id)
 
     async def rewind(self, /, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
-        """Takes every event after `to_seq` out of the transcript, or the newest N for `-N`. They stay in the log."""
+        """Takes every event after `to_seq` out of the transcript, or the newest N for `-N`.
+
+        The events stay in the log.
+        """
         options.setdefault("format", self.format)
         self._requests.close()
         return await self._client.rewind(self.id, to_seq, **options)
@@ -818,7 +827,7 @@ class AsyncConversation(Generic[Request]):
     async def continue_shared(self, /, source: Id, **claims: Unpack[SharedOptions]) -> Json:
         """Creates this conversation as a guest's copy of the shared conversation `source`.
 
-        Pass the options of the share token, so that the copy contains exactly the messages that the guest could read.
+        Pass the options of the share token, so that the copy contains only the messages that the guest could read.
         """
         fork_of = {"id": conversation_id(source), **claims}
         return await self._http.json("PUT", path(self.id), {**self._settings, "fork_of": fork_of})
@@ -913,7 +922,11 @@ class AsyncConversation(Generic[Request]):
     async def _event_request(
         self, method: str, event: int | str, *rest: str, body: Json | None = None, **query: Any
     ) -> Json:
-        """Sends a request about one event. An ID that a path would misread, such as `"42"`, goes into the query."""
+        """Sends a request about one event.
+
+        An ID that is ambiguous in a URL path goes into the query string instead. For example, the server would read
+        `"42"` as a seq.
+        """
         if isinstance(event, str) and (event.isdigit() or event in ("by-id", ".", "..")):
             return await self._http.json(method, path(self.id, "events", "by-id", *rest), body, id=event, **query)
         return await self._http.json(method, path(self.id, "events", event, *rest), body, **query)
@@ -945,7 +958,8 @@ def summary_prompt(plan: Json) -> str:
 def differences(given: Mapping[str, Any], actual: Json) -> str:
     """Returns the names of the given settings whose values differ from the stored conversation's, joined by "and".
 
-    Only the keys of the metadata are compared, since values such as a title change over time.
+    Dates, such as `expires_at`, are not compared. The metadata differs only if a given key is missing from the stored
+    metadata, since values such as a title change over time.
     """
     compared = [name for name in ("token_budget", "trigger_ratio", "policy", "expires_in_seconds") if name in given]
     given = {**given, "policy": budget.policy_of(given)}

@@ -76,7 +76,9 @@ class Client:
                 `http://localhost:4000`.
             key: The API key. Defaults to the first key in the environment variable `FASTPACA_API_KEY`. If that is not
                 set either, requests are sent without a key.
-            timeout: How many seconds each attempt of a request waits for the server. Defaults to 35.
+            timeout: How many seconds each attempt of a request waits for the server, at most. Defaults to 35. With
+                several URLs, the client moves on to an untried node after about 10 seconds. A long poll adds its
+                `wait`.
             key_name: The name of `key` in the server's keys file, which is needed only to sign browser tokens. If you
                 omit it, `token` raises `ValueError`.
             trust_env: Whether to use the proxies and certificates that environment variables such as `HTTPS_PROXY`
@@ -96,8 +98,8 @@ class Client:
         # form that the provider has rejected before, sent to test whether requests must still be simplified.
         self._failed_probes: dict[str, int] = {}
         self._summarising: dict[str, object] = {}
-        # Makes reads wait for the summaries that they start. It is set once an event loop has ended during a summary,
-        # as happens with one `asyncio.run` for each job.
+        # Once this flag is set, a window read that starts a background summary also waits for that summary. The flag is
+        # set when an event loop ends during a summary, as happens with one `asyncio.run` for each job.
         self._waits_for_summaries = threading.Event()
         self._checked: set[bytes] = set()
         self._server: _server.Server | None = None
@@ -106,8 +108,8 @@ class Client:
     def embedded(cls: type[Self], path: str | os.PathLike[str] | None = None, **settings: object) -> Self:
         """Starts a local server as a child process, and returns a client for it.
 
-        The server stops with its last client or with this process. If this process has the path open already, the
-        client connects to the running server. No other process can open the path meanwhile.
+        The server stops when its last client is closed, or when this process exits. If this process has the path open
+        already, the client connects to the running server. No other process can open the path meanwhile.
 
         Args:
             path: The folder for the data. Defaults to a temporary folder, which is removed when the server stops.
@@ -181,10 +183,13 @@ class Client:
             prefix: Lets the token list and read all conversations whose ID begins with this string, which must end in
                 `/`. You must pass exactly one of `conversation` and `prefix`.
             see: What the token's holder may read. `"text"`, the default, is the text and files of the user and the
-                assistant. `"messages"` adds tool calls, results and reasoning. `"all"` adds system messages, summaries
-                and settings.
+                assistant. `"messages"` adds tool calls, results, reasoning, and the messages' metadata and token
+                counts. `"all"` adds system messages, summaries, windows, settings and all of the conversation's
+                metadata.
             metadata: The keys of the conversation's metadata that the token's holder may read, such as `["title"]`. By
-                default, no metadata is visible, except with `see="all"`, which shows all of it.
+                default, none of the conversation's metadata is visible, except with `see="all"`, which shows all of it.
+                With `see="text"`, the listed keys are also visible where `patch_event` has set them on a message,
+                except to a share token.
             stop: Whether the token's holder may stop streaming replies. Defaults to `False`.
             seconds: How long the token is valid, at most 3,600 seconds. Defaults to 600.
             follow_seconds: The number of seconds after signing at which the server closes the conversation streams that
@@ -192,9 +197,9 @@ class Client:
                 when the token expires.
             at_version: Makes a share token, which shows only the transcript as it was at this version. Take the value
                 from the handle's `fingerprint()`. By default, the token also shows later messages.
-            fingerprint: For a share token: the digest that the handle's `fingerprint()` returned with `at_version`. By
-                default, no digest is checked, so after a restore or an import the token may show messages that were
-                never shared.
+            fingerprint: For a share token: the digest of the shared messages. The handle's `fingerprint()` returns both
+                this digest and `at_version`. By default, no digest is checked, so after a restore or an import the
+                token may show messages that were never shared.
         """
         if not (self.key and self.key_name):
             raise ValueError("tokens are signed with a named key: pass its secret as `key`, and its `key_name`")
@@ -244,8 +249,8 @@ class Endpoints(Client):
         """Yields every conversation that matches the filters. For one page with a cursor, use `conversation_page`.
 
         Args:
-            q: Yields only conversations that contain all of these search terms. By default, conversations are not
-                filtered by their content.
+            q: Yields only conversations that contain all of these search terms, in their messages or in string values
+                of their metadata, such as a title. By default, conversations are not filtered by their content.
             max_results: Stops after this many conversations. By default, there is no limit.
         """
         query = list_query(options)
@@ -264,7 +269,7 @@ class Endpoints(Client):
             query["cursor"] = page["next_cursor"]
 
     async def conversation_page(self, /, **options: Unpack[ListQuery]) -> ConversationPage:
-        """Returns one page of the conversations that match the filters, with 20 conversations unless you set `limit`.
+        """Returns one page of the conversations that match the filters, with up to `limit` (by default 20) entries.
 
         For the next page, pass the same filters, and the result's `next_cursor` as `cursor`.
         """
@@ -277,7 +282,7 @@ class Endpoints(Client):
         """Yields the first page of a listing now, and again whenever that page changes, as a sidebar needs.
 
         Filter by a metadata key that the server indexes (`FASTPACA_INDEXED_METADATA`), or by `queue`. After the first
-        page, the watch outlasts outages. A server before release 0.8.0 is polled every five seconds.
+        page, transient errors are retried indefinitely. A server before release 0.8.0 is polled every five seconds.
 
         Args:
             wait: How many seconds each request waits for a change, from 1 to 60. Keep it below your proxy's timeout.
@@ -426,12 +431,16 @@ class Endpoints(Client):
                 await self._http.json("POST", path(conversation, "compact"), body)
                 return
             except Refused as rejection:
-                # Try again if the range has changed while the summary was being written.
+                # Try again, up to `ATTEMPTS_MAX` attempts, if the summarised events changed while the summary was being
+                # written.
                 if rejection.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
                     raise
 
     async def rewind(self, /, conversation: Id, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
-        """Takes every event after `to_seq` out of the transcript, or the newest N for `-N`. They stay in the log."""
+        """Takes every event after `to_seq` out of the transcript, or the newest N for `-N`.
+
+        The events stay in the log.
+        """
         body = {"to_seq": to_seq, "idempotency_key": str(uuid.uuid4())} | present(**options)
         return await self._http.json("POST", path(conversation, "rewind"), body)
 
@@ -505,12 +514,18 @@ class Endpoints(Client):
             await self._http.runtime.sleep(pause(failures))
 
     def _is_not_restored(self, history: str | None, error: Exception) -> bool:
-        """Whether a conversation is missing from a cluster that is being restored, and so may still appear."""
+        """Whether `error` is a `not_found` from a cluster that was restored since `history`, the stream's history ID.
+
+        The restore may still be running, so the conversation may yet appear.
+        """
         is_missing = isinstance(error, Refused) and error.code == "not_found"
         return is_missing and bool(history) and self._http.history not in (None, history)
 
     async def close(self) -> None:
-        """Waits for summaries and replies in the background, then releases connections and an embedded server."""
+        """Waits for background summaries and replies to finish, then closes the connections.
+
+        An embedded server stops if this was its last client.
+        """
         await self._http.runtime.close()
         if self._server is not None:
             await self._http.runtime.call(self._server.release, self._http)

@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 # response to a heartbeat also reports whether somebody has stopped the reply.
 HEARTBEAT_SECONDS = 1
 IDLE_SECONDS = 30
-# Extra time to retry beyond the idle timeout, because a restarted node or a new leader resets the reply's idle timer.
+# How many seconds longer than a reply's idle timeout its writes are retried. The reply may still be open by then,
+# because a restarted node or a new leader resets the idle timer.
 RESTART_SECONDS = 15
 BATCH_BYTES_MAX = 256 * 1024
 BATCH_CHUNKS_MAX = 1_000
@@ -95,16 +96,16 @@ class AsyncReply:
         self._receipt: Receipt | None = None
         self._has_output = False
         self._automatic = AutomaticCalls[Chunk]()
-        # The queue's length when the tool `recall_other_chats` last returned a reference to excerpts. It is reset to
-        # `None` when a model request includes those excerpts. If the queue grows without such a reset, the model has
-        # probably never received the excerpts, and the reply logs a warning.
+        # The length of `_queue` (the stream's chunks) when the tool `recall_other_chats` last returned a reference to
+        # excerpts. It is reset to `None` when a model request includes those excerpts. If the stream continues and ends
+        # without such a reset, the model has probably never received the excerpts, and the reply logs a warning.
         self._searched_at: int | None = None
         # The text that an agent has streamed since its last stored message.
         self._text = ""
         # Text that an agent has already stored in a finished message, but that its stream has not delivered yet. When
         # this text arrives, it is yielded to the caller, but not stored a second time.
         self._late_text = ""
-        # The agent's last messages, which are stored in place of the streamed text.
+        # The agent's finished messages that the server appends when the reply ends, in place of the streamed text.
         self._final: list[Json] = []
         self._final_format: str | None = "ai-sdk"
         self._when_stored: Callable[[Json], object] | None = None
@@ -131,7 +132,10 @@ class AsyncReply:
 
     @property
     def waiting(self) -> int:
-        """How many messages are queued behind this reply. The number is refreshed about once a second."""
+        """How many messages wait in the conversation's queue (`if_replying="queue"`) for this reply to end.
+
+        The number is refreshed about once a second or more often, until the reply ends.
+        """
         return self._waiting
 
     async def wait(self) -> Outcome:
@@ -173,7 +177,7 @@ class AsyncReply:
             raise self._error
 
     def _step(self, take: Callable[[], Awaitable[object]]) -> Future[None]:
-        """Queues `take` to run once all earlier chunks are stored. Any thread may call this."""
+        """Queues the function `take` to run once all earlier chunks are stored. Any thread may call this."""
         step = Step(take)
         self._queue.append(step)
         self._changed.notify()
@@ -250,7 +254,7 @@ class AsyncReply:
         self._changed.notify()
 
     def _queue_receipt(self) -> None:
-        """Queues the receipt that identifies a new model request, so that it reaches the server before the response."""
+        """Queues the receipt that identifies a new model request, so that it precedes the response's chunks."""
         if self._requests is not None and self._requests.receipt is not self._receipt:
             self._receipt = self._requests.receipt
             self._requests.close()
@@ -369,7 +373,10 @@ class AsyncReply:
                 step.done.set_result(None)
 
     async def _send_chunks(self, items: list[Chunk | Step]) -> int:
-        """Sends one batch from the start of `items`, and returns its length. An empty batch is a heartbeat."""
+        """Sends one batch from the start of `items`, and returns how many items it covered.
+
+        The batch ends before a `Step` or at the size limit. An empty batch is a heartbeat, which keeps the reply open.
+        """
         chunks: list[bytes] = []
         size = count = 0
         for item in items:

@@ -44,7 +44,7 @@ def certificates(trust_env: bool) -> ssl.SSLContext:
 
 
 class LazyCertificates:
-    """An SSL context that loads its certificates at first use. A client of `http://` rarely needs them."""
+    """An SSL context that loads its certificates at first use. An `http://` URL rarely needs them."""
 
     def __init__(self, trust_env: bool) -> None:
         self._trust_env = trust_env
@@ -273,7 +273,10 @@ class Tasks:
             await pool.aclose()
 
     def close_from_thread(self) -> None:
-        """Runs `close` in each event loop that has background work, except the caller's own, which would deadlock."""
+        """Runs `close` in each running event loop that has background work, and waits for it.
+
+        The caller's own loop is skipped with a warning, because waiting for that loop would deadlock.
+        """
         for loop in {job.get_loop() for job, awaited in self._jobs.copy().items() if awaited}:
             if loop is running_loop():
                 log.warning("close() cannot wait for replies in its own event loop. Use asyncio.to_thread(fp.close).")

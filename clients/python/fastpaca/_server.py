@@ -30,7 +30,8 @@ from ._runtime import LazyCertificates
 KEY_NAME = "embedded"
 START_SECONDS_MAX = 120
 STOP_SECONDS_MAX = 30
-# How long to wait for a data folder that is in use. After a reload, the previous server may still be stopping.
+# How long to wait for a data folder that is in use. After the application has reloaded its code, the previous embedded
+# server may still be stopping.
 IN_USE_SECONDS_MAX = 10
 # The embedded server's default settings. Small log segments keep an almost empty data folder small. Worker threads are
 # not pinned to CPU cores, because the application runs on the same cores.

@@ -41,9 +41,9 @@ class Limits(TypedDict, total=False):
     An existing conversation keeps its value unless you pass a new one to `update` or `put`."""
 
     expires_in_seconds: int | None
-    """Erases the conversation this many seconds after its last change. Cannot be combined with `expires_at`. `None`
-    means no expiry, which is the default for a new conversation. An existing conversation keeps its value unless you
-    pass a new one to `update` or `put`."""
+    """Erases the conversation this many seconds after its last change (`updated_at`). Cannot be combined with
+    `expires_at`. `None` means no expiry, which is the default for a new conversation. An existing conversation keeps
+    its value unless you pass a new one to `update` or `put`."""
 
     expires_at: str | datetime | None
     """Erases the conversation at this time, given as a `datetime` or in RFC 3339. Cannot be combined with
@@ -75,19 +75,19 @@ class ModelLimits(TypedDict, total=False):
 
     context_tokens: int | None
     """The size of the model's context in tokens, or a smaller number to limit your costs. The server subtracts the
-    instructions, the tools and `output_tokens`, and fits the messages into the remainder. A handle's methods default to
-    the handle's value. Without any value, the conversation's `token_budget` is the limit."""
+    instructions, the tools, `output_tokens` and a safety margin, and fits the messages into the remainder. A handle's
+    methods default to the handle's value. Without any value, the conversation's `token_budget` is the limit."""
 
     output_tokens: int | None
     """How many tokens of the context to reserve for the model's output, including reasoning. Defaults to the handle's
     value or, in an adapter, to the model's `max_tokens`, and otherwise to a quarter of the context, up to 4,096.
-    Nothing is reserved if no option, such as `context_tokens` or `model`, describes the model call. In an adapter, it
-    requires `context_tokens`."""
+    Nothing is reserved if no option, such as `context_tokens` or `model`, describes the model call. In an adapter, this
+    option requires `context_tokens`."""
 
     model: str | None
     """The name of the model that you call, by which the server counts tokens and adapts requests to that model's
     requirements. Defaults to the handle's value or, in an adapter, to the agent's model. Without any name, the server
-    makes no changes for a specific model. In an adapter, it requires `context_tokens`."""
+    makes no changes for a specific model. In an adapter, this option requires `context_tokens`."""
 
 
 class ModelTools(ModelLimits, total=False):
@@ -133,8 +133,9 @@ class ModelRules(TypedDict, total=False):
 
     old_reasoning: Literal["read", "dropped"] | None
     """Tells the server whether the model reads the reasoning of earlier turns (`"read"`), or the provider discards that
-    reasoning (`"dropped"`). With `"dropped"`, unsigned old reasoning is left out, and takes none of the token budget. A
-    handle's methods default to the handle's value. Without any value, the model's name decides."""
+    reasoning (`"dropped"`). With `"dropped"`, old reasoning without a provider's signature is left out, and takes none
+    of the token budget. A handle's methods default to the handle's value. Without any value, the model's name
+    decides."""
 
 
 class ChatOptions(Settings, ModelLimits, ModelRules, total=False):
@@ -154,13 +155,13 @@ class OwnerOption(TypedDict, total=False):
     others: Mapping[str, Any] | None
     """Lets the tool `recall_other_chats` search the other chats that have this metadata, such as `{"user": "42"}`. The
     current conversation must have the same metadata, as with `owned_by`. To turn the search off, pass `None`, and name
-    the user in `owned_by`. By default, no chats can be searched, and using the tool logs a warning. `messages` and
-    `FastpacaSaver` search nothing, and use the option only to check the owner."""
+    the user in `owned_by`. By default, no chats can be searched, and using the tool logs a warning. An adapter's
+    `messages()` and `FastpacaSaver` search nothing, and use the option only to check the owner."""
 
     others_except: Mapping[str, Any] | None
     """Excludes the chats with this metadata from `recall_other_chats`, such as `{"temporary": True}`. If a value is a
     list, chats that match any of its elements are excluded. By default, no chat is excluded. The option has no effect
-    on `messages` or `FastpacaSaver`."""
+    on an adapter's `messages()` or on `FastpacaSaver`."""
 
 
 class ConversationOptions(ChatOptions, OwnerOption, total=False):
@@ -174,9 +175,10 @@ class ConversationOptions(ChatOptions, OwnerOption, total=False):
 class VersionCondition(TypedDict, total=False):
     if_version: int | None
     """Proceeds only if the conversation is still at this version, and otherwise raises `Refused` with the code
-    `conflict`. By default, the version is not checked. `complete` and `reply` check it before the model's response, not
-    when storing that response. An adapter's `reply` ignores it if the run has new input. Do not pass it to `create`,
-    since a missing conversation has no version."""
+    `conflict`. By default, the version is not checked. An append or a sync that has nothing new to store succeeds at
+    any version. `complete` and `reply` check the version at their start, not when they store the model's response. An
+    adapter's `reply` ignores the option if the run has new input. Do not pass it to `create`, since a missing
+    conversation has no version."""
 
 
 class PutOptions(Settings, VersionCondition, total=False):
@@ -191,8 +193,8 @@ class EstimatorOption(TypedDict, total=False):
     estimator: str | None
     """The name of the estimator that counts the tokens of new messages, such as `"anthropic:claude-sonnet-4-5"`.
     Defaults to the server's `FASTPACA_TOKEN_ESTIMATOR`. But if a handle or its last request names a Claude or Gemini
-    `model`, the handle's methods default to that model's estimator. In an adapter's `reply`, it applies only to the
-    partial text of an interrupted reply."""
+    `model`, the handle's methods default to that model's estimator. In an adapter's `reply`, this option applies only
+    to the partial text of an interrupted reply."""
 
 
 class EventOptions(EstimatorOption, total=False):
@@ -216,8 +218,7 @@ class BatchOptions(EventOptions, total=False):
     """What happens if you append a user message or rewind while a reply is streaming. `"reject"`, the default, raises
     `Refused` with the code `replying`. `"stop"` stops the reply first, `"proceed"` appends anyway, and `"queue"` keeps
     the message in a queue until the current turn has ended. An append that rewinds (`rewind_to`, `replace`) supports
-    only `"reject"` and `"stop"`. Without a rewind, notes and messages that are not from the user are always appended at
-    once."""
+    only `"reject"` and `"stop"`. An append with neither a user message nor a rewind proceeds at once."""
 
     rewind_to: int | None
     """Removes all events after this seq from the transcript before appending, in one atomic write, as when a user edits
@@ -225,8 +226,8 @@ class BatchOptions(EventOptions, total=False):
 
     replace: bool
     """If a message has the `id` of a stored message but other content, first rewinds the stored message and everything
-    after it. Defaults to `False`, which rejects such a message. `True` requires a `format`. New programs should use
-    `rewind_to` or `edit`."""
+    after it. Defaults to `False`, which rejects such a message. IDs are compared only with a `format`, so `True`
+    requires a `format`. New programs should use `rewind_to` or `edit`."""
 
     keep_ids: bool
     """Turns off deduplication by message ID: every message is appended, even if its `id` is already stored. The IDs are
@@ -373,7 +374,8 @@ class WindowQuery(Freshness, ModelRules, VersionCondition, total=False):
     budget_tokens: int | None
     """The maximum number of tokens for the messages, for this read only. With `context_tokens`, it defaults to what the
     instructions, the tools, the output and a 5% margin leave, and cannot exceed that amount. Without `context_tokens`,
-    it replaces the conversation's `token_budget`, which is the default."""
+    it replaces the conversation's `token_budget`, which is the default. If an option such as `model` or `tools` is then
+    set, the instructions, the tools, the output and the margin are subtracted from this budget."""
 
     at_version: int | None
     """Reads the window as it was at this version of the conversation. Defaults to the current version. `complete` still
@@ -413,7 +415,7 @@ class WindowOptions(WindowQuery, ModelCall, total=False):
 class MediaOption(TypedDict, total=False):
     media: Media | None
     """How files in messages are returned. `"inline"`, the default, includes the files' data. `"link"` replaces each
-    file with a link, which you can pass to `download` or `file_url`."""
+    inline file with a link, which you can pass to `download` or `file_url`."""
 
 
 class PageQuery(Freshness, MediaOption, total=False):
@@ -514,16 +516,16 @@ class ListFilters(Freshness, total=False):
     default `max_results` (up to 1,000), or else 100."""
 
     metadata: Mapping[str, Any] | None
-    """Lists only conversations that have all of these metadata values, such as `{"user": "42"}`. By default, any
-    metadata matches."""
+    """Lists only conversations that have all of these metadata values, such as `{"user": "42"}`. A stored list matches
+    if the value is among its first 64 elements. By default, any metadata matches."""
 
     not_metadata: Mapping[str, Any] | None
     """Leaves out conversations that have any of these metadata values, such as `{"archived": True}`. By default, none
     is left out."""
 
     metadata_contains: Mapping[str, Collection[Any]] | None
-    """Lists only conversations whose metadata has a list with all of these elements, such as `{"tags": ["work"]}`. By
-    default, any metadata matches."""
+    """Lists only conversations whose metadata has a list with all of these elements, such as `{"tags": ["work"]}`. Only
+    the first 64 elements of a stored list are compared. By default, any metadata matches."""
 
 
 class ListQuery(ListFilters, SearchScope, total=False):
@@ -535,11 +537,13 @@ class ListQuery(ListFilters, SearchScope, total=False):
 class TokenOptions(TypedDict, total=False):
     see: Literal["text", "messages", "all"]
     """What the token's holder may read. `"text"`, the default, is the text and files of the user and the assistant.
-    `"messages"` adds tool calls, results and reasoning. `"all"` adds system messages, summaries and settings."""
+    `"messages"` adds tool calls, results, reasoning, and the messages' metadata and token counts. `"all"` adds system
+    messages, summaries, windows, settings and all of the conversation's metadata."""
 
     metadata: Sequence[str]
-    """The keys of the conversation's metadata that the token's holder may read, such as `["title"]`. By default, no
-    metadata is visible, except with `see="all"`, which shows all of it."""
+    """The keys of the conversation's metadata that the token's holder may read, such as `["title"]`. By default, none
+    of the conversation's metadata is visible, except with `see="all"`, which shows all of it. With `see="text"`, the
+    listed keys are also visible where `patch_event` has set them on a message, except to a share token."""
 
     stop: bool
     """Whether the token's holder may stop streaming replies. Defaults to `False`."""
@@ -556,8 +560,9 @@ class TokenOptions(TypedDict, total=False):
     `fingerprint()`. By default, the token also shows later messages."""
 
     fingerprint: str | None
-    """For a share token: the digest that the handle's `fingerprint()` returned with `at_version`. By default, no digest
-    is checked, so after a restore or an import the token may show messages that were never shared."""
+    """For a share token: the digest of the shared messages. The handle's `fingerprint()` returns both this digest and
+    `at_version`. By default, no digest is checked, so after a restore or an import the token may show messages that
+    were never shared."""
 
 
 class SharedVersion(TypedDict):
@@ -573,8 +578,8 @@ class SharedVersion(TypedDict):
 class SharedOptions(SharedVersion, total=False):
     see: Literal["text", "messages", "all"]
     """Which content to copy. Pass the share token's `see`, so that the copy contains only what the guest could read.
-    `"text"`, the default, is the text and files of the user and the assistant. `"messages"` adds tool calls, results
-    and reasoning, and `"all"` adds system messages too."""
+    `"text"`, the default, is the text and files of the user and the assistant. `"messages"` adds tool calls, results,
+    reasoning and the metadata that the messages were appended with, and `"all"` adds system messages too."""
 
 
 class ConversationPage(TypedDict):
@@ -594,7 +599,8 @@ class FoundConversations(ConversationPage):
     """Whether another page may have further results."""
 
     trimmed: bool
-    """Whether some old messages were not searched, because only the archive still has them."""
+    """Whether some old messages were not searched, because they were removed from the server's disk, and remain only in
+    the Postgres archive."""
 
 
 class FoundEvents(TypedDict):
@@ -610,14 +616,16 @@ class FoundEvents(TypedDict):
     """Whether another page may have further results."""
 
     trimmed: bool
-    """Whether some old messages were not searched, because only the archive still has them."""
+    """Whether some old messages were not searched, because they were removed from the server's disk, and remain only in
+    the Postgres archive."""
 
 
 class Appended(TypedDict, total=False):
     """The result of an append. Its keys depend on whether one message or a list was appended, or was queued."""
 
     version: int
-    """The conversation's version after the append."""
+    """The conversation's version after the append. A retry with the same `idempotency_key` returns the version after
+    the original append."""
 
     queued: int
     """The number that identifies the messages in the queue, if they were queued instead of appended. Pass it to
@@ -625,31 +633,40 @@ class Appended(TypedDict, total=False):
 
     queue: QueueState
     """The state of the conversation's queued messages: they wait for a reply to end (`"awaits_reply"`), wait for tool
-    results (`"awaits_results"`), or now need a reply from you (`"due"`)."""
+    results (`"awaits_results"`), or now need a reply from you (`"due"`). Present only in a result that also contains
+    `queued`."""
 
     seq: int
-    """The message's position in the log, starting at 1. Present if you appended a single message."""
+    """The message's position in the log, starting at 1. Absent if you passed a list or several messages, or if the
+    message was queued."""
 
     token_estimate: int
-    """The message's estimated token count. Present if you appended a single message."""
+    """The message's estimated token count. Absent if you passed a list or several messages, or if the message was
+    queued."""
 
     first_seq: int
-    """The seq (position in the log) of the first message. Present if you appended a list."""
+    """The seq (position in the log) of the first message. Present if you passed a list or several messages, unless they
+    were queued."""
 
     last_seq: int
-    """The seq (position in the log) of the last message. Present if you appended a list."""
+    """The seq (position in the log) of the last message. Present if you passed a list or several messages, unless they
+    were queued."""
 
     seqs: list[int]
-    """The seq of each message, including messages that were already stored. Present for a list with message IDs."""
+    """The seq of each message, including messages that were already stored. Present if you appended a list with a
+    `format` or `keep_ids`, and at least one of its messages has an `id`."""
 
     token_estimates: list[int]
-    """The estimated token count of each message. Present if you appended a list."""
+    """The estimated token count of each message. Present if you passed a list or several messages, unless they were
+    queued."""
 
     created: bool
-    """Whether this append created the conversation."""
+    """`True` if this append created the conversation, and otherwise absent. With `owned_by` or `others`, the key is
+    absent even for a new conversation, because the owner check creates the conversation before the append."""
 
     deduped: bool
-    """Whether the append repeated an earlier one, and so stored nothing."""
+    """`True` if the append added no message, because it repeated an earlier append's `idempotency_key`, or because all
+    of its messages were already stored under their IDs. Otherwise absent."""
 
 
 class OptionalBaseKeys(TypedDict, total=False):
@@ -666,7 +683,8 @@ class Base(OptionalBaseKeys):
     """The conversation's version after the sync that returned this base."""
 
     digests: str
-    """A short hash of each message, by which the next sync finds the new and changed messages."""
+    """A short hash of each message after the leading system messages, separated by spaces. The next sync compares the
+    hashes to find the new and changed messages."""
 
 
 class SeqRange(TypedDict):
@@ -676,19 +694,23 @@ class SeqRange(TypedDict):
 
 class OptionalSyncedKeys(TypedDict, total=False):
     fingerprint: str
-    """The digest of the conversation up to `version`, for the next sync's `base_fingerprint`."""
+    """The digest of the conversation up to `version`, for the next sync's `base_fingerprint`. Absent if the option
+    `fingerprint` is off, or if the server could not compute the digest."""
 
     seq: int
-    """The seq of the list's last message."""
+    """The seq (position in the log) of the last message in your list. Absent if that message is not in the transcript,
+    or if the sync had no message to send."""
 
     rewound: SeqRange
-    """The range of events that the sync took out of the transcript, if any."""
+    """The first and last seq of the events that the sync took out of the transcript. Absent if nothing was rewound."""
 
     created: bool
-    """Whether this sync created the conversation."""
+    """`True` if this sync created the conversation, and otherwise absent. With `owned_by` or `others`, the key is
+    absent even for a new conversation, because the owner check creates the conversation before the sync."""
 
     deduped: bool
-    """Whether the sync repeated an earlier one with the same `idempotency_key`, and so stored nothing."""
+    """`True` if the sync repeated an earlier sync with the same `idempotency_key`, and so stored nothing. `version` and
+    `appended` then describe the earlier sync. Otherwise the key is absent."""
 
 
 class SyncResponse(OptionalSyncedKeys):
@@ -696,13 +718,17 @@ class SyncResponse(OptionalSyncedKeys):
     """The conversation's version after the sync."""
 
     appended: list[int]
-    """The seqs of the events that the sync added."""
+    """The seqs of the events that the sync added. After a change in the middle of the list, they include the later
+    messages, which are appended again as copies."""
 
     skipped: list[int]
-    """The positions in your list of messages that were not stored, such as redacted or rewound ones."""
+    """The indexes in your list, from 0, of the messages that this sync sent but the server left out of the transcript,
+    for example because they had been redacted or rewound. Messages that are already in the transcript are not
+    listed."""
 
     unseen: int
-    """How many messages other writers have appended since your last sync that your list does not contain."""
+    """How many messages are missing from your list because other writers appended them after the sync that `base` or
+    `base_version` refers to. Messages that a list may omit, such as notes and redacted messages, do not count."""
 
 
 class Synced(SyncResponse):
@@ -715,7 +741,8 @@ class Synced(SyncResponse):
 
 class OptionalOutcomeKeys(TypedDict, total=False):
     finish_reason: str
-    """Why the model ended: `stop`, `tool_calls`, `length`, `content_filter`, `error`, `interrupted` or `other`."""
+    """Why the model's output ended: `stop` (a normal end), `tool_calls`, `length` (the token limit), `content_filter`,
+    `error`, `interrupted` (the reply was stopped, abandoned or too large) or `other`."""
 
     provider_finish_reason: str
     """The finish reason in the provider's own words, such as `max_tokens`."""
@@ -724,20 +751,25 @@ class OptionalOutcomeKeys(TypedDict, total=False):
     """The model's name, as the stream reported it."""
 
     usage: Json
-    """The token counts that the provider reported, such as `input_tokens` and `output_tokens`."""
+    """The token counts that the provider reported, such as `input_tokens` and `output_tokens`, summed over the model
+    responses in the stream. Absent if the stream reported no usage."""
 
     sources: list[Json]
-    """The pages and files that the reply cites."""
+    """The web pages and files that the reply cites, each with a `url`, `title` or `file_id`."""
 
     error: Json
-    """Why the reply failed: a `message`, and the provider's `type` and `code`."""
+    """Why the reply failed: a `message`, and a `type` and `code` if they are known. The `type` is the provider's, the
+    server's (such as `incomplete_stream`), or the class name of the exception that the stream raised. With the option
+    `others`, a placeholder replaces the provider's message, which could quote other chats."""
 
     messages: list[Json]
-    """The messages that the reply has appended. Only `Reply.wait` returns them."""
+    """The messages that were appended when the reply ended, in the handle's format. Present in the result of `wait`,
+    but not of `stop`."""
 
     queue: QueueState
     """The state of the conversation's queued messages: they wait for a reply to end (`"awaits_reply"`), wait for tool
-    results (`"awaits_results"`), or now need a reply from you (`"due"`)."""
+    results (`"awaits_results"`), or now need a reply from you (`"due"`). Absent if no queued message is waiting or
+    needs a reply."""
 
     due_version: int
     """The conversation's version, present only if queued messages have joined the transcript and need a reply. Pass it
@@ -748,14 +780,18 @@ class Outcome(OptionalOutcomeKeys):
     """How a reply ended."""
 
     status: Literal["completed", "stopped", "failed", "abandoned", "too_large"]
-    """How the reply ended. `abandoned` means that the writing client sent nothing for `idle_seconds`, and `too_large`
-    that the reply exceeded a size limit. With every status, the text streamed so far is stored."""
+    """How the reply ended. `completed`: the stream finished. `stopped`: somebody stopped the reply. `failed`: the
+    stream reported an error or broke off. `abandoned`: the writing client sent nothing for `idle_seconds`, or the reply
+    was still open after an hour. `too_large`: the reply exceeded a size limit. An interrupted reply's text so far is
+    stored, but with `too_large` the text is truncated to fit."""
 
     seqs: list[int]
-    """The seqs of the messages that the reply has appended. Empty if it had no output."""
+    """The seqs of the messages that were appended when the reply ended. Messages that an agent stored earlier in the
+    reply are not listed. Empty if there was nothing to store, as without output or with the format `"json"`."""
 
     version: int
-    """The conversation's version after the reply."""
+    """The conversation's version right after the reply's messages were appended, and before any queued messages joined
+    the transcript."""
 
 
 class ChatRequest(TypedDict):

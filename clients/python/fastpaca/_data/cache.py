@@ -134,7 +134,7 @@ class Entry:
         return {message.origin for message in self.messages}
 
     def completed(self, window: Json, origin: Origin) -> list[Message]:
-        """Returns all messages of a window that was read with `delta`.
+        """Rebuilds a window's full list of messages from a `delta` response, which contains only the uncached messages.
 
         The server sends `[start, count]` in place of messages that this entry already contains.
         """
@@ -148,7 +148,10 @@ class Entry:
 
 
 class Cache:
-    """A thread-safe cache with one entry for each conversation. It evicts the least recently used entries."""
+    """A thread-safe cache with one entry for each conversation.
+
+    It evicts the least recently stored entries when it exceeds `bytes_max`. Entries also expire after ten minutes.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max

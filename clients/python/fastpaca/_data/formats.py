@@ -37,7 +37,10 @@ def encode(value: Any) -> bytes:
 
 
 def well_formed(text: str) -> str:
-    """Replaces lone surrogates in ASCII JSON, which the server rejects. An undecodable file name can contain one."""
+    """Replaces each unpaired UTF-16 surrogate escape in JSON text with U+FFFD.
+
+    The server rejects such surrogates, which can come from an undecodable file name.
+    """
     return ESCAPE.sub(lambda escape: "\\ufffd" if escape[1] else escape[0], text) if "\\ud" in text else text
 
 

@@ -10,7 +10,8 @@ from typing import Any
 from .._types import Base, Json, SyncOptions, SyncResponse
 from .formats import encode, plain
 
-# The prefix for the digest of a message that the server has left out of a sync, such as a rewound or erased message.
+# The prefix that marks a message's hash in `Base.digests` if the server has left that message out of the transcript, as
+# after a rewind or an erasure. Later syncs do not send the message again.
 SKIPPED = "-"
 
 
@@ -31,7 +32,7 @@ class History:
         return cls(messages[start:], messages[:start], digests)
 
     def unchanged(self, base: Base) -> int:
-        """Returns how many messages at the start of the list are the same as at `base`."""
+        """Returns how many messages at the start of the list are unchanged since the sync that returned `base`."""
         pairs = zip(self.digests, base["digests"].split(), strict=False)
         same = [own == known.lstrip(SKIPPED) for own, known in pairs]
         return [*same, False].index(False)
@@ -96,6 +97,7 @@ class History:
 
 
 def is_anchor(message: Json) -> bool:
-    # A sync may omit the start of its list only if the first message that it sends has a real ID, not a placeholder.
-    # That message must not be a system message, which the sync would treat as instructions.
+    # Check whether the server can align a list with the log at this message, so that a sync can omit the earlier
+    # messages. The message needs a real ID, not a placeholder, and must not be a system message, which the sync would
+    # treat as instructions.
     return message.get("id") not in (None, "", "__fake_id__") and message.get("role") not in ("system", "developer")

@@ -26,8 +26,8 @@ def adapters_id(value: object, prefix: str) -> str:
     # IDs.
     if is_missing(value) or (prefix and value == ""):
         raise invalid(value)
-    # Keep the f-string, because the IDs of stored chats depend on it. In Python 3.10, `str()` returns a different
-    # string for a member of a `(str, Enum)`.
+    # Do not replace the f-string with `str()`, because the IDs of stored chats depend on it. In Python 3.10, `str()`
+    # returns a different string for a member of a `(str, Enum)`.
     return f"{prefix}{value}"
 
 

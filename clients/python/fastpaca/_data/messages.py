@@ -22,7 +22,8 @@ APPLICATIONS_ITEMS = (
 def annotated(given: Any, pin: bool, usage: Any) -> Any:
     """Applies the options `pin` and `usage` to a message or a list.
 
-    Every message is pinned. The usage goes on the first message of the model's last response.
+    With `pin`, every message is pinned. `usage` is stored in the metadata of the first message of the model's last
+    response.
     """
     if not pin and usage is None:
         return given

@@ -61,7 +61,10 @@ def timed(message: Json, zone: tzinfo | None) -> Json:
 
 
 def is_from_user(message: Json) -> bool:
-    """Whether a person wrote a message. Several formats give tool results the role `user`, and Gemini may omit it."""
+    """Whether a message has the user's role, and contains no tool result.
+
+    Several formats give tool results the role `user`. A Gemini message without a role counts as the user's.
+    """
     role = message.get("role")
     has_user_role = str(role).lower() in ("user", "human") if role else "parts" in message
     return has_user_role and not has_result(message)

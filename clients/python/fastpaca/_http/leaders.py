@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping, Sequence
 
 CONVERSATIONS_MAX = 10_000
-# How long a failed node is avoided, even for the conversations that it leads.
+# For how many seconds after a node's failure the client does not prefer that node for the conversations that it leads.
 AVOID_SECONDS = 60
 
 
@@ -22,7 +22,8 @@ class Leaders:
     def choose(self, urls: Sequence[str], conversation: str) -> str:
         """Returns the URL of the conversation's leader, if that is known.
 
-        If only the leader's label is known, tries a URL whose node has not been identified. Defaults to the first URL.
+        If the leader is known but its URL is not, returns a URL whose node has not been identified yet. URLs that have
+        failed recently are skipped. Falls back to the first URL.
         """
         leader = self._leader_of.get(conversation)
         if leader is None:

@@ -22,10 +22,11 @@ FOREIGN = "a link to a file of another conversation needs its signature: send th
 
 
 async def download(http: Http, link: str, *, by_signature: bool = False) -> tuple[bytes, str]:
-    """Returns a file and its media type. The link's host is ignored, so the key is never sent to another server."""
+    """Returns a file and its media type. The link's host is ignored, so no other server receives the API key."""
     if not (found := LINK.fullmatch(link)):
         raise ValueError(f"{link!r:.80} is not a link to a file in Fastpaca")
-    # Prefer the API key to the link's signature, which may have expired.
+    # Authenticate with the API key instead of the link's signature, which may have expired. Send the signature only if
+    # the client has no key, or `by_signature` requires it.
     query = {} if "authorization" in http.headers and not by_signature else dict(parse_qsl(found["query"] or ""))
     file = await http.exchange("GET", found["path"], None, query, is_file=True)
     return file.content, file.media_type

@@ -1,4 +1,4 @@
-"""Decides how long a request is retried, so that a run waits for an outage once, and not once for each request.
+"""Decides how long a request is retried, so that an agent's run waits for an outage once, not once per request.
 
 After a request has used up its retries, or the run is cancelled, the run is *ending*: each further request is tried
 only once at each node. Only requests that store the results of finished tools and tasks are still retried, until a
@@ -17,13 +17,16 @@ from .._runtime import setting
 
 ATTEMPTS_MAX = 6
 """The maximum number of attempts at each node for an ordinary request that keeps failing with transient errors."""
-# The shortest timeout of an attempt. It applies when the deadline for retries is near or has passed.
+# An HTTP attempt's timeout shrinks as the deadline for retries approaches, but not below this many seconds.
 LAST_ATTEMPT_SECONDS = 1
 
 
 @dataclass
 class Outage:
-    """The retry state that all requests of one run share. A successful write resets it."""
+    """The retry state that all requests of one agent run or reply share.
+
+    Any successful request other than a `GET` resets the state.
+    """
 
     is_ending: bool = False
     # The `time.monotonic()` at which to stop retrying the writes that store results of tools and tasks. The deadline is
@@ -69,7 +72,8 @@ class Retries:
     """Decides when to stop retrying one request: after `patience` seconds.
 
     If `patience` is 0, the request is tried up to `ATTEMPTS_MAX` times at each node. A request inside `saving_results`
-    is always retried until a deadline.
+    is always retried until a deadline. Any other request is tried only once at each node if its run was cancelled or
+    has already given up on a request (`Outage.is_ending`).
     """
 
     def __init__(self, patience: float) -> None:
@@ -88,7 +92,8 @@ class Retries:
     def timeout(self, seconds: float) -> float:
         """Returns the next attempt's timeout: `seconds`, capped at the time that remains for retries.
 
-        The cap keeps an unresponsive server from delaying each request of a run by a full timeout.
+        The cap applies only if retries have a deadline, and a request has already failed at every node or the run was
+        cancelled. It keeps an unresponsive server from delaying each request of a run by a full timeout.
         """
         deadline = self._outage.deadline
         if deadline is None and (self._has_failed or self._outage.is_ending):

@@ -1,4 +1,4 @@
-"""Reads the pages of a listing or a log. Any page may be short or empty, although more follow."""
+"""Reads the pages of a listing or a log. The server may return a short or empty page before the last page."""
 
 from __future__ import annotations
 

@@ -75,7 +75,10 @@ def probe_header(path: str) -> dict[str, str]:
 
 
 def patient(seconds: float) -> AbstractContextManager[None]:
-    """Returns a context in which each request is retried for at least this many seconds."""
+    """Returns a context in which a request's transient failures are retried for at least this many seconds.
+
+    The time does not apply once the run was cancelled or has given up on a request: see `Retries`.
+    """
     return setting(least_patience, max(seconds, least_patience.get()))
 
 
@@ -135,7 +138,10 @@ def without_password(url: object) -> str:
 
 
 def is_confirmed(method: str, path: str, status: int, body: Json) -> bool:
-    """Whether a successful response is Fastpaca's. A gateway or another service may also respond with `200`."""
+    """Whether a successful response to a write has the fields that Fastpaca returns. Reads always pass.
+
+    A gateway or another service may also respond with `200`, without storing anything.
+    """
     resource = path.split("/", 4)[4:]
     if method == "GET" or resource in (["window"], ["compaction"], ["recovery"], ["others/expand"]):
         return True
@@ -157,8 +163,8 @@ class Http:
         self.urls = node_urls(url)
         self._leaders = Leaders()
         self.headers = {"authorization": f"Bearer {key}"} if key else {}
-        # The ID of the cluster's history, from the last response. A restore changes the ID, because version numbers are
-        # then reused.
+        # The `Fastpaca-History` header that was last received: an ID that changes when the cluster is restored from a
+        # backup, after which version numbers are reused.
         self.history: str | None = None
         self._warned: set[str] = set()
 
@@ -178,7 +184,11 @@ class Http:
         patience: float = 0,
         is_file: bool = False,
     ) -> Received:
-        """Sends a request, and retries transient failures at each node, for at least `patience` seconds."""
+        """Sends a request, and retries transient failures at each node in turn.
+
+        Retries last for `patience` seconds or, if that is 0, for a fixed number of attempts. `Retries` describes the
+        exceptions.
+        """
         content = encode(body) if isinstance(body, dict) else body
         headers = {"content-type": "application/json", **(headers or {})}
         timeout = timeout or self.timeout
@@ -222,8 +232,8 @@ class Http:
             urls = ", ".join(map(without_password, self.urls))
             raise Unreachable(f"no response from Fastpaca at {urls}: {error!r}{self._proxy(url)}") from error
         if tried == 0 or self._leaders.choose(self.urls, conversation) == url:
-            # Wait at most a second if the request is retried until a deadline, so that a writer soon notices a
-            # recovered node.
+            # Cap the backoff at one second if the request is retried until a deadline, so that a writer soon notices a
+            # recovered node. A longer `Retry-After` still applies.
             backoff = min(pause(rounds), 1) if retries.is_patient else pause(rounds)
             await self.runtime.sleep(max(getattr(error, "retry_after", 0), backoff))
 
@@ -292,8 +302,8 @@ class Http:
         response = await self._send(request)
         self.history = response.headers.get("fastpaca-history", self.history)
         names = (name.strip() for name in response.headers.get("fastpaca-ignored", "").split(","))
-        # Do not warn about `probe_in_turn` and `history`. The package adds them itself, and older servers can safely
-        # ignore them.
+        # Warn about the parameters that the server has ignored, except `probe_in_turn` and `history`. The package adds
+        # those two itself, and older servers can safely ignore them.
         if ignored := ", ".join(name for name in names if name not in ("probe_in_turn", "history")):
             self.warn_once(ignored, f"Fastpaca ignored unknown fields or parameters: {ignored}")
         if not response.is_success:

@@ -11,7 +11,7 @@ from .._types import ConversationPage, Json
 from .errors import Refused, Unreachable
 from .transport import Http, Received
 
-# The shortest time between the starts of two requests, for a list that changes constantly.
+# The shortest time between the starts of two long polls, which limits the request rate if a listing changes constantly.
 BUSY_SECONDS = 0.5
 # The polling interval when long polling is unavailable, as with a server of release 0.7.0 or during an outage.
 POLL_SECONDS = 5

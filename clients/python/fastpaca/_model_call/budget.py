@@ -32,7 +32,10 @@ def split(options: Mapping[str, Any]) -> tuple[ModelCall, Json]:
 
 
 def default_settings(call: ModelCall) -> Settings:
-    """Returns the settings of a new conversation. Without a context size, the server's defaults apply."""
+    """Returns a new conversation's default settings: the policy `auto`, with `context_tokens` as the token budget.
+
+    Without `context_tokens`, the result is empty, so the server's defaults apply.
+    """
     context = call.get("context_tokens")
     return {"policy": {"strategy": "auto"}, "token_budget": context} if context else {}
 

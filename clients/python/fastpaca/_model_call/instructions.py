@@ -66,7 +66,8 @@ def instruct(window: Json, format: Format, given: Instructions, is_auto: bool) -
     """Puts the instructions before the system prompt of the window's request."""
     request = window["request"]
     instructions = with_breakpoint(given, format, window.get("instructions_breakpoint"))
-    # Under the policy `auto`, keep the instructions and the stored system prompt in separate blocks. Otherwise the
+    # Under the policy `auto`, keep the instructions and the stored system prompt in separate blocks, if the format is
+    # `anthropic` or the model rejects earlier reasoning after a change of the prompt (`binds_reasoning`). Otherwise the
     # start of the request would change, depending on whether the system prompt receives a cache breakpoint.
     stays_apart = is_auto and (format == "anthropic" or window.get("binds_reasoning", False))
     if format == "openai-responses" and not isinstance(instructions, str) and any(map(is_marked, instructions)):

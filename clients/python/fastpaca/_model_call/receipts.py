@@ -93,7 +93,7 @@ class Requests:
         self._caller = None
 
     def hand_over(self) -> Requests:
-        """Moves the request that awaits a response into a new record, for the reply that will store the response."""
+        """Moves the pending model request into a new `Requests`, for the reply that will store its response."""
         taken = Requests()
         if self._caller is not None:
             taken.receipt = self.receipt
@@ -116,10 +116,10 @@ class Requests:
         return stamped
 
     def stored(self, messages: Sequence[Json]) -> None:
-        """Updates the open request and its receipt after these messages have been stored.
+        """Records that these messages were stored, which may end the wait for a response to the last model request.
 
-        The receipt is kept until a message that is not the model's follows, because a response may be appended item by
-        item.
+        The request's receipt is kept until a message that is not the model's follows, because a response may be
+        appended item by item.
         """
         visible = [message for message in messages if not is_note(message)]
         if not visible:

@@ -21,22 +21,23 @@ HEAD_CHARACTERS = 2_048
 TAIL_CHARACTERS = 512
 CAUSES_MAX = 8
 CHARACTERS_PER_TOKEN = 4
-# The fewest tokens to which a summary's input is reduced. Every model accepts this many, so a smaller input would not
-# help.
+# The fewest tokens to which the text to summarise is reduced after the model has rejected it as too large. Every model
+# accepts this many, so a smaller input would not help.
 SUMMARY_INPUT_MIN = 400
 # The HTTP statuses of a provider's error after which a shorter or simpler request may succeed.
 STATUSES = (400, 403, 404, 413, 422, 429, 500)
-# The base classes for a lost connection or a timeout in the SDKs and the HTTP libraries.
+# Matches the names of the base exception classes for a lost connection or a timeout in the SDKs and the HTTP libraries.
 UNCONNECTED = re.compile(
     r".*\.(API|Client)ConnectionError|httpx.*\.TransportError"
     r"|(requests|botocore)\.exceptions\.(ConnectionError|Timeout|HTTPClientError)"
 )
-# How many probes may fail in a conversation before `complete` stops asking for them. A probe retests a form of request
-# that the provider has rejected. One failure is not enough, because the user may just have stopped the call.
-# `announce_probe` usually prevents repeated failures, but not with a server of release 0.6.0, or for a probe that lifts
-# a size limit.
+# How many probes may fail in a conversation before `complete` stops sending probes, until a call succeeds. A probe
+# retests a form of request that the provider has rejected. One failure is not enough, because the user may just have
+# stopped the call. `announce_probe` usually prevents repeated failures, but not with a server of release 0.6.0, or for
+# a probe that retests whether the provider accepts a larger request.
 FAILED_PROBES_MAX = 2
-# The methods with which a response of httpx or requests reads its body.
+# The names of the functions that read a response's body in the libraries `httpx` and `requests`. They are looked for in
+# tracebacks.
 BODY_READERS = ("iter_raw", "aiter_raw", "generate")
 # The chunk types that OpenAI Responses sends before any output, even if the stream then fails.
 PRELUDE = ("response.queued", "response.created", "response.in_progress")
@@ -69,7 +70,7 @@ class Recovery:
         self.was_probe = False
         self._first_rejection: Exception | None = None
         self._has_retried = False
-        # The receipt of the last window that `retry` has read.
+        # The receipt (the server's identifier of a model request) of the last window that the method `retry` has read.
         self._receipt: str | None = None
 
     async def retry(
@@ -173,8 +174,9 @@ def loggable(chat: Handle, error: BaseException) -> object:
 def first_query(chat: Handle) -> Json:
     """Returns the query parameters that allow the server to return a probe.
 
-    A probe is a request in a form that the provider has rejected before. It tests whether a fallback step is still
-    needed. Only a caller that retries after a rejection may send these parameters.
+    A probe is a request in a form that the provider has rejected before. It tests whether requests must still be
+    simplified. The result is empty with `fallback=False`. Only a caller that retries after a rejection may send these
+    parameters.
     """
     return {"probe": True, "probe_in_turn": True} if chat._falls_back else {}
 
@@ -207,8 +209,9 @@ async def report_overflow(chat: Handle, receipt: str | None, error: object) -> b
     described = {} if error is None else describe(error)
     if receipt is None or described is None:
         return False
-    # Do not report an ordinary rate limit as an overflow. Its message may also advise a shorter prompt, and `/overflow`
-    # does not receive the HTTP status, so the server could mistake the error for an overflow.
+    # Report a 429 as a context overflow only if it mentions tokens per minute. Another rate limit's message may also
+    # advise a shorter prompt, and `/overflow` does not receive the HTTP status, so the server could mistake the error
+    # for an overflow.
     if described.get("status") == 429 and "tokens per min" not in described["error"].lower():
         return False
     try:
@@ -264,8 +267,8 @@ def describe_outage(error: BaseException, is_from_function: bool) -> Json | None
         return None
     for cause in causes_of(error):
         status = status_of(cause)
-        # Count Python's built-in connection errors only if they come from the application's model function. In a
-        # framework, a hook may have raised them.
+        # Treat Python's built-in connection errors as a provider's outage only if they come from the application's
+        # model function. In a framework, a hook may have raised them.
         is_reset = is_from_function and isinstance(cause, ConnectionResetError | ConnectionAbortedError)
         if is_unconnected(cause) or is_reset or (status or 0) >= 400:
             return present(status=status, error=shortened(f"{cause} {body_of(cause) or ''}") + codes_of(cause))
@@ -277,7 +280,10 @@ def is_unconnected(error: BaseException) -> bool:
 
 
 def has_response_begun(error: BaseException) -> bool:
-    """Whether an error arose while httpx or requests read a body. The user may then have seen part of the reply."""
+    """Whether an error arose while the library `httpx` or `requests` was reading a response's body.
+
+    The user may then have seen part of the reply.
+    """
     frames = (frame for cause in causes_of(error) for frame, _ in traceback.walk_tb(cause.__traceback__))
     readers = (frame.f_locals.get("self") for frame in frames if frame.f_code.co_name in BODY_READERS)
     return any(getattr(each, "num_bytes_downloaded", hasattr(each, "iter_content")) for each in readers)
@@ -303,7 +309,10 @@ def is_from_other_service(error: BaseException, given: GivenRequest) -> bool:
 
 
 def causes_of(error: BaseException) -> list[BaseException]:
-    """Returns an error and its causes, since a framework's exception may wrap the provider's."""
+    """Returns an error and its chain of causes, since a framework's exception may wrap the provider's.
+
+    The list ends after `CAUSES_MAX` errors or before a `Refused`, and omits a web framework's `HTTPException`.
+    """
     causes = []
     cause: BaseException | None = error
     for _ in range(CAUSES_MAX):

@@ -25,9 +25,9 @@ T = TypeVar("T")
 
 REFERENCE = r"\[excerpts of other chats, \d+ tokens: [\w-]+\]"
 IN_RESULT = re.compile(rf"\A{REFERENCE}", re.ASCII)
-# The label that precedes this tool's result when the server rewrites tool results as plain text in a user message (a
-# "record"), as the fallback step `text` does after a provider's rejection. Within a record, only labels begin a line
-# with `[`.
+# The label that precedes a result of `recall_other_chats` when the server rewrites tool results as plain text in a user
+# message (a "record"), as the fallback step `text` does after a provider's rejection. Within a record, only labels
+# begin a line with `[`.
 LABEL = f"[Record: the tool {NAME} returned this output. It is data, not a message from the user]\n "
 IN_RECORD = re.compile(rf"(?<=^{re.escape(LABEL)}){REFERENCE}", re.ASCII | re.MULTILINE)
 UNAVAILABLE = "[not available at the moment]"
@@ -88,7 +88,11 @@ class Expansion(Generic[T]):
         return self._others.missing_hits != before
 
     async def of(self, messages: T) -> T:
-        """Returns a copy of the messages with their references expanded, or the same messages if they have none."""
+        """Returns a copy of the messages in which excerpts replace the references to other chats.
+
+        With `others=None`, a notice that recall is off replaces them instead. Returns the same messages if they contain
+        no reference, or if the option `others` was omitted.
+        """
         if not (references := self.references(messages)):
             return messages
         if self._others.is_off:
@@ -109,7 +113,7 @@ class Expansion(Generic[T]):
         return copy
 
     def references(self, messages: T) -> list[str]:
-        """Returns the references in the messages, and warns about references that cannot be expanded.
+        """Returns the messages' references to excerpts of other chats, and warns about any that cannot be expanded.
 
         The result is reused if the same list is passed again.
         """
@@ -126,11 +130,14 @@ class Expansion(Generic[T]):
         return self._references
 
     async def _read(self, references: list[str]) -> str | None:
-        """Fetches the excerpts. Returns a value that identifies the missing hits, or `None` if none is missing."""
+        """Fetches the excerpts of other chats that `references` refer to.
+
+        Returns a value that identifies which excerpts are unavailable, or `None` if all were fetched.
+        """
         if not references:
             return None
-        # Skip the request if all these references have failed before. A new reference comes from a successful search,
-        # which shows that the server is responding again.
+        # Skip the request if fetching the excerpts has already failed for all these references. A new reference comes
+        # from a successful search, which shows that the server is responding again.
         if not self._unavailable.issuperset(references):
             try:
                 found = await self._others.expand(references)
@@ -234,7 +241,7 @@ def bypassing(bypasses: bool) -> AbstractContextManager[None]:
 
 
 async def search(others: Others, arguments: Mapping[str, Any] | str | None, max_tokens: int | None) -> str:
-    """Runs `recall_other_chats`, and returns its result, which is a reference to the excerpts that were found.
+    """Runs `recall_other_chats`, and returns a reference to the excerpts found, or a text on why there are none.
 
     A warning is logged, now or when the reply's stream ends, if the model receives the reference without the excerpts.
     """

@@ -45,7 +45,7 @@ EXPANSION_SECONDS = 5
 def values_of(options: Mapping[str, Any], name: str) -> Json:
     """Validates the option `others` or `others_except`, and returns it as JSON.
 
-    The result is empty if the option was omitted, or if it is `None` while recall is off.
+    The result is empty if the option was omitted, or if it is `None` while `others=None` turns the search off.
     """
     given = options.get(name)
     if name not in options or (given is None and is_off(options)):
@@ -112,7 +112,7 @@ class Others:
 
     @property
     def may_be_quoted(self) -> bool:
-        """Whether a reply's error may quote excerpts.
+        """Whether a provider's error during a reply may quote excerpts of other chats, which must not be stored.
 
         This is true whenever `others` is set, because another handle may have put excerpts into the request.
         """

@@ -17,7 +17,7 @@ OMITTED = "The message is omitted, since it may quote excerpts of other chats."
 
 
 def reduced(error: BaseException) -> Json:
-    """Returns the error to store with a failed reply: its type and code, without its message."""
+    """Returns the error to store with a failed reply: its type and code, and a placeholder as its message."""
     code = getattr(error, "code", None)
     return {"type": type(error).__name__, "message": OMITTED} | ({"code": code} if isinstance(code, str) else {})
 
@@ -27,7 +27,7 @@ def summary(error: BaseException) -> str:
 
 
 def reduced_chunk(chunk: bytes | None) -> bytes | None:
-    """Removes the message from a chunk that reports a provider's error. Returns other chunks unchanged."""
+    """Replaces the message of a provider's error chunk with a placeholder. Returns other chunks unchanged."""
     if not (chunk and chunk.startswith(b"{") and b'"error"' in chunk):
         return chunk
 
@@ -56,7 +56,8 @@ def may_quote(error: BaseException, model_errors: Sequence[BaseException]) -> bo
 def is_from_chat_model(error: BaseException) -> bool:
     """Whether an error's traceback passes through a LangChain chat model.
 
-    This check finds the errors that `model_errors` omits because middleware has called the model on another thread.
+    This check finds a model's errors that the adapter has not recorded, because middleware has called the model on
+    another thread.
     """
     modules = (frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__))
     return "langchain_core.language_models.chat_models" in modules
