@@ -32,30 +32,49 @@ async fn window(events: &[Value], query: &str) -> Response {
 async fn only_the_rows_that_the_provider_reads_must_fit() {
     for media_type in ["text/csv", EXCEL] {
         let events = [input_file(media_type, MANY_ROWS)];
-        let sent = window(&events, "format=openai-responses&model=gpt-5.5").await.expect(200).json;
-        assert_eq!(sent["request"]["input"], json!(events));
-        assert_eq!(sent["used_tokens"], 4 + 4 * 1_001);
-        for query in ["format=openai-chat", "format=anthropic&model=claude-sonnet-5-5"] {
+        for query in ["format=openai-responses&model=gpt-5.5", "format=openai-responses"] {
+            let sent = window(&events, query).await.expect(200).json;
+            assert_eq!(sent["request"]["input"], json!(events));
+            assert_eq!(sent["used_tokens"], 4 + 4 * 1_001);
+        }
+        assert_eq!(window(&events, "model=gpt-5.5").await.expect(200).json["used_tokens"], 4 + 4 * 1_001);
+        for query in [
+            "format=openai-chat",
+            "format=openai-chat&model=gpt-5.5",
+            "format=anthropic&model=claude-sonnet-5-5",
+            "format=openai-responses&model=claude-sonnet-5-5",
+        ] {
             window(&events, query).await.fails(409, "over_budget");
         }
     }
 }
 
 #[tokio::test]
-async fn older_messages_make_room_for_a_file_that_another_provider_reads_in_full() {
-    let older = json!({"role": "assistant", "content": "An old report.", "token_count": 12_000});
-    let file = input_file("text/csv", 2_500);
-    let events = [user("Report."), older, file, said("assistant", "Read."), user("And the last row?")];
-    let request = window(&events, "format=anthropic").await.expect(200).json["request"].to_string();
-    assert!(request.contains("Widget") && !request.contains("An old report."), "{request:.300}");
+async fn the_count_of_a_client_is_not_lowered() {
+    let mut message = input_file("text/csv", MANY_ROWS);
+    message["token_count"] = json!(9_000);
+    let sent = window(&[message], "format=openai-responses&model=gpt-5.5").await.expect(200).json;
+    assert_eq!(sent["used_tokens"], 9_000);
 }
 
 #[tokio::test]
-async fn an_older_file_that_was_counted_in_part_obeys_the_budget() {
+async fn older_messages_make_room_for_a_file_that_another_provider_reads_in_full() {
+    for (rows, older_tokens, budget) in [(2_500, 12_000, 20_000), (MANY_ROWS, 144_000, 240_000)] {
+        let older = json!({"role": "assistant", "content": "An old report.", "token_count": older_tokens});
+        let file = input_file("text/csv", rows);
+        let events = [user("Report."), older, file, said("assistant", "Read."), user("And the last row?")];
+        let query = format!("format=anthropic&budget_tokens={budget}");
+        let request = window(&events, &query).await.expect(200).json["request"].to_string();
+        assert!(request.contains("Widget") && !request.contains("An old report."), "{request:.300}");
+    }
+}
+
+#[tokio::test]
+async fn an_older_file_that_was_counted_as_a_workbook_obeys_the_budget() {
     let file =
         json!({"type": "file", "mediaType": EXCEL, "filename": "a.csv", "data": csv(EXCEL, MANY_ROWS)});
-    let counted_as_workbook = json!({"role": "user", "content": [file], "token_count": 3_204});
-    for message in [counted_as_workbook, input_file("text/csv", MANY_ROWS)] {
+    for mut message in [json!({"role": "user", "content": [file]}), input_file(EXCEL, MANY_ROWS)] {
+        message["token_count"] = json!(3_204);
         let events = [message, said("assistant", "Read."), user("Draft a letter.")];
         for (budget, fits) in [(20_000, false), (130_000, true)] {
             let query = format!("format=openai-chat&budget_tokens={budget}");

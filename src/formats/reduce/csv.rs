@@ -1,13 +1,10 @@
-//! Finds the CSV files of which a request has more than their token count covers.
-//!
-//! - A large `input_file` is counted by its first rows, since OpenAI Responses reads no more. A request in
-//!   another format has the whole text.
-//! - Releases up to 0.6.0 counted a CSV that Windows had typed as Excel like a workbook.
+//! Finds the CSV files that Windows has typed as Excel. Releases up to 0.6.0 counted them like workbooks, but
+//! a request contains their whole text.
 
 use memchr::memmem;
 
 use crate::files::files;
-use crate::request::media::{CSV, EXCEL};
+use crate::request::media::EXCEL;
 use crate::stored::Stored;
 
 const INPUT_FILE: &str = r#""input_file""#;
@@ -17,18 +14,17 @@ const ENVELOPE_BYTES: usize = 512;
 /// A quick check that rules out nearly all messages, most of them by their size alone.
 pub(super) fn may_be_undercounted(body: &[u8], planned_tokens: u32) -> bool {
     text_tokens(body.len().saturating_sub(ENVELOPE_BYTES)) > planned_tokens
-        && [INPUT_FILE, "ms-excel"].iter().any(|word| memmem::find(body, word.as_bytes()).is_some())
+        && memmem::find(body, b"ms-excel").is_some()
 }
 
 /// Returns the parts with such files, each with the tokens of their whole text.
 pub(super) fn sent_whole<'a>(stored: &Stored<'a>, for_responses: bool) -> Vec<(&'a str, u32)> {
     let with_tokens = |part: &'a str| {
-        let types: &[&str] = match part.contains(INPUT_FILE) {
-            true if for_responses => return None,
-            true => &[CSV, EXCEL],
-            false => &[EXCEL],
-        };
-        let csvs = files(part).filter(|file| file.is_text() && types.contains(&file.declared_type()));
+        // OpenAI Responses reads only the first rows of an `input_file`.
+        if for_responses && part.contains(INPUT_FILE) {
+            return None;
+        }
+        let csvs = files(part).filter(|file| file.is_text() && file.declared_type() == EXCEL);
         let tokens = text_tokens(csvs.map(|file| file.json.len()).sum());
         (tokens > 0).then_some((part, tokens))
     };

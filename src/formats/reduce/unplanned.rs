@@ -3,7 +3,7 @@
 //! - The files and calls that a message of AI SDK 4 has [outside its parts](Outside). Releases up to 0.5.0
 //!   did not count them, and a client's `token_count` may omit them too. The planner cannot shorten them, and
 //!   a policy's rules do not reach them.
-//! - [CSV files](csv) that were counted only in part.
+//! - [CSV files](csv) that were counted as workbooks.
 
 use super::media::part_without_media;
 use super::{Patch, csv};

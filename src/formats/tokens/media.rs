@@ -4,7 +4,6 @@
 use serde_json::{Map, Value};
 
 use super::base64::Base64;
-use super::framing::Family;
 use super::images::{self, Size};
 use super::models::{Detail, Model};
 use super::{encrypted, mp4, pdf};
@@ -17,12 +16,6 @@ const BLOB_CHARS_MIN: usize = 512;
 const BLOB_LINE_MIN: usize = 60;
 /// In a part that is declared binary, this length is enough.
 const DECLARED_BLOB_CHARS_MIN: usize = 32;
-
-/// OpenAI Responses reads only the header and 1,000 rows of a CSV in an `input_file`.
-const CSV_ROWS_READ: usize = 1_001;
-/// A CSV of up to this size still counts in full, so that windows make room for it when another provider
-/// reads all of it. Its 90,000 tokens fit the packages' default budget.
-const WHOLE_CSV_BYTES_MAX: u64 = 360_000;
 
 /// Assumed quality of sound: 128 kbit/s.
 const AUDIO_BYTES_PER_SECOND: u64 = 16_000;
@@ -120,27 +113,19 @@ pub(super) fn part_tokens(part: &Map<String, Value>, model: &Model) -> Option<u3
     {
         content.class = Some(Class::Text);
     }
-    if let Some(file) = content.file
-        && (content.media_type == CSV || is_csv_typed_as_excel(content.media_type, content.name, file.0))
-    {
+    if content.file.is_some_and(|file| is_csv_typed_as_excel(content.media_type, content.name, file.0)) {
         content.class = Some(Class::Text);
-        let is_large = content.bytes.is_some_and(|bytes| bytes > WHOLE_CSV_BYTES_MAX);
-        if is_large && part["type"] == "input_file" && matches!(model.framing.family, Family::Gpt { .. }) {
-            content.bytes = end_of_first_rows(file).or(content.bytes);
-        }
     }
     let class = content.class.or_else(|| Class::of_content(content.file?)).unwrap_or(declared);
     Some(content.tokens(class, model))
 }
 
-/// The size in bytes of the rows that OpenAI reads of a CSV. `None` if it has fewer rows.
-fn end_of_first_rows(csv: Base64<'_>) -> Option<u64> {
-    let mut is_quoted = false;
-    let ends_row = |(byte, _): &(u8, u64)| {
-        is_quoted ^= *byte == b'"';
-        *byte == b'\n' && !is_quoted
-    };
-    csv.decoded().into_iter().zip(1..).filter(ends_row).nth(CSV_ROWS_READ - 1).map(|(_, end)| end)
+/// The content of a part that is a CSV file.
+pub(super) fn csv(part: &Map<String, Value>) -> Option<Base64<'_>> {
+    let mut content = Content::default();
+    part.iter().for_each(|(key, value)| content.look_at(key, value));
+    let Content { file, media_type, name, .. } = content;
+    file.filter(|file| media_type == CSV || is_csv_typed_as_excel(media_type, name, file.0))
 }
 
 /// Whether a document has citations enabled, in the shape of Anthropic or of Bedrock.

@@ -17,6 +17,7 @@ mod billed_input;
 mod bpe;
 mod chunks;
 mod encrypted;
+mod first_rows;
 mod framing;
 mod images;
 mod media;
@@ -37,6 +38,7 @@ use tiktoken_rs::{CoreBPE, bpe_for_tokenizer};
 
 pub use billed_input::BilledInput;
 pub(crate) use billed_input::usage;
+pub use first_rows::LARGE_CSV_BYTES;
 use framing::Family;
 pub(crate) use media::type_of_content;
 use models::Model;
@@ -135,7 +137,7 @@ impl Estimator {
     }
 
     /// Counts as OpenAI's newest models do. Its vocabulary is built in.
-    pub(crate) fn newest_gpt() -> Estimator {
+    pub fn newest_gpt() -> Estimator {
         Estimator { method: Loaded::Bpe(&bpe::O200K), model: Model::of(Method::NewestGpt, "") }
     }
 

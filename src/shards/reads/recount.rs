@@ -1,5 +1,6 @@
 //! Plans with the token counts of the model that a read names, wherever these exceed the stored ones. If
 //! the model drops its old reasoning, the replies before the newest user message are counted without it.
+//! For OpenAI Responses, a large CSV file is counted by its first rows.
 //!
 //! A message may have been counted for another model. Its count for this one depends only on its body, so
 //! every replica finds the same, and a cut stays where it is. The counts are cached by [`Batch`]: a turn
@@ -20,13 +21,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::window::look;
 use crate::conversation::{
     Batch, ChangeRun, Conversation, ConversationId, EventRun, History, HistoryError, Location, MessageMeta,
-    Outline, RoleKind, ToolLink, newest_user_message,
+    Outline, RoleKind, ToolLink, WindowQuery, newest_user_message,
 };
 use crate::formats::family::{Model, OldReasoning, Template, ThinkTags};
 use crate::shards::ReadError;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
-use crate::tokens::{Estimator, LARGE_TEXT_BYTES, Measured};
+use crate::tokens::{Estimator, LARGE_CSV_BYTES, LARGE_TEXT_BYTES, Measured};
 
 /// Size of the [`CountCache`], and what an entry takes besides its counts.
 const CACHE_BYTES: u64 = 8 << 20;
@@ -45,6 +46,8 @@ type Scope = u64;
 pub(super) struct Counting<'a> {
     model: &'a str,
     pub(super) template: Template,
+    /// Whether the model reads only the first rows of a large CSV in an `input_file`, provided that it is GPT.
+    reads_first_rows: bool,
 }
 
 impl<'a> Counting<'a> {
@@ -54,7 +57,14 @@ impl<'a> Counting<'a> {
             Some(name) if template == Template::default() => Model::named(name).template(),
             _ => template,
         };
-        Counting { model: model.unwrap_or_default(), template }
+        Counting { model: model.unwrap_or_default(), template, reads_first_rows: false }
+    }
+
+    /// Adapts the counting to the format of a window. Without a format, an `input_file` reaches the model as
+    /// it is stored, and only the Responses API accepts that.
+    pub(super) fn for_window(self, query: &WindowQuery) -> Self {
+        let is_sent_as_stored = !query.for_request && !self.model.is_empty();
+        Counting { reads_first_rows: query.for_responses || is_sent_as_stored, ..self }
     }
 }
 
@@ -66,16 +76,23 @@ struct Estimators {
     think_tags: ThinkTags,
 }
 
+/// What one message adds to the lists of [`Counts`].
+#[derive(Default)]
+struct MessageCounts {
+    larger: Option<Measured>,
+    without_reasoning: Option<Measured>,
+    first_rows: Option<Measured>,
+}
+
 impl Estimators {
-    /// The count of a message if it exceeds the `stored` one, and its count without reasoning if it has any.
-    fn measure(self, body: &[u8], stored: u32) -> (Option<Measured>, Option<Measured>) {
-        let Ok(body) = str::from_utf8(body) else { return (None, None) };
-        let larger =
-            self.whole.and_then(|it| it.measure_stored(body)).filter(|measured| measured.total > stored);
-        (
-            larger,
-            self.without_reasoning.and_then(|it| it.measure_without_reasoning(body, stored, self.think_tags)),
-        )
+    fn measure(self, body: &[u8], stored: u32) -> MessageCounts {
+        let Ok(body) = str::from_utf8(body) else { return MessageCounts::default() };
+        let without_reasoning = |it: Estimator| it.measure_without_reasoning(body, stored, self.think_tags);
+        MessageCounts {
+            larger: self.whole.and_then(|it| it.measure_stored(body)).filter(|count| count.total > stored),
+            without_reasoning: self.without_reasoning.and_then(without_reasoning),
+            first_rows: self.whole.unwrap_or_else(Estimator::newest_gpt).measure_first_rows(body, stored),
+        }
     }
 }
 
@@ -89,6 +106,8 @@ struct Counts {
     larger: Vec<(usize, u32, Measured)>,
     /// Likewise the replies with reasoning that the model drops, and their counts without it.
     without_reasoning: Vec<(usize, u32, Measured)>,
+    /// Likewise the messages with a large CSV, and their counts with only its first rows.
+    first_rows: Vec<(usize, u32, Measured)>,
 }
 
 #[derive(Clone)]
@@ -96,7 +115,7 @@ struct Weight;
 
 impl Weighter<(Scope, Batch), Arc<Counts>> for Weight {
     fn weight(&self, _: &(Scope, Batch), counts: &Arc<Counts>) -> u64 {
-        let entries = counts.larger.iter().chain(&counts.without_reasoning);
+        let entries = counts.larger.iter().chain(&counts.without_reasoning).chain(&counts.first_rows);
         let bytes = entries.map(|entry| size_of_val(entry) + size_of_val(&*entry.2.parts));
         ENTRY_BYTES + bytes.sum::<usize>() as u64
     }
@@ -124,6 +143,9 @@ struct Recounted<'a> {
     scope: Scope,
     /// Whether bodies outside the journal come from the source of a fork, and not from the archive.
     is_being_copied: bool,
+    /// Smaller messages keep their stored counts, and are not read.
+    body_bytes_min: usize,
+    reads_first_rows: bool,
     old_reasoning: OldReasoning,
     /// The seq of the newest user message, if the model drops the reasoning before it. Otherwise 0.
     drops_before: u64,
@@ -140,7 +162,12 @@ struct Recounted<'a> {
 impl Recounted<'_> {
     /// The messages with their new counts. `None` if these are the stored ones.
     fn recount(&self, batch: Batch, metas: &[MessageMeta]) -> Option<Vec<MessageMeta>> {
-        let is_countable = |meta: &MessageMeta| meta.location.is_local() || self.is_being_copied;
+        let is_countable = |MessageMeta { location, .. }: &MessageMeta| {
+            location.len as usize >= self.body_bytes_min && (location.is_local() || self.is_being_copied)
+        };
+        if !metas.iter().any(is_countable) {
+            return None;
+        }
         let key = (self.scope, batch);
         let counts = self.cache.0.get(&key).unwrap_or_default();
         let uncounted = metas.iter().enumerate().skip(counts.counted).filter(|(_, meta)| is_countable(meta));
@@ -159,7 +186,8 @@ impl Recounted<'_> {
         let is_current = |(position, crc, _): &&(usize, u32, Measured)| {
             metas.get(*position).is_some_and(|meta| meta.location.crc == *crc && is_countable(meta))
         };
-        for (position, _, measured) in counts.larger.iter().filter(is_current) {
+        let first_rows = counts.first_rows.iter().filter(|_| self.reads_first_rows);
+        for (position, _, measured) in counts.larger.iter().chain(first_rows).filter(is_current) {
             recounted.to_mut()[*position].set_counts(measured.total, &measured.parts);
         }
         let mut dropped = Vec::new();
@@ -219,7 +247,7 @@ impl History for Recounted<'_> {
 pub(super) async fn look_recounted<Q, T>(
     bodies: &BodyReader<'_>,
     cache: &Arc<CountCache>,
-    Counting { model, template }: Counting<'_>,
+    Counting { model, template, reads_first_rows }: Counting<'_>,
     at_version: Option<u64>,
     query: &Q,
     plan: impl Fn(&Conversation, &ConversationId, &dyn History, &Q) -> T + Copy + Send + 'static,
@@ -231,7 +259,8 @@ where
     let Template { old_reasoning, think_tags, .. } = template;
     let drops = !old_reasoning.is_read();
     let whole = if model.is_empty() { None } else { Estimator::parse(model).ok() };
-    if whole.is_none() && !drops {
+    let counts_all = whole.is_some() || drops;
+    if !counts_all && !reads_first_rows {
         return look(bodies.store, bodies.id, query, plan).await;
     }
     let without_reasoning =
@@ -251,6 +280,8 @@ where
                 cache: &shared,
                 scope: xxh3_64_with_seed(generation.as_flattened(), seed),
                 is_being_copied: c.copied_from().is_some(),
+                body_bytes_min: if counts_all { 0 } else { LARGE_CSV_BYTES },
+                reads_first_rows,
                 old_reasoning,
                 // If this fails, so does the plan.
                 drops_before: if drops {
@@ -294,10 +325,11 @@ async fn count(
                 Ok::<Vec<_>, ReadError>(measured.collect())
             };
             let measured = if is_small { measure()? } else { run_blocking(measure).await? };
-            for ((position, location, _), (larger, without_reasoning)) in messages.iter().zip(measured) {
+            for ((position, location, _), found) in messages.iter().zip(measured) {
                 let entry = |measured| (*position, location.crc, measured);
-                counts.larger.extend(larger.map(entry));
-                counts.without_reasoning.extend(without_reasoning.map(entry));
+                counts.larger.extend(found.larger.map(entry));
+                counts.without_reasoning.extend(found.without_reasoning.map(entry));
+                counts.first_rows.extend(found.first_rows.map(entry));
             }
         }
         cache.0.insert(key, Arc::new(counts));

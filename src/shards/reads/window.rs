@@ -48,7 +48,7 @@ pub(super) async fn window(
 ) -> Result<Option<Window>, ReadError> {
     let (reply_model, reasoning) =
         if *is_alias { Box::pin(resolve_alias(&bodies, query)).await? } else { (None, query.reasoning) };
-    let counting = Counting::new(model.as_deref(), *template, reply_model.as_deref());
+    let counting = Counting::new(model.as_deref(), *template, reply_model.as_deref()).for_window(query);
     let names_a_call = model.is_some() || query.reserved_tokens.is_some();
     let mut base = manifest_base(&bodies, query.at_version, names_a_call).await?;
     let is_explained = query.explain;
