@@ -17,11 +17,12 @@ DECIDED = {
         image_too_large image_too_small invalid_base64_image invalid_image invalid_image_format invalid_image_mode
         invalid_image_url invalid_prompt invalid_request invalid_request_error unsupported_image_media_type""",
     "account": """
-        authentication_error billing_error billing_not_active credit_balance_exhausted data_residency_mismatch
-        organization_spend_limit_exceeded organization_usage_limit_exceeded project_spend_limit_exceeded
-        rate_limit_error rate_limit_exceeded session_budget_exceeded usage_limit_exceeded""",
+        api_key_spend_limit_exceeded authentication_error billing_error billing_not_active credit_balance_exhausted
+        data_residency_mismatch organization_spend_limit_exceeded organization_usage_limit_exceeded
+        project_spend_limit_exceeded rate_limit_error rate_limit_exceeded session_budget_exceeded
+        usage_limit_exceeded""",
     "other": """
-        active_turn_not_steerable api_error api_key_spend_limit_exceeded audio_input_unavailable conflict_error
+        active_turn_not_steerable api_error audio_input_unavailable conflict_error
         connection_failed executor_version_incompatible flex_unavailable internal_error max_output_tokens
         memory_path_conflict_error memory_precondition_failed_error not_found_error overloaded_error permission_error
         request_timeout resource_not_found sandbox_error server_error server_overloaded timeout_error

@@ -8,7 +8,7 @@ use super::refusal::{self, mentions};
 use crate::overflow::Overflow;
 
 /// Errors of keys, billing and limits that some providers send with the status of an invalid request.
-const ACCOUNT: [&str; 29] = [
+const ACCOUNT: [&str; 30] = [
     "api key not valid",
     "api_key_invalid",
     "invalid api key",
@@ -36,6 +36,7 @@ const ACCOUNT: [&str; 29] = [
     "session_budget_exceeded",
     "usage_limit_exceeded",
     "organization_usage_limit_exceeded",
+    "api_key_spend_limit_exceeded",
     "organization_spend_limit_exceeded",
     "project_spend_limit_exceeded",
 ];
