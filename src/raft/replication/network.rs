@@ -142,7 +142,7 @@ impl Network {
     /// has confirmed. Fewer responses if the node did not respond, or is of a version that does not know this
     /// call.
     pub(crate) async fn confirm_all(&self, node: u128, requests: &[(Address, Vote)]) -> Vec<bool> {
-        let body = vec![rpc::encode_confirm_all(requests)];
+        let body = vec![rpc::encode_votes(requests)];
         let response = self.transport.call(node, Lane::Log, method::CONFIRM_ALL, body, CONFIRM_LIMIT).await;
         let response = response.ok().and_then(|response| rpc::decode_confirm_all_response(&response).ok());
         response.unwrap_or_default()
@@ -156,7 +156,7 @@ impl Network {
         votes: &[(Address, Vote)],
         limit: Duration,
     ) -> Result<Option<Vec<u64>>, CallError> {
-        let body = vec![rpc::encode_confirm_all(votes)];
+        let body = vec![rpc::encode_votes(votes)];
         let response =
             match self.transport.call(leader, Lane::Control, method::READ_INDEXES, body, limit).await {
                 Err(CallError::Rejected(_)) => return Ok(None),

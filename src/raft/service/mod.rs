@@ -192,7 +192,7 @@ impl RaftService {
     /// Serves [`method::CONFIRM`] for several replicas in one call. A replica that does not run here confirms
     /// nothing.
     fn confirm_all(&self, body: &[u8]) -> Result<Bytes, Rejected> {
-        let requests = rpc::decode_confirm_all(body)?.into_iter();
+        let requests = rpc::decode_votes(body)?.into_iter();
         Ok(rpc::encode_confirm_all_response(
             requests.map(|(to, leader)| self.hosted(to).is_some_and(|group| confirms(&group, to, leader))),
         ))
@@ -205,7 +205,7 @@ impl RaftService {
             group.hasten();
             Some(index)
         };
-        let indexes: Option<Vec<u64>> = rpc::decode_confirm_all(body)?.into_iter().map(index_for).collect();
+        let indexes: Option<Vec<u64>> = rpc::decode_votes(body)?.into_iter().map(index_for).collect();
         let indexes = indexes.ok_or_else(|| rejected("the votes do not confirm every group"))?;
         Ok(rpc::encode_read_indexes(&indexes))
     }

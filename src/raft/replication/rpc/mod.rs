@@ -221,8 +221,9 @@ pub(crate) fn decode_confirm_response(body: &[u8]) -> Result<bool, RecordError> 
     Ok(reader.u8()? != 0)
 }
 
-/// Asks several replicas of one node what [`encode_confirm`] asks one.
-pub(crate) fn encode_confirm_all(requests: &[(Address, Vote)]) -> Bytes {
+/// Encodes a vote for each of several replicas on one node: the request for their confirmations, or for
+/// their read indexes.
+pub(crate) fn encode_votes(requests: &[(Address, Vote)]) -> Bytes {
     let mut out = vec![VERSION];
     for (to, leader) in requests {
         to.put(&mut out);
@@ -231,7 +232,7 @@ pub(crate) fn encode_confirm_all(requests: &[(Address, Vote)]) -> Bytes {
     out.into()
 }
 
-pub(crate) fn decode_confirm_all(body: &[u8]) -> Result<Vec<(Address, Vote)>, RecordError> {
+pub(crate) fn decode_votes(body: &[u8]) -> Result<Vec<(Address, Vote)>, RecordError> {
     let mut reader = Reader::new("confirm request", body);
     reader.version()?;
     let mut requests = Vec::new();

@@ -77,7 +77,7 @@ proptest! {
         let _ = decode_append_response(&body);
         let _ = decode_vote_response(&body);
         let _ = decode_commits(&body);
-        let _ = (decode_confirm_all(&body), decode_confirm_all_response(&body));
+        let _ = (decode_votes(&body), decode_confirm_all_response(&body));
         let _ = decode_read_indexes(&body, 2);
         let _ = decode_transfer_response(&body);
         let _ = Wanted::decode(&body);
@@ -119,7 +119,7 @@ fn small_messages_survive() {
     let commits = [(TO, Commit { vote: vote(2), upto: log_id(1, 2) })];
     assert_eq!(decode_commits(&encode_commits(&commits.into())).unwrap(), commits);
     let requests = [(TO, vote(2)), (Address { group: 5, replica: 6 }, vote(3))];
-    assert_eq!(decode_confirm_all(&encode_confirm_all(&requests)).unwrap(), requests);
+    assert_eq!(decode_votes(&encode_votes(&requests)).unwrap(), requests);
     let responses = [true, false];
     assert_eq!(
         decode_confirm_all_response(&encode_confirm_all_response(responses.into_iter())).unwrap(),
