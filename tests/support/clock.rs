@@ -16,6 +16,18 @@ const LIBRARIES: &[&str] = &[
     "/usr/lib/faketime/libfaketime.so.1",
 ];
 
+/// The path of libfaketime. Returns `None` and skips the test if it is not installed.
+///
+/// Preload it instead of running the `faketime` program. That program fails if a killed process with the same
+/// ID has left its semaphore behind.
+pub fn library() -> Option<&'static str> {
+    let library = LIBRARIES.iter().copied().find(|library| Path::new(library).exists());
+    if library.is_none() {
+        skip("Install faketime.");
+    }
+    library
+}
+
 /// The clock of a server. Clones change the same clock.
 #[derive(Clone, Debug)]
 pub struct Clock(PathBuf);
@@ -24,10 +36,7 @@ impl Clock {
     /// Returns a clock with the right time, and the node with settings to use it. Returns `None` and prints a
     /// line if libfaketime is not installed.
     pub fn of(node: Node, dir: &Path) -> Option<(Clock, Node)> {
-        let Some(library) = LIBRARIES.iter().find(|library| Path::new(library).exists()) else {
-            skip("Install faketime.");
-            return None;
-        };
+        let library = library()?;
         let clock = Clock(dir.join("clock"));
         clock.shift(0);
         let node = node
@@ -50,10 +59,9 @@ impl Clock {
 
     /// The time that a program with this clock sees, in seconds since 1970.
     pub fn read(&self) -> i64 {
-        let library = LIBRARIES.iter().find(|library| Path::new(library).exists());
         let date = Command::new("date")
             .arg("+%s")
-            .env("LD_PRELOAD", library.expect("there is one where a clock was made"))
+            .env("LD_PRELOAD", library().expect("there is one where a clock was made"))
             .env("FAKETIME_TIMESTAMP_FILE", &self.0)
             .output()
             .expect("every machine has date");

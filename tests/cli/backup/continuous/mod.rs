@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use support::client::{Client, text_of};
 use support::process::{Node, Process, START_MAX, program};
-use support::{skip, small_node, test_dir, until};
+use support::{clock, small_node, test_dir, until};
 use tempfile::TempDir;
 
 use crate::run::{command, json_of, succeeds, text};
@@ -84,6 +84,7 @@ async fn chats(client: &Client) -> Vec<String> {
 
 /// A directory as a destination, with the clock of the machine that backs up to it.
 struct Destination {
+    libfaketime: &'static str,
     dir: TempDir,
     scratch: TempDir,
     seconds_ahead: i64,
@@ -92,7 +93,12 @@ struct Destination {
 impl Destination {
     /// Skips the test if the clock cannot be changed.
     fn new() -> Option<Destination> {
-        skip::has("faketime").then(|| Destination { dir: test_dir(), scratch: test_dir(), seconds_ahead: 0 })
+        Some(Destination {
+            libfaketime: clock::library()?,
+            dir: test_dir(),
+            scratch: test_dir(),
+            seconds_ahead: 0,
+        })
     }
 
     fn now(&self) -> Timestamp {
@@ -113,8 +119,10 @@ impl Destination {
 
     /// `fastpaca WORDS DESTINATION`, with the changed clock.
     fn command(&self, words: &str, url: &str) -> Command {
-        let faketime = ["faketime", "--exclude-monotonic", "-f", &format!("{:+}s", self.seconds_ahead)];
-        self.command_under(&faketime.map(String::from), words, url)
+        let preload = format!("LD_PRELOAD={}", self.libfaketime);
+        let shift = format!("FAKETIME={:+}s", self.seconds_ahead);
+        let env = ["env", &preload, &shift, "FAKETIME_DONT_FAKE_MONOTONIC=1"];
+        self.command_under(&env.map(String::from), words, url)
     }
 
     /// Advances the clock, and returns the command for one round.
