@@ -264,7 +264,8 @@ async fn wait_spread(cluster: &Cluster, groups: &[u64]) {
     let is_spread =
         |view: &Value| view["zones"] == safe && !is_moving(view) && column(view, "groups") == groups;
     cluster.wait_view("spread over the zones", is_spread).await;
-    assert_eq!(cluster.client(0).metric(AT_RISK).await, 0.0);
+    // The view may be another node's, which can be ahead of node 0.
+    support::until("no group is at risk", async || cluster.client(0).metric(AT_RISK).await == 0.0).await;
 }
 
 /// Returns one field of every node in the status of the cluster.
