@@ -592,7 +592,12 @@ class ConversationPage(TypedDict):
     """The `cursor` for the next page, or `None` on the last page."""
 
 
-class FoundConversations(ConversationPage):
+class SearchDamage(TypedDict, total=False):
+    damaged: bool
+    """`True` if some messages were not searched, because they are damaged on all replicas. Otherwise absent."""
+
+
+class FoundConversations(ConversationPage, SearchDamage):
     """One page of the conversations that match a search."""
 
     has_more: bool
@@ -603,7 +608,7 @@ class FoundConversations(ConversationPage):
     the Postgres archive."""
 
 
-class FoundEvents(TypedDict):
+class FoundEvents(SearchDamage):
     """One page of the messages that match a search within one conversation."""
 
     events: list[Json]

@@ -25,6 +25,17 @@ def response(status, **body):
     return f"HTTP/1.1 {status} -\r\nconnection: close\r\n\r\n{json.dumps(body)}".encode()
 
 
+def test_a_search_reports_damage_on_any_of_its_pages(proxied, proxy):
+    def damaged_first_page(request):
+        page = {"next_cursor": None} if "cursor=" in request else {"next_cursor": 1, "damaged": True}
+        return response(200, conversations=[], events=[], **page)
+
+    proxy.fault = damaged_first_page
+    for searched in (proxied, proxied.conversation("chat")):
+        assert searched.search("parcel")["damaged"] is True
+        assert "damaged" not in searched.search("parcel", cursor=1)
+
+
 def test_a_route_continues_at_the_cursor_of_its_page(fp):
     for id in "abcde":
         fp.put(id, metadata={} if id == "b" else ANA)

@@ -57,6 +57,7 @@ import type {
   RewindOptions,
   Rewound,
   Room,
+  SearchDamage,
   Settings,
   SharedOptions,
   ShowOptions,
@@ -533,14 +534,14 @@ export class Chat {
   async search(
     q: string,
     { limit = 20, ...query }: Omit<EventsOptions, "q" | "format"> = {},
-  ): Promise<Required<EventPage>> {
+  ): Promise<Required<EventPage> & SearchDamage> {
     let found: Required<EventPage> = { events: [], next_cursor: null, has_more: false, trimmed: false };
     for await (const { events, trimmed = false, ...rest } of this.client.eventPages<LogEvent>(this.id, 1, undefined, {
       ...query,
       q,
       limit,
     })) {
-      found = { ...rest, events: found.events.concat(events), trimmed: found.trimmed || trimmed };
+      found = { ...found, ...rest, events: found.events.concat(events), trimmed: found.trimmed || trimmed };
     }
     return found;
   }

@@ -37,6 +37,7 @@ import type {
   RequestOptions,
   RewindOptions,
   Rewound,
+  SearchDamage,
   Switched,
   SwitchOptions,
   Synced,
@@ -151,9 +152,9 @@ export class Endpoints {
   async search(
     q: string,
     { limit = 20, ...filters }: Omit<ListOptions, "q"> = {},
-  ): Promise<Required<ConversationPage> & { has_more: boolean }> {
-    let found: Required<ConversationPage> = { conversations: [], next_cursor: null, trimmed: false };
-    for await (const { conversations, next_cursor, trimmed = false } of this.conversationPages({
+  ): Promise<Required<ConversationPage> & SearchDamage & { has_more: boolean }> {
+    let found: Required<ConversationPage> & SearchDamage = { conversations: [], next_cursor: null, trimmed: false };
+    for await (const { conversations, next_cursor, trimmed = false, damaged } of this.conversationPages({
       order: "updated",
       ...filters,
       q,
@@ -163,6 +164,7 @@ export class Endpoints {
         conversations: found.conversations.concat(conversations),
         next_cursor,
         trimmed: found.trimmed || trimmed,
+        ...((found.damaged || damaged) && { damaged: true }),
       };
     }
     return { ...found, has_more: found.next_cursor !== null };
@@ -173,7 +175,7 @@ export class Endpoints {
     limit: given,
     cursor,
     ...filters
-  }: ListOptions): AsyncGenerator<ConversationPage> {
+  }: ListOptions): AsyncGenerator<ConversationPage & SearchDamage> {
     for (let limit = max_results ?? given ?? Infinity; limit > 0;) {
       const page = await this.conversationPage({ ...filters, cursor, limit: Math.min(limit, PAGE_MAX) });
       yield page;
@@ -291,7 +293,7 @@ export class Endpoints {
     let range: object = { from_seq, to_seq: toSeq };
     while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
       const url = path(conversation, "/events", { ...query, ...range, order, limit: Math.min(left, PAGE_MAX) });
-      const page = await this.http.json<EventPage<Event>>("GET", url);
+      const page = await this.http.json<EventPage<Event>>("GET", url, undefined, { waitMs: 1000 * (query.wait ?? 0) });
       yield query.media === "link"
         ? { ...page, events: page.events.map((event) => withUrls(event, this.http.filesUrl)) }
         : page;

@@ -425,6 +425,11 @@ export interface ConversationPage {
   trimmed?: boolean;
 }
 
+export interface SearchDamage {
+  /** `true` if a search has skipped messages that are damaged on all replicas. Otherwise absent. */
+  damaged?: boolean;
+}
+
 export interface EventPage<Event = LogEvent> extends Pick<ConversationPage, "trimmed"> {
   events: Event[];
   next_cursor: number | null;
@@ -639,9 +644,8 @@ export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
    */
   include_taken_back?: boolean | undefined;
   /**
-   * How many seconds `events` waits for a new event if there is none yet. The server allows 60, but the client times
-   * out and retries after 35 seconds, or sooner with several nodes. Requires ascending order, and `cursor` or `after`.
-   * In a search or with `branch`, it throws `invalid_request`. By default, the read does not wait.
+   * How many seconds `events` waits for a new event if there is none yet, up to 60. Requires ascending order, and
+   * `cursor` or `after`. In a search or with `branch`, it throws `invalid_request`. By default, the read does not wait.
    */
   wait?: number | undefined;
   /**

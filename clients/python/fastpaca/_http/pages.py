@@ -44,12 +44,14 @@ async def full_page(http: Http, path: str, field: str, query: Json) -> Json:
     limit = query.get("limit") or RESULTS_DEFAULT
     cursor = query.get("cursor")
     results: list[Json] = []
-    trimmed = False
+    trimmed = damaged = False
     while True:
         query = query | {"limit": min(limit - len(results), PAGE_MAX), "cursor": cursor}
         page = await http.json("GET", path, **query)
         results += page[field]
         trimmed |= page.get("trimmed", False)
+        damaged |= page.get("damaged", False)
         cursor = page["next_cursor"] if page.get("has_more", True) else None
         if cursor is None or len(results) >= limit:
-            return {field: results, "next_cursor": cursor, "has_more": cursor is not None, "trimmed": trimmed}
+            found: Json = {field: results, "next_cursor": cursor, "has_more": cursor is not None, "trimmed": trimmed}
+            return {**found, "damaged": True} if damaged else found

@@ -18,6 +18,8 @@ const ROUNDS_MAX = 6;
 export const RESPONSE_MAX_MS = 35_000;
 /** The response timeout of the first attempt at each node, if the client has several nodes to fail over between. */
 const FAILOVER_MS = 10_000;
+/** The longest `wait` that the server accepts for a long poll. */
+const WAIT_MAX_MS = 60_000;
 /** The upload speed that timeouts assume. A request gets one extra millisecond for this many characters of body. */
 const CHARACTERS_PER_MS = 1_000;
 /**
@@ -127,7 +129,7 @@ export class Http {
 
   /**
    * Sends a request with retries, and returns the parsed response, or `undefined` for a 204. If `body` is a string, it
-   * must already be JSON.
+   * must already be JSON. For a long poll, `waitMs` is how long the server may delay its response.
    */
   async json<T>(
     method: string,
@@ -137,11 +139,14 @@ export class Http {
       patience,
       headers: given,
       signal,
-    }: { patience?: RetryBudget; headers?: object; signal?: AbortSignal | null } = {},
+      waitMs = 0,
+    }: { patience?: RetryBudget; headers?: object; signal?: AbortSignal | null; waitMs?: number } = {},
   ): Promise<T> {
     const text = typeof body === "object" ? encode(body) : body;
     const headers = { ...given, ...(text !== undefined && { "content-type": "application/json" }) };
     const attemptMs = patience?.attemptMs ?? (this.urls.length > 1 ? FAILOVER_MS : RESPONSE_MAX_MS);
+    // Extend the timeout by a long poll's wait if the first attempt would otherwise time out before the wait ends.
+    const longPollMs = waitMs >= attemptMs ? Math.min(waitMs, WAIT_MAX_MS) : 0;
     const deadline = patience && Date.now() + patience.totalMs;
     const conversation = this.urls.length > 1 && /^\/v1\/conversations\/([^/?]+)/.exec(path)?.[1];
     for (let failures = 0; ;) {
@@ -149,7 +154,8 @@ export class Http {
       const node = (conversation ? this.leaders.choose(conversation) : undefined) ?? this.node;
       const round = 1 + Math.floor(failures / this.urls.length);
       const limit = new AbortController();
-      const limitMs = Math.min(RESPONSE_MAX_MS, round * attemptMs) + (text?.length ?? 0) / CHARACTERS_PER_MS;
+      const limitMs =
+        Math.min(RESPONSE_MAX_MS, round * attemptMs) + longPollMs + (text?.length ?? 0) / CHARACTERS_PER_MS;
       const timer = setTimeout(() => limit.abort(new Error(`${this.urls[node]} did not respond in time`)), limitMs);
       try {
         const response = await this.open(path, { method, headers, body: text, signal: limit.signal }, node);
