@@ -176,9 +176,9 @@ class VersionCondition(TypedDict, total=False):
     if_version: int | None
     """Proceeds only if the conversation is still at this version, and otherwise raises `Refused` with the code
     `conflict`. By default, the version is not checked. An append or a sync that has nothing new to store succeeds at
-    any version. `complete` and `reply` check the version at their start, not when they store the model's response. An
-    adapter's `reply` ignores the option if the run has new input. Do not pass it to `create`, since a missing
-    conversation has no version."""
+    any version. `complete` and `reply` check the version at their start, not when they store the model's response. The
+    `reply` of the LangChain and Pydantic AI adapters ignores the option if the run stores new input, whereas the Agents
+    SDK's adapter checks it even then. Do not pass it to `create`, since a missing conversation has no version."""
 
 
 class PutOptions(Settings, VersionCondition, total=False):
@@ -537,8 +537,9 @@ class ListQuery(ListFilters, SearchScope, total=False):
 class TokenOptions(TypedDict, total=False):
     see: Literal["text", "messages", "all"]
     """What the token's holder may read. `"text"`, the default, is the text and files of the user and the assistant.
-    `"messages"` adds tool calls, results, reasoning, and the messages' metadata and token counts. `"all"` adds system
-    messages, summaries, windows, settings and all of the conversation's metadata."""
+    `"messages"` adds tool calls, results, reasoning, and the messages' metadata and token counts, but not a reply's
+    model, usage or error message. `"all"` shows everything, including those three fields, system messages, summaries,
+    windows, settings and all of the conversation's metadata."""
 
     metadata: Sequence[str]
     """The keys of the conversation's metadata that the token's holder may read, such as `["title"]`. By default, none
@@ -633,8 +634,8 @@ class Appended(TypedDict, total=False):
     the original append."""
 
     queued: int
-    """The number that identifies the messages in the queue, if they were queued instead of appended. Pass it to
-    `withdraw` to remove them. Queued messages have no seq yet."""
+    """The ID (not a count) of the queue entry that contains this call's messages. Present only if they were queued
+    instead of appended. Pass it to `withdraw` to remove them. Queued messages have no seq yet."""
 
     queue: QueueState
     """The state of the conversation's queued messages: they wait for a reply to end (`"awaits_reply"`), wait for tool

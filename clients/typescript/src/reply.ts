@@ -235,7 +235,8 @@ export class Reply<T> implements AsyncIterable<T> {
 
   /**
    * Moves the queued messages into the transcript, and returns the seqs of those that await a reply. Call it between
-   * two model calls. First append the finished tool calls and results, since the reply's output so far is discarded.
+   * two model calls. First append the finished tool calls and results, since the reply's output so far is discarded,
+   * even if the queue is empty.
    */
   async takeQueued(): Promise<number[]> {
     await this.flush();

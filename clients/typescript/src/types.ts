@@ -539,8 +539,9 @@ export interface WindowOptions extends ReadOptions, Room {
    * these options. Change the string whenever they change, so that the server can drop signed reasoning that the change
    * has invalidated. None by default.
    *
-   * If you set `preamble_id`, passing only `model`, `family` or `old_reasoning` does not reserve tokens for the model's
-   * output.
+   * Normally, any option that describes the model call makes the server keep part of the budget free for the model's
+   * output (see `output_tokens`). With `preamble_id`, the options `model`, `family` and `old_reasoning` do not have
+   * that effect. Others, such as `context_tokens` or `tools`, still do.
    */
   preamble_id?: string | undefined;
   /**
@@ -873,7 +874,7 @@ export interface QueueOptions extends Omit<AppendOptions, "if_replying" | "rewin
 }
 
 export interface Queued {
-  /** The number to pass to `withdraw`, which removes these messages from the queue. */
+  /** The ID (not a count) of the queue entry that contains these messages. Pass it to `withdraw` to remove them. */
   queued: number;
   /** The conversation's version. */
   version: number;

@@ -106,7 +106,11 @@ class Retries:
         self._outage.end()
 
     def gives_up(self, rounds: int) -> bool:
-        """Records a failed attempt, and returns whether to stop. `rounds` is how often each node has been tried."""
+        """Records a failed attempt, and returns whether to stop retrying.
+
+        `rounds` counts the complete passes over all nodes. Until each node has been tried once, this method records
+        nothing and returns false, even after the deadline.
+        """
         outage = self._outage
         if rounds == 0:
             return False

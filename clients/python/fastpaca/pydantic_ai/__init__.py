@@ -69,7 +69,8 @@ class RunOptions(TypedDict, total=False):
     default, the agent's settings apply."""
     instructions: str
     """Additional instructions for this run, which are not stored. They count as input, so `reply` skips its check of
-    whether another worker has already replied to a queued message. By default, only the agent's instructions apply.
+    whether another worker has already replied to a queued message. To prevent a second reply, pass the previous
+    outcome's `due_version` as `if_version` in `reply_options`. By default, only the agent's instructions apply.
     """
     output_type: OutputSpec[Any]
     """The type of this run's output. Defaults to the agent's output type."""

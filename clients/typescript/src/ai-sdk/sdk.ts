@@ -80,8 +80,8 @@ export const CHUNK_TYPES = [
 ] as const;
 
 /**
- * The fields of the argument of `prepareStep` that are known to contain messages. The adapter rebuilds each request, so
- * messages in any other field would never reach the model.
+ * The fields of the argument of `prepareStep` that are known to contain messages. `stepOf` throws for any other field
+ * whose name ends in "messages" (ignoring case), because the adapter rebuilds each request and would drop its messages.
  */
 const MESSAGE_FIELDS = ["messages", "initialMessages", "responseMessages", "experimental_steeringMessages"];
 

@@ -196,8 +196,13 @@ export class Store {
   }
 
   /**
-   * Whether the request is an edit that left the text unchanged, rather than a retry. `useChat` posts the same body for
-   * both. It is an edit if the page has seen the reply. Without `seen`, it is an edit unless the message was queued.
+   * Whether the request is an edit that left the text unchanged, rather than a retry. `useChat` can post the same body
+   * for both. The first rule that applies decides:
+   *
+   * 1. If the body's `messageId` is not this message's ID, the request is a retry.
+   * 2. If the next `LOOKUPS_MAX` events contain no assistant reply with an ID, it is an edit.
+   * 3. If the body has `seen` (the IDs of messages that the page has seen), it is an edit only if the reply is listed.
+   * 4. Otherwise it is an edit, unless the reply answered a queued message.
    */
   private async isSavedUnchanged({ seq, message: { id } }: Event): Promise<boolean> {
     const { messageId, seen } = this.body;

@@ -6,7 +6,8 @@ import { base64 } from "../data/json.js";
 export interface TokenOptions {
   /**
    * What the browser sees. `text` (the default) shows the text and files of the user and the assistant. `messages` adds
-   * tool calls, results, reasoning and the messages' metadata. `all` shows everything, including system messages.
+   * tool calls, results, reasoning and the messages' metadata, but not the model, usage or error message in
+   * `metadata.reply`. `all` shows everything, including system messages.
    */
   see?: "text" | "messages" | "all" | undefined;
   /**
