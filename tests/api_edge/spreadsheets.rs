@@ -9,6 +9,7 @@ use support::messages::{said, user};
 use crate::harness::{CONVERSATIONS, Client, fresh};
 
 const EXCEL: &str = "application/vnd.ms-excel";
+const FOR_RESPONSES: &str = "format=openai-responses&model=gpt-5.5";
 const MANY_ROWS: usize = 30_000;
 
 /// A `data:` URL with rows of four tokens each.
@@ -32,14 +33,14 @@ async fn window(events: &[Value], query: &str) -> Response {
 async fn only_the_rows_that_the_provider_reads_must_fit() {
     for media_type in ["text/csv", EXCEL] {
         let events = [input_file(media_type, MANY_ROWS)];
-        for query in ["format=openai-responses&model=gpt-5.5", "format=openai-responses"] {
-            let sent = window(&events, query).await.expect(200).json;
-            assert_eq!(sent["request"]["input"], json!(events));
-            assert_eq!(sent["used_tokens"], 4 + 4 * 1_001);
-        }
-        assert_eq!(window(&events, "model=gpt-5.5").await.expect(200).json["used_tokens"], 4 + 4 * 1_001);
+        let sent = window(&events, FOR_RESPONSES).await.expect(200).json;
+        assert_eq!(sent["request"]["input"], json!(events));
+        assert_eq!(sent["used_tokens"], 4 + 4 * 1_001);
         for query in [
             "format=openai-chat",
+            "format=openai-responses",
+            "format=openai-responses&model=qwen3",
+            "format=openai-responses&model=gpt-oss-120b",
             "format=openai-chat&model=gpt-5.5",
             "format=anthropic&model=claude-sonnet-5-5",
             "format=openai-responses&model=claude-sonnet-5-5",
@@ -50,10 +51,24 @@ async fn only_the_rows_that_the_provider_reads_must_fit() {
 }
 
 #[tokio::test]
+async fn the_first_read_reaches_back_past_many_large_files() {
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("csv"));
+    let create =
+        json!({"policy": {"strategy": "last_n", "config": {"limit": 1_000}}, "token_budget": 100_000});
+    let mut events = vec![user("More."); 70];
+    events[0] = input_file("text/csv", MANY_ROWS);
+    for _ in 0..9 {
+        client.post(&id, json!({"create": create, "events": events})).await.expect(201);
+    }
+    let sent = client.get(&format!("{id}/window?{FOR_RESPONSES}")).await.expect(200).json;
+    assert_eq!(sent["request"]["input"].as_array().unwrap().len(), 9 * 70);
+}
+
+#[tokio::test]
 async fn the_count_of_a_client_is_not_lowered() {
     let mut message = input_file("text/csv", MANY_ROWS);
     message["token_count"] = json!(9_000);
-    let sent = window(&[message], "format=openai-responses&model=gpt-5.5").await.expect(200).json;
+    let sent = window(&[message], FOR_RESPONSES).await.expect(200).json;
     assert_eq!(sent["used_tokens"], 9_000);
 }
 

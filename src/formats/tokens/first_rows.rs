@@ -4,21 +4,21 @@
 
 use serde_json::{Map, Value};
 
-use super::framing::Family;
 use super::{BYTES_PER_TOKEN, Estimator, Measured, media};
 use crate::stored::Stored;
 
+const INPUT_FILE: &str = "input_file";
 const ROWS_READ: usize = 1_001;
 /// A CSV with fewer tokens fits the packages' default budget, so it keeps its stored count.
-const LARGE_CSV_TOKENS: u32 = 90_000;
-/// The size of such a file in base64. Smaller messages need not be read.
-pub const LARGE_CSV_BYTES: usize = LARGE_CSV_TOKENS as usize * BYTES_PER_TOKEN * 4 / 3;
+pub const LARGE_CSV_TOKENS: u32 = 90_000;
+/// The size of such a file in base64.
+const LARGE_CSV_BYTES: usize = LARGE_CSV_TOKENS as usize * BYTES_PER_TOKEN * 4 / 3;
 
 impl Estimator {
     /// Counts a stored message without the rows that OpenAI Responses does not read. `None` if it contains
-    /// no large CSV, or if this is not an estimator for GPT.
+    /// no large CSV.
     pub fn measure_first_rows(&self, body: &str, stored_tokens: u32) -> Option<Measured> {
-        if body.len() <= LARGE_CSV_BYTES || !matches!(self.model.framing.family, Family::Gpt { .. }) {
+        if body.len() <= LARGE_CSV_BYTES || !body.contains(INPUT_FILE) {
             return None;
         }
         let stored = Stored::read(body)?;
@@ -43,7 +43,7 @@ impl Estimator {
 /// The tokens of the rows that are not read. `None` if the part is not a CSV with that many rows.
 fn unread_tokens(part: &str) -> Option<u32> {
     let part: Map<String, Value> = serde_json::from_str(part).ok()?;
-    if part.get("type")? != "input_file" {
+    if part.get("type")? != INPUT_FILE {
         return None;
     }
     let csv = media::csv(&part)?.decoded();

@@ -38,7 +38,7 @@ use tiktoken_rs::{CoreBPE, bpe_for_tokenizer};
 
 pub use billed_input::BilledInput;
 pub(crate) use billed_input::usage;
-pub use first_rows::LARGE_CSV_BYTES;
+pub use first_rows::LARGE_CSV_TOKENS;
 use framing::Family;
 pub(crate) use media::type_of_content;
 use models::Model;
@@ -137,7 +137,7 @@ impl Estimator {
     }
 
     /// Counts as OpenAI's newest models do. Its vocabulary is built in.
-    pub fn newest_gpt() -> Estimator {
+    pub(crate) fn newest_gpt() -> Estimator {
         Estimator { method: Loaded::Bpe(&bpe::O200K), model: Model::of(Method::NewestGpt, "") }
     }
 

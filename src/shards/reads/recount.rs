@@ -27,7 +27,7 @@ use crate::formats::family::{Model, OldReasoning, Template, ThinkTags};
 use crate::shards::ReadError;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
-use crate::tokens::{Estimator, LARGE_CSV_BYTES, LARGE_TEXT_BYTES, Measured};
+use crate::tokens::{Estimator, LARGE_CSV_TOKENS, LARGE_TEXT_BYTES, Measured};
 
 /// Size of the [`CountCache`], and what an entry takes besides its counts.
 const CACHE_BYTES: u64 = 8 << 20;
@@ -46,7 +46,7 @@ type Scope = u64;
 pub(super) struct Counting<'a> {
     model: &'a str,
     pub(super) template: Template,
-    /// Whether the model reads only the first rows of a large CSV in an `input_file`, provided that it is GPT.
+    /// Whether the model reads only the first rows of a large CSV in an `input_file`.
     reads_first_rows: bool,
 }
 
@@ -60,11 +60,11 @@ impl<'a> Counting<'a> {
         Counting { model: model.unwrap_or_default(), template, reads_first_rows: false }
     }
 
-    /// Adapts the counting to the format of a window. Without a format, an `input_file` reaches the model as
-    /// it is stored, and only the Responses API accepts that.
+    /// Adapts the counting to the format of a window. Other providers offer the Responses API too, but may
+    /// read whole files.
     pub(super) fn for_window(self, query: &WindowQuery) -> Self {
-        let is_sent_as_stored = !query.for_request && !self.model.is_empty();
-        Counting { reads_first_rows: query.for_responses || is_sent_as_stored, ..self }
+        let reads_first_rows = query.for_responses && Model::named(self.model).family() == Some("gpt");
+        Counting { reads_first_rows, ..self }
     }
 }
 
@@ -91,7 +91,7 @@ impl Estimators {
         MessageCounts {
             larger: self.whole.and_then(|it| it.measure_stored(body)).filter(|count| count.total > stored),
             without_reasoning: self.without_reasoning.and_then(without_reasoning),
-            first_rows: self.whole.unwrap_or_else(Estimator::newest_gpt).measure_first_rows(body, stored),
+            first_rows: self.whole.and_then(|it| it.measure_first_rows(body, stored)),
         }
     }
 }
@@ -143,8 +143,6 @@ struct Recounted<'a> {
     scope: Scope,
     /// Whether bodies outside the journal come from the source of a fork, and not from the archive.
     is_being_copied: bool,
-    /// Smaller messages keep their stored counts, and are not read.
-    body_bytes_min: usize,
     reads_first_rows: bool,
     old_reasoning: OldReasoning,
     /// The seq of the newest user message, if the model drops the reasoning before it. Otherwise 0.
@@ -154,6 +152,8 @@ struct Recounted<'a> {
     /// Replies that are not counted yet may be mostly reasoning, and the window then reaches much further
     /// back. So their counts are divided by this, which lets one attempt find many missing batches.
     uncounted_divisor: u32,
+    /// For the same reason, an uncounted message that may be a large CSV counts as empty.
+    skips_uncounted_csv: bool,
     /// The planner reads a run several times.
     runs: RefCell<Vec<Arc<EventRun>>>,
     missing: RefCell<Vec<Missing>>,
@@ -162,20 +162,17 @@ struct Recounted<'a> {
 impl Recounted<'_> {
     /// The messages with their new counts. `None` if these are the stored ones.
     fn recount(&self, batch: Batch, metas: &[MessageMeta]) -> Option<Vec<MessageMeta>> {
-        let is_countable = |MessageMeta { location, .. }: &MessageMeta| {
-            location.len as usize >= self.body_bytes_min && (location.is_local() || self.is_being_copied)
-        };
-        if !metas.iter().any(is_countable) {
-            return None;
-        }
+        let is_countable = |meta: &MessageMeta| meta.location.is_local() || self.is_being_copied;
         let key = (self.scope, batch);
         let counts = self.cache.0.get(&key).unwrap_or_default();
         let uncounted = metas.iter().enumerate().skip(counts.counted).filter(|(_, meta)| is_countable(meta));
         let messages: Vec<_> = uncounted.map(|(at, meta)| (at, meta.location, meta.token_count)).collect();
         let mut recounted = Cow::Borrowed(metas);
         if !messages.is_empty() {
-            for (at, _, tokens) in messages.iter().filter(|_| self.uncounted_divisor > 1) {
-                if metas[*at].role == RoleKind::Other {
+            for (at, _, tokens) in &messages {
+                if self.skips_uncounted_csv && *tokens >= LARGE_CSV_TOKENS {
+                    recounted.to_mut()[*at].set_counts(0, &[]);
+                } else if self.uncounted_divisor > 1 && metas[*at].role == RoleKind::Other {
                     recounted.to_mut()[*at].set_counts(tokens / self.uncounted_divisor, &[]);
                 }
             }
@@ -259,8 +256,7 @@ where
     let Template { old_reasoning, think_tags, .. } = template;
     let drops = !old_reasoning.is_read();
     let whole = if model.is_empty() { None } else { Estimator::parse(model).ok() };
-    let counts_all = whole.is_some() || drops;
-    if !counts_all && !reads_first_rows {
+    if whole.is_none() && !drops {
         return look(bodies.store, bodies.id, query, plan).await;
     }
     let without_reasoning =
@@ -280,7 +276,6 @@ where
                 cache: &shared,
                 scope: xxh3_64_with_seed(generation.as_flattened(), seed),
                 is_being_copied: c.copied_from().is_some(),
-                body_bytes_min: if counts_all { 0 } else { LARGE_CSV_BYTES },
                 reads_first_rows,
                 old_reasoning,
                 // If this fails, so does the plan.
@@ -291,6 +286,7 @@ where
                 },
                 dropped: RefCell::default(),
                 uncounted_divisor: if drops && !is_last { 4_u32.pow(attempts as u32 - 1) } else { 1 },
+                skips_uncounted_csv: reads_first_rows && !is_last,
                 runs: RefCell::default(),
                 missing: RefCell::default(),
             };
