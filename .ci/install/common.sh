@@ -8,6 +8,8 @@ export npm_config_cache=$target/cache/npm npm_config_update_notifier=false
 export PYTHONPYCACHEPREFIX=$target/packages/bytecode
 unset PYTHONDONTWRITEBYTECODE
 export NODE_COMPILE_CACHE=$target/cache/node
+# Programs written in Go, such as promtool, otherwise spend much of their time collecting garbage.
+export GOGC=800
 
 # The exit status of an installer when the machine lacks a program, as opposed to an installation that failed.
 UNAVAILABLE=3
@@ -33,6 +35,13 @@ conda_forge() {
     # With --quiet, micromamba would not say why it has failed.
     output=$(micromamba create --yes --root-prefix "$target/cache/conda" --prefix "$1" \
         --override-channels --channel conda-forge "$2" 2>&1) || { echo "$output" >&2 && return 1; }
+}
+
+# uv_install ENVIRONMENT ARGUMENT...: installs uv into a new Python environment, and packages with uv, which is faster
+# than pip. Takes the newest cryptography that has a wheel. For Intel Macs, that is an older one.
+uv_install() {
+    "$1/bin/python" -m pip install --quiet uv==0.13.15
+    "$1/bin/uv" pip install --quiet --python "$1/bin/python" --only-binary cryptography "${@:2}"
 }
 
 # on_own_loopback COMMAND...: runs it in a network namespace, if the user may make one. Chromium aborts its requests
