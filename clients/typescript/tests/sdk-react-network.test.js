@@ -544,6 +544,34 @@ timed("the next message does not take a lost edit along, which would rewind its 
   assert.deepEqual([texts(await site.stored()), texts(tab.chat.unsent)], [texts(tab.chat.messages), ["Edit"]]);
 });
 
+timed("a rejected edit does not rewind its original, although no poll has loaded the original", async () => {
+  const [site, tab] = await openModerated(400, { rewind: true });
+  tab.fates = { write: [undefined, "signed out"], read: Array(20).fill("signed out") };
+  await tab.chat.sendMessage({ text: "Original" });
+  await tab.chat.sendMessage({ text: "Edit", messageId: tab.chat.messages[2].id });
+  await tab.chat.sendMessage({ text: "Good" });
+  assert.deepEqual(texts(await site.stored()).slice(2), ["Original", "Good", "Fine."]);
+});
+
+timed("a rejected edit of a rejected message does not block the chat", async () => {
+  const [, tab] = await openModerated(400, { rewind: true });
+  await tab.chat.sendMessage({ text: "Bad" });
+  await tab.chat.sendMessage({ text: "Bad again", messageId: tab.chat.messages[2].id });
+  await tab.chat.sendMessage({ text: "Good" });
+  await shows(tab, ["Text 0", "Text 1", "Good", "Fine."]);
+});
+
+timed("a page with a silent stream stays busy after one rejected poll, but reports an expired login", async () => {
+  const tab = await new Site([says("One", new Pause())]).open();
+  void tab.chat.sendMessage({ text: "Count" });
+  await sleep(60_000);
+  tab.fates.read.push("signed out");
+  assert.equal(await within(20_000, () => !tab.isBusy || tab.chat.error, 10), false);
+  tab.breakStreams("silence");
+  tab.fates.read = Array(50).fill("signed out");
+  await soon(() => !tab.isBusy && tab.chat.error?.message === "signed_out", 60_000);
+});
+
 timed("a rejected request does not withdraw an earlier message that no poll has confirmed yet", async () => {
   const [site, tab] = await openModerated(400, { rewind: true });
   tab.fates = { write: ["unreachable"], read: Array(20).fill("bad gateway") };

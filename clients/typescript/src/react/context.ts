@@ -32,6 +32,8 @@ export class Context<Message extends UIMessage> {
   readonly openRequests = new Set<StreamRequest>();
   /** The tab's newest `POST` request to the route that calls `turn`, and the outcome of that request. */
   post?: Post;
+  /** The IDs of the messages that the route has accepted from this tab, even if no poll has loaded them yet. */
+  readonly acceptedIds = new Set<string>();
   /**
    * Whether the page's copy of the last reply may be incomplete, or came from a resumed stream. While this flag is set,
    * approvals and tool results are not sent automatically, but wait until a poll has updated the page.
@@ -90,15 +92,19 @@ export class Context<Message extends UIMessage> {
    * If the route rejected or rate-limited the request, all its unstored messages are left out, because any of them may
    * be the cause. After any other failure, only an edited message is left out. `turn` stores an edit only if it is the
    * request's last message, so the next request would rewind the later messages without storing the edit.
+   *
+   * An edit is not left out if its original was accepted, but no poll has loaded the original yet. The page cannot
+   * restore that original, and a request without the message would rewind the original too.
    */
   get withheld(): Message[] {
     const { post, outbox, log, tab } = this;
     if (post === undefined) return [];
     const isIn = (list: UIMessage[]) => (message: Message) => list.some(({ id }) => id === message.id);
     const unstored = outbox.shown.filter(isIn(post.carried)).filter(isIn(tab.chat.messages));
-    if (wasDeclined(post)) return unstored;
+    const isLoaded = isIn(log.transcript);
+    if (wasDeclined(post)) return unstored.filter((message) => isLoaded(message) || !this.acceptedIds.has(message.id));
     const hasFailed = post.outcome === "lost" || post.outcome === "rejected";
-    return hasFailed ? unstored.filter(isIn(log.transcript)) : [];
+    return hasFailed ? unstored.filter(isLoaded) : [];
   }
 
   /**

@@ -51,9 +51,9 @@ export class StallDetector<Message extends UIMessage> {
     await pause(GRACE_MS);
     for (const request of silent()) {
       if (!this.isDead(request, result, isBuffered)) continue;
-      // If the reply is still running, keep the hook's `status` busy until the polling loop has resumed the reply on a
-      // new connection.
-      this.context.isReplyRunning ||= "update" in result && result.update.replying;
+      // If the reply may still be running, keep the hook's `status` busy until the polling loop has polled again, and
+      // has resumed any running reply on a new connection.
+      this.context.isReplyRunning ||= "update" in result ? result.update.replying : request.hasArrived;
       tab.publish();
       request.abandon();
     }
@@ -87,9 +87,10 @@ export class StallDetector<Message extends UIMessage> {
 
   private isDead(request: StreamRequest, result: PollResult<Message> | Failure, isBuffered: boolean): boolean {
     const isOverdue = this.polledAt >= deadlineOf(request);
-    // Keep the request open after a failed poll, unless the poll was rejected and the upload is overdue. Some routes
-    // reject all polls until a chat's first message has arrived, so a lost first message would otherwise hang.
-    if (!("update" in result)) return isOverdue && result.rejection !== undefined && !request.hasArrived;
+    // Keep the request open after a failed poll, unless the poll was rejected and the request has timed out. A route
+    // may reject every poll, as after a login has expired or before a chat's first message has arrived, so a dead
+    // request would otherwise hang.
+    if (!("update" in result)) return isOverdue && result.rejection !== undefined;
 
     const { replying, progress } = result.update;
     request.hasArrived ||= this.hasStored(request.posted!, transcriptOf(result.stored));
@@ -130,8 +131,8 @@ function mayBeBuffered({ progress, hasBytes }: StreamRequest): boolean {
 }
 
 /**
- * Returns the time at which a request that receives no bytes times out. The timeout does not apply while a reply is
- * running.
+ * Returns the time at which a request that receives no bytes times out. The timeout does not apply while polls find a
+ * running reply.
  */
 function deadlineOf({ lastByteAt, hasArrived, uploadMs }: StreamRequest): number {
   return lastByteAt + SILENCE_MAX_MS + (hasArrived ? 0 : uploadMs);

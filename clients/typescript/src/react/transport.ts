@@ -88,6 +88,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     try {
       const chunks = await transport.sendMessages(sent);
       confirmResponses();
+      for (const { id } of afterLastReply(messages)) context.acceptedIds.add(id);
       if (ledger.pending.stop === earlierStop) ledger.record({ stop: undefined });
       if (trigger === FOR_QUEUE) ledger.record({ unanswered: undefined });
       else outbox.remove(message);
