@@ -553,6 +553,16 @@ timed("a rejected edit does not rewind its original, although no poll has loaded
   assert.deepEqual(texts(await site.stored()).slice(2), ["Original", "Good", "Fine."]);
 });
 
+timed("all messages that are rejected in a row can be resent after a new login", async () => {
+  const [site, tab] = await openModerated(400);
+  tab.fates.write = Array(3).fill("signed out");
+  for (const text of ["One", "Two", "Three"]) await tab.chat.sendMessage({ text });
+  await soon(() => tab.chat.pending === "message" && tab.chat.unsent.length === 2);
+  await tab.chat.resend();
+  assert.deepEqual(texts(await site.stored()).slice(2), ["Three", "Fine."]);
+  assert.deepEqual(texts(tab.chat.unsent), ["One", "Two"]);
+});
+
 timed("a rejected edit of a rejected message does not block the chat", async () => {
   const [, tab] = await openModerated(400, { rewind: true });
   await tab.chat.sendMessage({ text: "Bad" });

@@ -64,8 +64,8 @@ export interface TabState<Message> {
   queued: { queued: number; message: Message }[];
   /**
    * The user messages that could not be stored, and are no longer in `messages`. Offer `resend(message)` for each. They
-   * are discarded when the user sends or edits a message, or regenerates a reply. Resending or queueing a message does
-   * not discard them.
+   * are discarded when the user sends or edits a message, or regenerates a reply, except right after a rejected message
+   * or a failed edit. Resending or queueing a message does not discard them.
    */
   unsent: Message[];
   /**
