@@ -15,7 +15,7 @@ use crate::conversation::{ConversationId, Saved};
 /// Conversations that are deleted at a time.
 const PAGE: i64 = 500;
 
-/// Those of the retired cluster's conversations of which the successor lacks a version, an event or a
+/// Selects the retired cluster's conversations of which the successor lacks a version, an event or a
 /// summary, unless the retired cluster was erasing them. Each comes with the version of its creation.
 ///
 /// Creation times only ever move back. Times alone do not tell two messages apart, since they stand still

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// The times. Those of a copy are the same.
+/// A schedule of wake-ups. Copies follow the same schedule.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Beats {
     start: Instant,

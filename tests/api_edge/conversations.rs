@@ -354,7 +354,7 @@ async fn the_newest_conversations_come_first() {
         }
         let all = list(&client, &format!("?prefix={prefix}:")).await.expect(200).json;
         let mut all = all[words.resources].as_array().unwrap().clone();
-        // Those of one millisecond stay in the order of their ids.
+        // Conversations of the same millisecond stay in the order of their ids.
         all.sort_by(|a, b| b["updated_at"].as_str().cmp(&a["updated_at"].as_str()));
         let expected = |wanted: &dyn Fn(&Value) -> bool| {
             let wanted = all.iter().filter(|conversation| wanted(&conversation["metadata"]));

@@ -33,7 +33,7 @@ pub fn contents(dir: &Path) -> Vec<Vec<u8>> {
     files(dir).iter().filter_map(|file| fs::read(file).ok()).map(unpacked).collect()
 }
 
-/// Those of the words that are in a file below a directory, also compressed.
+/// Returns the words that are in a file below a directory, also compressed.
 pub fn words_in<'a>(dir: &Path, words: &'a [impl AsRef<str>]) -> Vec<&'a str> {
     let contents = contents(dir);
     let is_there = |word: &str| contents.iter().any(|bytes| memmem::find(bytes, word.as_bytes()).is_some());

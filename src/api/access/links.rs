@@ -35,7 +35,7 @@ pub(crate) struct Signer {
     signing_key: Digest,
     /// The name and the digest of the secret of the named key, if the caller has one.
     key: Option<(String, Digest)>,
-    /// When the links of a token expire, in seconds since 1970. Those of a key last one to two periods.
+    /// When the links of a token expire, in seconds since 1970. The links of a key last one to two periods.
     until: Option<u64>,
 }
 

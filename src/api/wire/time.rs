@@ -33,7 +33,7 @@ impl serde::Serialize for Time {
     }
 }
 
-/// Formats timestamps. Those of one response are mostly of one day, so it keeps the date of the last one.
+/// Formats timestamps. The timestamps of one response are mostly of one day, so the last date is cached.
 pub(crate) struct Timestamps {
     days: u32,
     /// The date, as the first characters of the first two words.

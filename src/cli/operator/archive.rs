@@ -107,7 +107,7 @@ pub(crate) async fn restore(
     bar.finish_and_clear();
     let Restored { cluster, conversations, versions, expired, failed } = restored;
     let Filled { node, erased, omitted, .. } = target;
-    erased.bequeath(&node.0).await?;
+    erased.restore_erasures(&node.0).await?;
     let cluster_id = format!("{cluster:032x}");
     let archive =
         erased::Restored { name: "the archive", cluster_id, complete_until: None, with_archive: false };

@@ -83,7 +83,7 @@ pub struct ClosedCalls {
 }
 
 impl Conversation {
-    /// Those of the transcript at a version.
+    /// Returns the closed calls of the transcript at a version.
     pub fn closed_calls(
         &self,
         id: &ConversationId,

@@ -54,7 +54,7 @@ pub(crate) fn spans(from_seq: u64, to_seq: u64, skipped: &Gaps, relations: &Rela
 }
 
 /// A change that took events out of the transcript.
-struct Cut {
+struct Loss {
     /// The last event of the log at that time.
     after_seq: u64,
     range: (u64, u64),
@@ -65,8 +65,8 @@ pub struct Tree<'a> {
     log: Log<'a>,
     ids: &'a dyn EventIds,
     relations: &'a Relations,
-    cuts: Vec<Cut>,
-    /// The parent of each event that directly follows a cut.
+    losses: Vec<Loss>,
+    /// The parent of each event that directly follows a loss.
     parents: BTreeMap<u64, u64>,
     /// By their nodes.
     removed: Gaps,
@@ -87,7 +87,7 @@ impl Conversation {
     ) -> Result<Tree<'a>, HistoryError> {
         let log = Log::new(self, id, ids);
         let relations = self.relations(id, ids)?;
-        let mut cuts = Vec::new();
+        let mut losses = Vec::new();
         let mut parents = BTreeMap::new();
         let mut removals = Removals::new(relations);
         if !self.summaries.is_empty() {
@@ -95,7 +95,7 @@ impl Conversation {
                 removals.read(after_seq, &change.kind);
                 if let Some(range) = change.kind.gap() {
                     let is_removal = matches!(change.kind.range(), Some(ChangedRange::Removed(_)));
-                    cuts.push(Cut { after_seq, range, is_removal });
+                    losses.push(Loss { after_seq, range, is_removal });
                     parents.insert(after_seq + 1, removals.gaps.at_or_before(after_seq));
                 }
             }
@@ -104,7 +104,7 @@ impl Conversation {
             log,
             ids,
             relations,
-            cuts,
+            losses,
             parents,
             removed: removals.nodes(),
             children: OnceCell::new(),
@@ -124,14 +124,14 @@ impl Tree<'_> {
     /// was when the last event was appended below the newest event of its node.
     pub fn branch(&self, seq: u64) -> Transcript<'static> {
         let newest = self.relations.newest_of_node(seq);
-        let takes_it = |cut: &Cut| !cut.is_removal && (cut.range.0..=cut.range.1).contains(&newest);
+        let takes_it = |loss: &Loss| !loss.is_removal && (loss.range.0..=loss.range.1).contains(&newest);
         let (before, later) =
-            self.cuts.split_at(self.cuts.iter().position(takes_it).unwrap_or(self.cuts.len()));
-        let last_seq = later.first().map_or(self.log.conversation.last_seq, |cut| cut.after_seq);
+            self.losses.split_at(self.losses.iter().position(takes_it).unwrap_or(self.losses.len()));
+        let last_seq = later.first().map_or(self.log.conversation.last_seq, |loss| loss.after_seq);
         // What was rewound last is part of the branch, except for replies that lost against another one.
-        let is_choice = |cut: &Cut| self.alternative_at(cut.range.0).is_some();
-        let applies = |cut: &&Cut| cut.after_seq < last_seq || is_choice(cut);
-        let mut ranges: Vec<_> = before.iter().filter(applies).map(|cut| cut.range).collect();
+        let is_choice = |loss: &Loss| self.alternative_at(loss.range.0).is_some();
+        let applies = |loss: &&Loss| loss.after_seq < last_seq || is_choice(loss);
+        let mut ranges: Vec<_> = before.iter().filter(applies).map(|loss| loss.range).collect();
 
         let mut nodes = self.removed.clone();
         self.other_replies(self.relations.node(seq)).for_each(|range| nodes.insert(range));
@@ -403,10 +403,10 @@ impl Tree<'_> {
         let mut parent = self.predecessor(node);
         while let Some((from_seq, _)) = self.removed.around(parent) {
             // Back to this one, each node follows the event before it.
-            let after_cut = self.parents.range(..=parent).next_back().map_or(0, |(seq, _)| *seq);
+            let after_loss = self.parents.range(..=parent).next_back().map_or(0, |(seq, _)| *seq);
             let earlier = self.relations.0.len() - self.relations.since(parent).len();
             let related = self.relations.at(parent).or(self.relations.0[..earlier].last());
-            let first = from_seq.max(after_cut).max(related.map_or(0, |relation| relation.from_seq));
+            let first = from_seq.max(after_loss).max(related.map_or(0, |relation| relation.from_seq));
             passed.push(first);
             parent = above_removed.get(&first).copied().unwrap_or_else(|| self.predecessor(first));
         }

@@ -316,7 +316,7 @@ fn gone(shown: &Shown) -> bool {
     !shown.parts.is_empty() && shown.parts.iter().all(|part| *part == PartEdit::Drop)
 }
 
-/// Those of the pairs whose result and call are both kept in live messages.
+/// Returns the pairs whose result and call are both kept in live messages.
 pub(super) fn kept_pairs(pairs: Vec<(PartAt, PartAt)>, live: &[Shown]) -> Vec<(PartAt, PartAt)> {
     let kept = |(seq, part): PartAt| {
         live.iter().any(|shown| shown.seq == seq && shown.parts[part] != PartEdit::Drop)

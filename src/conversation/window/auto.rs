@@ -25,7 +25,7 @@
 //! the rejected turn is shortened too, if it is what cannot fit.
 //!
 //! **[Dropped reasoning](super::dropped_reasoning).** The reasoning of a tool round takes room until the next
-//! user message. That of a final reply never does, since no request has it.
+//! user message. The reasoning of a final reply never does, since no request contains it.
 //!
 //! **Forced cuts.** After a fixed number of messages, a log that exceeds the budget is cut
 //! whether or not its window is full. The replay begins at the last such cut, so its cost does not depend on

@@ -292,7 +292,7 @@ impl Manifest {
 pub struct Resolved {
     /// The first and last seq and the fate of all events up to the request, in order.
     pub ranges: Vec<(u64, u64, Fate)>,
-    /// Those of its summaries that the log still has.
+    /// The request's summaries that the log still contains.
     pub summaries: Vec<Summary>,
 }
 

@@ -102,7 +102,7 @@ pub struct WindowQuery {
     /// A digest of what the model reads before the window, such as its instructions and tools.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preamble: Option<u64>,
-    /// That of the named model, if it has one.
+    /// The named model's rule for signed reasoning, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reasoning: Option<ReasoningRule>,
     /// Whether the model has the recall tool. Markers and placeholders then name it.

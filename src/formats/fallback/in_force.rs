@@ -82,9 +82,9 @@ pub(super) struct InForce {
     /// The recipes that rewrite messages, each with the seq before which it does so.
     pub(super) rewrites: Vec<(Recipe, u64)>,
     pub(super) passed_on: PassedOn,
-    /// That of the oldest step. `None` if there are no steps.
+    /// The origin of the oldest step. `None` if there are no steps.
     pub(super) origin: Option<Origin>,
-    /// That of the oldest step other than [`Step::Half`].
+    /// The origin of the oldest step other than [`Step::Half`].
     pub(super) origin_besides_limit: Option<Origin>,
 }
 

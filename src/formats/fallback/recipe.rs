@@ -83,9 +83,9 @@ impl Step {
 /// Which files a step hides, in the order in which they are tried. The newest user message keeps its files.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Files {
-    /// Those since the last reply. The provider has accepted all others before.
+    /// The files since the last reply. The provider has accepted all others before.
     Recent,
-    /// Those of earlier messages with a link or a file ID, which may have expired.
+    /// The files of earlier messages with a link or a file ID, which may have expired.
     Linked,
     /// All up to the last reply.
     Earlier,

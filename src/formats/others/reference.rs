@@ -23,7 +23,7 @@ const VERSION: u8 = 1;
 pub(super) const HITS_MAX: usize = 256;
 /// A reference that names more bytes for each of its tokens was not made by a search.
 pub(super) const BYTES_PER_TOKEN_MAX: usize = 8;
-/// That of the encoded hits: five numbers for each, of at most ten bytes.
+/// The maximum length of the encoded hits: five numbers for each, of at most ten bytes.
 const ENCODED_LEN_MAX: usize = HITS_MAX * 50 * 4 / 3;
 
 /// Finds a chat without its ID: by its creation time in milliseconds, and its group in the lowest byte.

@@ -57,7 +57,7 @@ pub struct Assembled {
 struct Output {
     drafts: Vec<PartialJson>,
     report: Report,
-    /// That of its request, as a JSON string.
+    /// The receipt of the response's request, as a JSON string.
     receipt: Option<String>,
     /// Only the last response can have been interrupted.
     is_last: bool,

@@ -132,7 +132,8 @@ impl Gist {
                 !text.is_empty()
             });
         }
-        // The data parts of a reply change while it streams. Those of a user are what the user chose.
+        // The data parts of a reply change while it streams. A user message's data parts are what the user
+        // chose.
         if gist.is_note || !is_assistant && !gist.is_redacted {
             gist.pieces.extend(data().map(|part| Piece::Other(digest(part))));
         }

@@ -15,7 +15,7 @@
 //! 1. [`align`] passes the start that the history and the base have in common.
 //! 2. If the base goes on after that, the caller has dropped those events, and they are rewound.
 //! 3. Otherwise, the history may go on with events that were appended since. They are passed too.
-//! 4. The rest is appended. Those of its messages that the log has are [`known`], and become copies.
+//! 4. The rest is appended. Its messages that the log contains are [`known`], and become copies.
 
 mod align;
 mod gist;

@@ -1,5 +1,5 @@
-//! Ids of events in the index. Those of one run of messages share a record, which has the number of that run:
-//! the seq of its first message. It may be there before the run is full, and is not there if no message
+//! Ids of events in the index. The IDs of one run of messages share a record, which has the number of that
+//! run: the seq of its first message. It may be there before the run is full, and is not there if no message
 //! brought an id.
 
 use std::collections::BTreeMap;

@@ -73,7 +73,7 @@ impl GroupStore {
 
 struct UnlockedHistory<'a> {
     store: &'a GroupStore,
-    /// That of the generation which is read.
+    /// The first version of the generation that is read.
     first_version: u64,
     reads_left: Cell<usize>,
     has_read: Cell<bool>,

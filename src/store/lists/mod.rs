@@ -72,7 +72,7 @@ struct State {
     completeness: Completeness,
     /// Changed since the last save.
     fresh: Changes,
-    /// Those of them that were removed and added again. So a run may have them, too.
+    /// The entries of `fresh` that were removed and added again. So a run may have them, too.
     readded: BTreeSet<ListEntry>,
     /// What a running save is writing.
     saving: Arc<Changes>,

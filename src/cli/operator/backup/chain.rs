@@ -24,7 +24,7 @@ pub(super) struct Chain {
     /// Oldest first.
     earlier: Vec<Link>,
     last: Link,
-    /// That of the last link. Empty if there is no other.
+    /// The inventory of the last link. Empty if the chain has only one link.
     inventory: Inventory,
     /// For each entry of the inventory, the number of the link that has the conversation.
     sources: Vec<u32>,

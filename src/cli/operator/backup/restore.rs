@@ -85,7 +85,7 @@ pub(super) async fn run(
     for id in survey.expired.iter().chain(survey.rejected.keys()).chain(missing.conversations.keys()) {
         erased.pass_over(&ConversationId::parse(id).map_err(|error| error.to_string())?);
     }
-    erased.bequeath(&client).await?;
+    erased.restore_erasures(&client).await?;
     let target = Arc::new(Target { client, erased });
     let mut senders = Vec::new();
     let mut workers = JoinSet::new();
@@ -253,8 +253,8 @@ fn id_of(described: Option<Described>) -> Option<String> {
     described.map(|described| described.conversation.id)
 }
 
-/// Writes the commands in the order in which they arrive. Those of a conversation follow each other. Returns
-/// the totals of the restored conversations, and the rejected ones with their reasons.
+/// Writes the commands in the order in which they arrive. The commands of one conversation are consecutive.
+/// Returns the totals of the restored conversations, and the rejected ones with their reasons.
 async fn work(
     target: Arc<Target>,
     mut jobs: mpsc::Receiver<Job>,

@@ -36,7 +36,7 @@ impl Erased {
     }
 
     /// Sends the erasures that the cluster lacks. Call it once all conversations are judged.
-    pub(in crate::cli) async fn bequeath(&self, client: &Client) -> Result<(), String> {
+    pub(in crate::cli) async fn restore_erasures(&self, client: &Client) -> Result<(), String> {
         let sent = stream::iter(self.inherited())
             .map(async |entry| client.patiently(Method::POST, PATH, entry.encode()).await.map(drop));
         let result = sent.buffer_unordered(CONCURRENCY).try_collect::<()>().await;
