@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{ClusterState, GroupPlacement, NodeId, NodeState, REPLICATION, Role};
-use crate::conversation::PROTOCOL_19;
+use crate::conversation::OLDEST_PROTOCOL;
 use crate::shards::placement::GROUPS;
 use crate::shards::{ZoneObstacle, ZoneStatus};
 
@@ -31,7 +31,7 @@ impl<'a> Zones<'a> {
             state.active().filter_map(|node| Some((node, zone_of(state, node)?))).collect();
         let sizes = count_by_zone(by_node.values().copied());
         let without_zone = state.active().filter(|node| !by_node.contains_key(node)).collect();
-        let is_usable = state.needs >= PROTOCOL_19 && sizes.len() >= REPLICATION;
+        let is_usable = state.needs >= OLDEST_PROTOCOL && sizes.len() >= REPLICATION;
         is_usable.then_some(Zones { by_node, sizes, without_zone })
     }
 
@@ -115,7 +115,7 @@ pub(super) fn status(state: &ClusterState) -> Option<ZoneStatus> {
     let without_zone: BTreeSet<String> = without_zone.map(|node| state.nodes[&node].name.clone()).collect();
     let obstacle = if groups_at_risk == 0 && without_zone.is_empty() {
         None
-    } else if state.needs < PROTOCOL_19 {
+    } else if state.needs < OLDEST_PROTOCOL {
         Some(ZoneObstacle::UpgradeNotFinal)
     } else if !without_zone.is_empty() {
         Some(ZoneObstacle::NodesWithoutZone(without_zone.into_iter().collect()))

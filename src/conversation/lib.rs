@@ -33,7 +33,7 @@ mod window;
 pub use codec::{CodecError, Reader, Writer};
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::checkpoints::WriteCheckpoints;
-pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_19, Put};
+pub use commands::command::{Action, Command, Idempotency, OLDEST_PROTOCOL, PROTOCOL_20, Put};
 pub use commands::contents::Contents;
 pub use commands::copies::{CopiedRange, Copies, FromBodies};
 pub use commands::dry_run::DryRun;

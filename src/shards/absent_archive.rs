@@ -5,7 +5,7 @@ use futures_util::future::try_join_all;
 
 use super::routing::placement::META_GROUP;
 use super::{Shards, WriteError};
-use crate::conversation::{AbsentArchive, PROTOCOL_19};
+use crate::conversation::AbsentArchive;
 
 /// Why the archive was not declared absent.
 #[derive(Debug)]
@@ -25,12 +25,9 @@ impl Shards {
         Ok(())
     }
 
-    /// Fails unless the upgrade is final, and every member confirms that it has no archive.
+    /// Fails unless every member confirms that it has no archive.
     async fn check_no_archive(&self) -> Result<(), String> {
         let members = self.0.erasing.members().await.map_err(|why| why.to_string())?;
-        if !self.requires_protocol(PROTOCOL_19) {
-            return Err("the upgrade is not final: run `fastpaca cluster finish-upgrade` first".to_owned());
-        }
         for (name, report) in members.reports {
             let report =
                 report.map_err(|why| format!("{name} cannot be asked whether it has an archive: {why}"))?;

@@ -24,10 +24,10 @@ use crate::record::state::Counted;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;
 
-/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.7.0.
-pub const OLDEST_PROTOCOL: u16 = 18;
-/// The peer protocol of all commands, reads and calls that nodes of release 0.7.0 do not know.
-pub const PROTOCOL_19: u16 = 19;
+/// Every node speaks this version of the peer protocol or a newer one. It is that of release 0.8.0.
+pub const OLDEST_PROTOCOL: u16 = 19;
+/// The peer protocol of all commands, reads and calls that nodes of release 0.8.0 do not know.
+pub const PROTOCOL_20: u16 = 20;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]

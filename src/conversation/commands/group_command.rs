@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, Command, OLDEST_PROTOCOL, PROTOCOL_19};
+use super::command::{Action, Command, OLDEST_PROTOCOL};
 use crate::ConversationId;
 use crate::codec::CodecError;
 use crate::messages::codec::FrameLocation;
@@ -37,9 +37,8 @@ impl GroupCommand {
     pub fn required_protocol(&self) -> u16 {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
-            GroupCommand::AbsentArchive(_) => PROTOCOL_19,
-            GroupCommand::ErasuresDone(done) if done.assumes_no_archive => PROTOCOL_19,
-            GroupCommand::RestoredErasures(_)
+            GroupCommand::AbsentArchive(_)
+            | GroupCommand::RestoredErasures(_)
             | GroupCommand::Watermarks(_)
             | GroupCommand::Trims(_)
             | GroupCommand::Overdue(_)

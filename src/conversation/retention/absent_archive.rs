@@ -28,7 +28,7 @@ impl AbsentArchive {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ErasuresDone, FrameLocation, GroupCommand, PROTOCOL_19};
+    use crate::{ErasuresDone, FrameLocation, GroupCommand};
 
     #[test]
     fn golden_bytes() {
@@ -38,7 +38,6 @@ mod tests {
             (done.encode(), b"\x8d\x07\x09\x00", GroupCommand::ErasuresDone(done)),
         ] {
             assert_eq!(encoded, golden);
-            assert_eq!(entry.required_protocol(), PROTOCOL_19);
             assert_eq!(GroupCommand::decode(encoded, FrameLocation::default()), Ok(entry));
         }
     }
