@@ -8,9 +8,9 @@ import type { UIMessage } from "ai";
 import { useEffect, useMemo, useSyncExternalStore } from "react";
 
 import type { History } from "./ai-sdk/page.js";
-import type { NewMessage, StoredChatOptions, TabState } from "./react/options.js";
-import type { Loaded } from "./react/protocol.js";
-import { Tab } from "./react/tab.js";
+import type { NewMessage, StoredChatOptions, TabState } from "./tab/options.js";
+import type { Loaded } from "./tab/protocol.js";
+import { Tab } from "./tab/tab.js";
 
 export type { NewMessage, StoredChatOptions };
 

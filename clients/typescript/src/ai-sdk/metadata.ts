@@ -1,6 +1,6 @@
 // Adds the fields of `metadata.window` to a reply's stream for the server, and removes them from the page's stream.
 
-import { REQUESTER_CHUNK } from "../react/markers.js";
+import { REQUESTER_CHUNK } from "../tab/markers.js";
 import { withoutWindow } from "./message.js";
 import { withoutModelOutput } from "./outputs.js";
 import type { StoredSteps } from "./record.js";

@@ -1,12 +1,12 @@
 // Implements `serveChat`, the route through which `useStoredChat` polls for changes, loads older messages, and resumes
-// or stops a reply. `react/protocol.ts` describes the requests and responses.
+// or stops a reply. `tab/protocol.ts` describes the requests and responses.
 
 import type { Fastpaca } from "../client.js";
 import { owned, OwnerOptions } from "../http/owner.js";
 import { isRefused, path, Refused } from "../http/transport.js";
-import { omitOffered } from "../react/delta.js";
-import { callsOf } from "../react/messages.js";
-import { endOf, Loaded, messagesOf, numbersOf, Update } from "../react/protocol.js";
+import { omitOffered } from "../tab/delta.js";
+import { callsOf } from "../tab/messages.js";
+import { endOf, Loaded, messagesOf, numbersOf, Update } from "../tab/protocol.js";
 import type { EventPage, FormattedEvent } from "../types.js";
 import type { UIMessage } from "./message.js";
 import { history, HistoryOptions, resumeFor, State, stateOf } from "./page.js";

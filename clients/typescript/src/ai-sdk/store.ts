@@ -5,7 +5,7 @@ import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { hasForeignLink } from "../http/links.js";
 import { isRefused, path, Refused } from "../http/transport.js";
-import { STORED_PART } from "../react/markers.js";
+import { STORED_PART } from "../tab/markers.js";
 import type { Conversation, EventsOptions, FormattedEvent, QueueState, Settings, SyncOptions } from "../types.js";
 import type { Newest } from "./check.js";
 import {
