@@ -127,7 +127,7 @@ class AsyncConversation(Generic[Request]):
         self._family = given.pop("family", None)
         self._old_reasoning = given.pop("old_reasoning", None)
         self._falls_back: bool = given.pop("fallback", True)
-        self._zone = times.zone_of(given.pop("time_zone", None))
+        self._zone = times.zone_of(given.pop("time_zone", None), client._http.warn_once)
         self._root = self._client = client
         self._owned: OwnedHttp | None = None
         given = {name: value for name, value in given.items() if name not in OwnerOption.__optional_keys__}

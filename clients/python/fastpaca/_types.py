@@ -168,8 +168,8 @@ class ConversationOptions(ChatOptions, OwnerOption, total=False):
     time_zone: str | tzinfo | None
     """The user's time zone, such as `"Europe/Berlin"`. If it is set, each new user message (in a sync, only the list's
     last message) is stored with its local time, which the model reads in a `[Sent ...]` line before the message. That
-    line appears only in model requests. An unknown zone raises `ValueError`. By default, new messages have no such
-    line."""
+    line appears only in model requests. An unknown zone counts as UTC, and logs one warning. By default, new messages
+    have no such line."""
 
 
 class VersionCondition(TypedDict, total=False):

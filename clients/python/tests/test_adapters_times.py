@@ -18,6 +18,7 @@ from support import PHOTO, assistant, user
 ADAPTERS = [scripted.LangChain, scripted.OpenAIAgents, scripted.PydanticAI]
 FRIDAY = "[Sent Friday 2027-03-26 10:00 +01:00]"
 SATURDAY = "[Sent Saturday 2027-03-27 10:00 +01:00]"
+FRIDAY_IN_UTC = "[Sent Friday 2027-03-26 09:00 +00:00]"
 # Summer time has begun.
 SUNDAY = "[Sent Sunday 2027-03-28 11:00 +02:00]"
 
@@ -74,30 +75,25 @@ def test_the_messages_of_other_writers_keep_their_own_times(fastpaca, next_day, 
 
 
 @pytest.mark.parametrize("kind", ADAPTERS)
-def test_an_unknown_zone_is_rejected(fastpaca, kind):
-    with pytest.raises(ValueError, match="Europe/Atlantis"):
-        kind(fastpaca, time_zone="Europe/Atlantis")
+def test_an_unknown_zone_counts_as_utc(fastpaca, next_day, kind, caplog):
+    agent = kind(fastpaca, time_zone="Europe/Atlantis")
+    agent.ask("A")
+    assert user_texts(agent) == [f"{FRIDAY_IN_UTC}\nA"] and caplog.text.count("Atlantis") == 1
 
 
 def test_pydantic_ai_takes_the_zone_of_each_run(fastpaca, next_day):
     zone = "Europe/Atlantis"
     agent = scripted.PydanticAI(fastpaca, time_zone=lambda ctx: zone)
-    with pytest.raises(ValueError, match=zone):
-        agent.ask("A")
-    assert not list(fastpaca.conversations())
+    agent.ask("A")
     for zone in ("Europe/Berlin", None):
         agent.ask(str(zone))
-    assert user_texts(agent) == [f"{FRIDAY}\nEurope/Berlin", "None"]
+    assert user_texts(agent) == [f"{FRIDAY_IN_UTC}\nA", f"{FRIDAY}\nEurope/Berlin", "None"]
 
 
 def test_langchain_takes_the_zone_of_each_run_and_keeps_times_through_edits(fastpaca, next_day):
     limits = {"time_zone": "UTC"}
     saver = FastpacaSaver(FastpacaMiddleware(fastpaca, **limits))
     shop = Shop(fastpaca, PIIMiddleware("email"), checkpointer=saver, limits=limits)
-    shop.config["configurable"]["time_zone"] = "Europe/Atlantis"
-    with pytest.raises(ValueError, match="Atlantis"):
-        shop.ask("A")
-    assert not list(fastpaca.conversations())
     shop.config["configurable"]["time_zone"] = "Europe/Berlin"
     for text in ("A", "noor@example.org"):
         first = shop.ask(text)[0]
@@ -105,6 +101,13 @@ def test_langchain_takes_the_zone_of_each_run_and_keeps_times_through_edits(fast
     shop.ask(first.model_copy(update={"content": "B"}), "C")
     assert shop.seen()[::2] == [f"{FRIDAY}\nB", f"{SATURDAY}\n[REDACTED_EMAIL]", f"{SUNDAY}\nC"]
     assert "[Sent" not in str(list(saver.list(shop.config)))
+
+
+def test_langchain_uses_utc_for_the_unknown_zone_of_a_run(fastpaca, next_day):
+    shop = Shop(fastpaca, limits={"time_zone": "Europe/Berlin"})
+    shop.config["configurable"]["time_zone"] = "Etc/Unknown"
+    shop.ask("A")
+    assert shop.seen() == [f"{FRIDAY_IN_UTC}\nA"]
 
 
 def test_langchain_leaves_the_key_to_the_application_without_the_option(fastpaca):

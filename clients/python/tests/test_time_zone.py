@@ -10,10 +10,30 @@ from support import assistant, user
 LINE = r"\[Sent \w+ \d{4}-\d\d-\d\d \d\d:\d\d \+05:30\]\n"
 
 
-@pytest.mark.parametrize("zone", ["Berlin", "Europe", "", "../UTC", 1])
-def test_an_unknown_zone_is_rejected_with_the_handle(fastpaca, zone):
-    with pytest.raises(ValueError, match=r"time_zone.*Europe/Berlin"):
-        fastpaca.conversation("chat", time_zone=zone)
+def test_all_unknown_zones_count_as_utc_with_one_warning(fastpaca, caplog):
+    zones = ["Etc/Unknown", "Berlin", "Europe", "", "../UTC", "\0", "a/" * 2_000 + "a", 1, {}]
+    for zone in zones:
+        fastpaca.conversation("chat", time_zone=zone).append(user("Hello"))
+    assert [event["created_at"][-6:] for event in fastpaca.events("chat")] == ["+00:00"] * len(zones)
+    (warning,) = caplog.messages
+    assert "'Etc/Unknown' is unknown" in warning
+
+
+@pytest.mark.parametrize(
+    ("own", "stored"),
+    [
+        ({"created_at": "2027-03-27T03:00:05.25Z"}, "2027-03-26T20:00:05.250000-07:00"),
+        ({"created_at": "2027-03-27T03:00:05+00:00"}, "2027-03-26T20:00:05-07:00"),
+        ({"created_at": "2027-03-27 03:00"}, "2027-03-26T20:00:00-07:00"),
+        ({"created_at": "2027-03-27T03:00+00:00", "metadata": {"window": {"timed": True}}}, "2027-03-27T03:00+00:00"),
+        ({"created_at": "soon"}, "soon"),
+        ({"created_at": 1e30}, 1e30),
+    ],
+)
+def test_a_date_in_utc_is_converted_unless_the_message_is_timed_already(fastpaca, own, stored):
+    chat = fastpaca.conversation("chat", "openai-chat", time_zone="America/Los_Angeles")
+    chat.append(user("Tomorrow?") | own)
+    assert [event["created_at"] for event in chat.events()] == [stored]
 
 
 def test_only_the_model_reads_the_time_of_a_user_message(fp):
@@ -48,10 +68,10 @@ def test_a_sync_dates_only_its_new_last_message(fastpaca):
         ("2027-03-26T23:59:59.9999-03:30", "Friday 2027-03-26 23:59 -03:30"),
         ("2027-03-26 10:00:00+01", "Friday 2027-03-26 10:00 +01:00"),
         ("2027-03-26T10:00+0100[Europe/Berlin]", "Friday 2027-03-26 10:00 +01:00"),
-        ("2027-03-26T10:00:00Z", "Friday 2027-03-26 10:00 +00:00"),
+        ("2027-03-26T10:00:00Z", "Friday 2027-03-26 11:00 +01:00"),
         ("2027-03-26", "Friday 2027-03-26 00:00 +00:00"),
-        (1873180801, "Friday 2029-05-11 08:00 +00:00"),
-        (1873180801250, "Friday 2029-05-11 08:00 +00:00"),
+        (1873180801, "Friday 2029-05-11 10:00 +02:00"),
+        (1873180801250, "Friday 2029-05-11 10:00 +02:00"),
     ],
 )
 def test_adapters_write_the_same_line_as_the_server(fastpaca, created_at, expected):

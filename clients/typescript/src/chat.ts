@@ -4,7 +4,7 @@ import { conversationId, Id } from "./data/ids.js";
 import { digest } from "./data/json.js";
 import { messagesIn, withMessages } from "./data/messages.js";
 import { isFromModel } from "./data/metadata.js";
-import { checkTimeZone, timed } from "./data/times.js";
+import { knownZone, timed } from "./data/times.js";
 import type { Endpoints, WithFormat } from "./endpoints.js";
 import { unlessAborted } from "./http/abort.js";
 import { Owner, OwnerOptions, withoutOwner } from "./http/owner.js";
@@ -132,7 +132,7 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
   /**
    * The user's IANA time zone, such as `Europe/Berlin`. If it is set, new user messages are timestamped (in a sync,
    * only the list's last message), and model requests include a line with the local time at which each was sent. Chat
-   * pages do not show that line. An unknown zone throws a `TypeError`. By default, no times are added.
+   * pages do not show that line. An unknown zone counts as UTC, and logs one warning. By default, no times are added.
    */
   time_zone?: string | null | undefined;
 }
@@ -146,6 +146,7 @@ export class Chat {
   private readonly others: Others;
   private readonly format?: Format;
   private readonly summariser?: Summarise;
+  private readonly zone?: string;
   private readonly cacheTtl?: RequestOptions["cache_ttl"];
   private readonly settings: Settings;
   private readonly create: Settings;
@@ -171,7 +172,7 @@ export class Chat {
     this.client = this.owner?.client ?? root;
     this.others = new Others(this.client.http, this.id, options);
     const [room, { fallback, time_zone, ...rest }] = splitRoom(withoutOwner(options));
-    checkTimeZone(time_zone);
+    this.zone = knownZone(time_zone, root.http);
     ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
     this.create = withDefaults(this.owner?.addTo(this.settings) ?? this.settings, room.context_tokens);
     this.room = this.roomWith({});
@@ -192,7 +193,7 @@ export class Chat {
   append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
   append(...given: (object | undefined)[]): Promise<Appended | Queued> {
     const [list, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
-    const messages = list.map((message) => timed(message, this.options.time_zone));
+    const messages = list.map((message) => timed(message, this.zone));
     const defaults = { format: this.format, create: this.create, estimator: this.estimator };
     const send = (receipt?: string) =>
       this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, receipt, ...options });
@@ -219,9 +220,7 @@ export class Chat {
     const send = (list: readonly object[], options: SyncOptions) => {
       // Timestamp only the last message, because the earlier messages were sent at unknown times. If the last message
       // is already stored, the server keeps its original timestamp.
-      const dated = list.map((message, at) =>
-        at === list.length - 1 ? timed(message, this.options.time_zone) : message,
-      );
+      const dated = list.map((message, at) => (at === list.length - 1 ? timed(message, this.zone) : message));
       return this.client.sync(this.id, dated, { create: this.create, estimator: this.estimator, ...options, format });
     };
     return unlessAborted(this.checked(this.base.sync(messages, options, send)), options.signal);

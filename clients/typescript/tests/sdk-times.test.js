@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { enqueue, turn } from "fastpaca/ai-sdk";
 
 import { App, calls } from "./sdk-app.js";
-import { fp } from "./support.js";
+import { fp, warnings } from "./support.js";
 
 const asks = (id, more) => ({ id, role: "user", parts: [{ type: "text", text: id }], ...more });
 
@@ -57,11 +57,23 @@ test("a browser can set neither the date nor the flag", async () => {
   }
 });
 
-test("an unknown zone or invalid metadata stores nothing", async () => {
+test("a browser that cannot tell its zone gets a reply, also to a queued message", async (t) => {
+  const warned = warnings(t);
+  const options = { time_zone: "Etc/Unknown" };
+  const app = new App([calls("pick")], { options, client: () => fp });
+  const page = await app.page();
+  await page.ask("Pick");
+  await enqueue(fp, { id: app.id, message: asks("More") }, options);
+  await page.answer("red");
+  await page.shows("Fine.");
+  assert.deepEqual(userTexts(app), ["+00:00 Pick", "+00:00 More"]);
+  assert.equal(warned().match(/Etc.Unknown/g).length, 1);
+});
+
+test("invalid metadata stores nothing", async () => {
   const app = new App([]);
   const { id } = await fp.put(app.id);
   for (const store of [turn, enqueue]) {
-    await assert.rejects(store(fp, { id, message: asks("Hi") }, { time_zone: "Berlin" }), /unknown time_zone "Berlin"/);
     await assert.rejects(store(fp, { id, message: asks("Hi", { metadata: "x" }) }, { time_zone: "UTC" }), {
       status: 400,
     });

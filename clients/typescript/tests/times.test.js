@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { all, assistant, fp, user } from "./support.js";
+import { all, assistant, fp, user, warnings } from "./support.js";
 
 const chatIn = (time_zone, options) =>
   fp.conversation(crypto.randomUUID(), { format: "openai-chat", time_zone, ...options });
@@ -25,8 +25,32 @@ test("a user message gets the offset that its zone has at that moment", async (t
   }
 });
 
-test("an unknown zone is rejected, and without a zone nothing is dated", async () => {
-  for (const zone of ["Berlin", ""]) assert.throws(() => chatIn(zone), /unknown time_zone/);
+test("a message's own date in UTC is converted to the user's zone", async () => {
+  const local = "2027-03-26T20:00:05-07:00";
+  const at = new Date(local);
+  for (const [created_at, expected] of [
+    ...[at, at.toJSON(), at.getTime(), at.getTime() / 1000].map((date) => [date, local]),
+    ["2027-03-27 03:00:05", local],
+    ["2027-03-27T03:00:05.250000+00:00", "2027-03-26T20:00:05.250-07:00"],
+    ...["2027-03-27T12:00:00+09:00", "2027-03-27", "2027-13-27T03:00Z", "soon", 1e30].map((date) => [date, date]),
+  ]) {
+    const chat = chatIn("America/Los_Angeles");
+    await chat.append({ ...user("Tomorrow?"), created_at });
+    assert.deepEqual(await datesIn(chat), [expected]);
+  }
+});
+
+test("all unknown zones count as UTC, with one warning", async (t) => {
+  const warned = warnings(t);
+  for (const zone of ["Etc/Unknown", "Berlin", "", 1, { toString: 1 }]) {
+    const chat = chatIn(zone);
+    await chat.append(user("Hello"));
+    assert.match((await datesIn(chat))[0], /\+00:00$/);
+  }
+  assert.match(warned(), /^fastpaca: the time_zone "Etc\/Unknown" is unknown.*$/);
+});
+
+test("without a zone nothing is dated", async () => {
   const chat = chatIn(null);
   await chat.append(user("Hello"));
   assert.deepEqual(await chat.messages(), [user("Hello")]);

@@ -70,7 +70,7 @@ class Store:
         self.prefix = id_prefix(prefix)
         self.keeps_messages = keeps_messages
         self._options = options.copy()
-        self._zone = zone_of(self._options.pop("time_zone", None))
+        self._zone = zone_of(self._options.pop("time_zone", None), self.client._http.warn_once)
         self._owner = required_owner(options)
         self._scopes = {name: values_of(options, name) for name in ("others", "others_except")}
         self._summarise = summarise
@@ -105,13 +105,13 @@ class Store:
         clients_with_tool.add(self.client)
 
     def configured(self, config: Mapping[str, Any]) -> Json:
-        """Returns the options in a LangGraph run's `configurable`. Raises `ValueError` for an unknown time zone.
+        """Returns the options in a LangGraph run's `configurable`.
 
         Applications may have keys of their own named `others` or `time_zone`. So `time_zone` is ignored unless the
         adapter has a time zone too, and `others` and `others_except` are ignored unless `has_others` is true.
         """
         given = dict(config.get("configurable", {}))
-        given["time_zone"] = zone_of(given.get("time_zone")) if self._zone else None
+        given["time_zone"] = given.get("time_zone") if self._zone else None
         return {name: value for name, value in given.items() if self.has_others or name not in self._scopes}
 
     def owner(self, of_run: Mapping[str, Any] | None) -> Json:
@@ -145,7 +145,7 @@ class Store:
         chat.redacts_guarded = self._redact_guarded
         chat.guard_errors = self.guard_errors
         chat.has_trials = self.has_trials
-        chat.zone = zone_of(of_run.get("time_zone")) or self._zone
+        chat.zone = zone_of(of_run.get("time_zone"), chat.warn_once) or self._zone
         return chat
 
     def share_owner_check(self, chat: Chat) -> None:

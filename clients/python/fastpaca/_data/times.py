@@ -8,8 +8,10 @@ it into requests, and adapters write it into their framework's messages, so both
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime, timedelta, timezone, tzinfo
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfo
 
 from .._types import Json
 from .messages import has_result, with_metadata
@@ -20,7 +22,7 @@ LINE = re.compile(r"\[Sent \w+day \d{4}-\d\d-\d\d ")
 # Matches the ISO 8601 dates that the server accepts. Python 3.10's `fromisoformat` parses only a few of these forms.
 ISO_DATE = re.compile(
     r"""(?P<year>\d{4}) -? (?P<month>\d\d) -? (?P<day>\d\d)
-    ( [T ] (?P<hour>\d\d) (:? (?P<minute>\d\d) [\d:.,]*)?
+    ( [T ] (?P<hour>\d\d) (:? (?P<minute>\d\d) (:? (?P<second>\d\d ([.,]\d+)?))? [\d:.,]*)?
       ( Z | (?P<sign>[+-]) (?P<offset_hours>\d\d) (:? (?P<offset_minutes>\d\d) [\d:]*)? )?
     )?
     ( \[ .* \] )?""",
@@ -31,33 +33,53 @@ EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 UNIX_SECONDS_MAX = 10**11
 
 
-def zone_of(time_zone: str | tzinfo | None) -> tzinfo | None:
-    """Validates the option `time_zone`. Raises `ValueError` for an unknown zone, and returns `None` for `None`."""
+def zone_of(time_zone: str | tzinfo | None, warn_once: Callable[[str, str], None]) -> tzinfo | None:
+    """Returns the zone that the option `time_zone` names, or UTC if the name is unknown. Returns `None` for `None`.
+
+    The name usually comes from a browser, whose user could do nothing about an error.
+    """
     if time_zone is None or isinstance(time_zone, tzinfo):
         return time_zone
     try:
         return ZoneInfo(time_zone)
-    except (ZoneInfoNotFoundError, ValueError, TypeError, OSError):
-        raise ValueError(f"unknown time_zone {time_zone!r:.80}: use an IANA name such as 'Europe/Berlin'") from None
+    except Exception:  # `ZoneInfo` treats the name as a path, and passes on the errors of files and imports.
+        advice = "Pass an IANA name such as 'Europe/Berlin'. Further unknown zones are not reported."
+        warn_once("time_zone", f"The time_zone {time_zone!r:.80} is unknown, so UTC is used. {advice}")
+        return timezone.utc
 
 
 def timed(message: Json, zone: tzinfo | None) -> Json:
     """Returns a copy of a user message with `created_at` set to now, and with the flag `metadata.window.timed`.
 
-    A date or a flag that the message already has takes precedence. Messages of other roles are returned unchanged, as
-    are all messages if `zone` is `None`.
+    A message that has a date keeps that moment, and a message that has the flag keeps its value. Messages of other
+    roles are returned unchanged, as are all messages if `zone` is `None`.
     """
     if zone is None or not is_from_user(message):
         return message
+    window = (message.get("metadata") or {}).get("window") or {}
+    if not isinstance(window, dict):
+        raise ValueError("time_zone stores a flag in a message's `metadata.window`, so rename your own key `window`")
     date = message.get("created_at")
     if date is None:
         date = datetime.now(zone).replace(microsecond=0)
     if isinstance(date, datetime):
         date = date.astimezone(zone).isoformat()
-    window = (message.get("metadata") or {}).get("window") or {}
-    if not isinstance(window, dict):
-        raise ValueError("time_zone stores a flag in a message's `metadata.window`, so rename your own key `window`")
+    elif "timed" not in window:
+        date = as_local(date, zone)
     return with_metadata(message, window={"timed": True, **window}) | {"created_at": date}
+
+
+def as_local(date: object, zone: tzinfo) -> object:
+    """Converts a `created_at` in UTC to the user's zone.
+
+    Any other value is returned unchanged. Another offset already tells the sender's local time, and a day without a
+    time must not become the previous day.
+    """
+    is_day = isinstance(date, str) and (found := ISO_DATE.fullmatch(date)) and not found["hour"]
+    with suppress(ValueError, OverflowError):
+        if not (is_day or (moment := parse_date(date)).utcoffset()):
+            return moment.astimezone(zone).isoformat()
+    return date
 
 
 def is_from_user(message: Json) -> bool:
@@ -88,7 +110,7 @@ def line_of(event: Json) -> str | None:
 
 
 def parse_date(value: object) -> datetime:
-    """Reads a `created_at` to the minute, and keeps its offset. A date without an offset is in UTC."""
+    """Reads a `created_at`, and keeps its offset. A date without an offset is in UTC."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         return EPOCH + timedelta(seconds=value / 1000 if value > UNIX_SECONDS_MAX else value)
     if not isinstance(value, str) or value.isdigit() or not (found := ISO_DATE.fullmatch(value)):
@@ -96,4 +118,6 @@ def parse_date(value: object) -> datetime:
     fields = found.groupdict(default="0")
     offset = timedelta(hours=int(fields["offset_hours"]), minutes=int(fields["offset_minutes"]))
     year, month, day, hour, minute = (int(fields[name]) for name in ("year", "month", "day", "hour", "minute"))
-    return datetime(year, month, day, hour, minute, tzinfo=timezone(-offset if fields["sign"] == "-" else offset))
+    date = datetime(year, month, day, hour, minute, tzinfo=timezone(-offset if fields["sign"] == "-" else offset))
+    # Keep a leap second, or a fraction that would be rounded up, within its minute.
+    return date + timedelta(seconds=min(float(fields["second"].replace(",", ".")), 59.999999))

@@ -1,6 +1,7 @@
 // Queues user messages until the current turn has ended.
 
 import type { Fastpaca } from "../client.js";
+import { knownZone } from "../data/times.js";
 import { owned, OwnerOptions } from "../http/owner.js";
 import { estimatorFor } from "../model-call/room.js";
 import { invalid, newUserMessage } from "./message.js";
@@ -35,7 +36,7 @@ export async function enqueue(
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const last = messagesOf(body).at(-1);
   if (!isMessage(last) || last.role !== "user") throw invalid("only a user message with an id and parts can wait");
-  const message = newUserMessage(last, { convertDataPart, time_zone });
+  const message = newUserMessage(last, { convertDataPart, time_zone: knownZone(time_zone, client.http) });
   const reserved = ADAPTER_KEYS.find((key) => key in Object(message.metadata));
   if (reserved) throw invalid(`metadata.${reserved} is reserved for the Python adapters`);
   checkLinks([message], body.id);

@@ -2,7 +2,7 @@
 
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
-import { checkTimeZone } from "../data/times.js";
+import { knownZone } from "../data/times.js";
 import { Owner, withoutOwner } from "../http/owner.js";
 import { isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
@@ -208,7 +208,7 @@ export async function turn<T extends Tools | undefined = undefined>(
     generateMessageId,
     convertDataPart,
     summarise,
-    time_zone,
+    time_zone: zone,
     ...settings
   } = rest;
   const call = { output_tokens, model, prepareStep, onStart, instructions, tools, activeTools };
@@ -218,7 +218,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   client = owner?.client ?? client;
   const others = new Others(client.http, body.id, options);
   checkNames(tools);
-  checkTimeZone(time_zone);
+  const time_zone = knownZone(zone, client.http);
   const create = withDefaults(owner?.addTo(settings) ?? settings, context_tokens);
   if (String(if_replying) === "queue") throw new TypeError("a turn cannot wait: store the message with `enqueue`");
   if (body.trigger === "queue-message") throw invalid("the route must pass a `queue-message` to `enqueue`");

@@ -219,9 +219,10 @@ export class Http {
     this.token = undefined;
   }
 
-  warnOnce(message: string): void {
-    if (!this.warned.has(message)) console.warn(`fastpaca: ${message}`);
-    this.warned.add(message);
+  /** Logs the first warning about each topic. */
+  warnOnce(message: string, topic = message): void {
+    if (!this.warned.has(topic)) console.warn(`fastpaca: ${message}`);
+    this.warned.add(topic);
   }
 
   /**
