@@ -78,24 +78,35 @@ export function within<T>(limitMs: number, connection: AbortController, read: ()
 
 /**
  * Wraps a read-only request so that it is sent again if no response has begun after `delayMs`, and again each time the
- * total wait doubles. The first response to arrive is returned. Earlier attempts stay open until then, because a slow
- * route cannot be distinguished from a dead connection.
+ * total wait doubles. The first response to arrive is returned.
+ *
+ * The first attempt stays open, because a slow route cannot be distinguished from a dead connection. Each later attempt
+ * replaces the previous retry, so at most two are open: a browser has only six HTTP/1.1 connections to a host.
  */
 export function hedged(delayMs: number, send: Send): Send {
   return async (signal) => {
     const unused = new Set<AbortController>();
+    let retry: AbortController | undefined;
     let timer: ReturnType<typeof setTimeout> | undefined;
-    const attempt = (waitedMs: number): Promise<{ response: Response; connection: AbortController }> =>
-      new Promise((resolve, reject) => {
+    const responded = new Promise<{ response: Response; connection: AbortController }>((resolve, reject) => {
+      const attempt = (waitedMs: number) => {
         const connection = new AbortController();
+        retry?.abort();
+        if (waitedMs > 0) retry = connection;
         unused.add(connection);
         signal.addEventListener("abort", () => connection.abort(signal.reason));
-        send(connection.signal).then((response) => resolve({ response, connection }), reject);
+        // Ignore the outcome of a retry that has been replaced.
+        send(connection.signal).then(
+          (response) => connection.signal.aborted || resolve({ response, connection }),
+          (error) => connection.signal.aborted || reject(error),
+        );
         const pauseMs = Math.max(delayMs, waitedMs);
-        timer = setTimeout(() => attempt(waitedMs + pauseMs).then(resolve, reject), pauseMs);
-      });
+        timer = setTimeout(() => attempt(waitedMs + pauseMs), pauseMs);
+      };
+      attempt(0);
+    });
     try {
-      const { response, connection } = await Promise.race([whenAborted(signal), attempt(0)]);
+      const { response, connection } = await Promise.race([whenAborted(signal), responded]);
       unused.delete(connection);
       return response;
     } finally {
