@@ -460,6 +460,15 @@ timed("polls that hang do not hold up the next one, and a slow poll still counts
   await endsWith(tab, "News", 25_000);
 });
 
+timed("a tab holds at most two polls while the route hangs", async () => {
+  const site = new Site([]);
+  const polls = [];
+  behind(site, (request) => (polls.push(request), new Promise(() => {})));
+  await site.open();
+  assert.equal(await within(130_000, () => polls.filter(({ signal }) => !signal.aborted).length > 2), false);
+  assert.ok(polls.length > 5);
+});
+
 for (const stream of ["goes on", "is silent", "was closed as stalled"]) {
   timed(`a stop frees the page although all requests hang, if the stream ${stream}`, async () => {
     const tab = await new Site([slowReply(60)]).open();
@@ -476,8 +485,8 @@ for (const stream of ["goes on", "is silent", "was closed as stalled"]) {
 }
 
 /** Opens a chat of two messages, whose route responds with `status` to any body that contains "Bad". */
-async function openModerated(status, options) {
-  const site = new Site([], { options });
+async function openModerated(status, options, serve) {
+  const site = new Site([], { options, serve });
   await site.fill(2);
   behind(site, async (request, forward) =>
     (await request.clone().text()).includes("Bad") ? new Response("no", { status }) : forward(),
@@ -551,6 +560,66 @@ timed("a rejected edit does not rewind its original, although no poll has loaded
   await tab.chat.sendMessage({ text: "Edit", messageId: tab.chat.messages[2].id });
   await tab.chat.sendMessage({ text: "Good" });
   assert.deepEqual(texts(await site.stored()).slice(2), ["Original", "Good", "Fine."]);
+});
+
+/** Edits as assistant-ui does: drops the messages from `position` on, and sends the text as a new message. */
+function replaceFrom({ chat }, position, text) {
+  chat.setMessages((messages) => messages.slice(0, position));
+  return chat.sendMessage({ text });
+}
+
+for (const status of [400, 429]) {
+  for (const [send, position] of [
+    ["sendMessage", 0],
+    ["sendMessage", 2],
+    ["queueMessage", 2],
+  ]) {
+    timed(`after a ${status} for an edit with a new ID at ${position}, \`${send}\` keeps the original`, async () => {
+      const [site, tab] = await openModerated(status, { rewind: true });
+      await tab.chat.sendMessage({ text: "Original" });
+      await sleep(1_000);
+      await replaceFrom(tab, position, "Bad");
+      await tab.chat[send]({ text: "Good" });
+      await shows(tab, ["Text 0", "Text 1", "Original", "Fine.", "Good", "Fine."]);
+      assert.deepEqual([texts(await site.stored()), texts(tab.chat.unsent)], [texts(tab.chat.messages), ["Bad"]]);
+      assert.match(site.lastPrompt, /Text 0.*Original/);
+    });
+  }
+}
+
+for (const hasNotice of [false, true]) {
+  timed(`a lost edit with a new ID ${hasNotice ? "and a notice keeps" : "replaces"} its original`, async () => {
+    const [site, tab] = await openModerated(400, { rewind: true });
+    tab.fates.write.push("unreachable");
+    await replaceFrom(tab, 0, "Edit");
+    if (hasNotice) addNotice(tab);
+    await tab.chat.sendMessage({ text: "Good" });
+    assert.deepEqual(texts(await site.stored()), [...(hasNotice ? ["Text 0", "Text 1"] : ["Edit"]), "Good", "Fine."]);
+  });
+}
+
+timed("a rejected edit on another branch keeps its original", async () => {
+  const [site, tab] = await openModerated(400, { rewind: true }, { load: branches });
+  await tab.chat.sendMessage({ text: "Original" });
+  await sleep(1_000);
+  const branch = tab.chat.messages;
+  await replaceFrom(tab, 0, "Another branch");
+  await sleep(1_000);
+  tab.chat.setMessages(branch);
+  await replaceFrom(tab, 2, "Bad");
+  await tab.chat.sendMessage({ text: "Good" });
+  assert.deepEqual(texts(await site.stored()), ["Text 0", "Text 1", "Original", "Fine.", "Good", "Fine."]);
+});
+
+timed("a rejected edit with a new ID does not rewind an original that no poll has loaded", async () => {
+  const [site, tab] = await openModerated(400, { rewind: true });
+  tab.fates.read = Array(20).fill("bad gateway");
+  await tab.chat.sendMessage({ text: "Original" });
+  await replaceFrom(tab, 2, "Bad");
+  await tab.chat.sendMessage({ text: "Good" });
+  tab.fates.read = [];
+  await shows(tab, ["Text 0", "Text 1", "Original", "Fine."]);
+  assert.deepEqual([texts(await site.stored()), texts(tab.chat.unsent)], [texts(tab.chat.messages), ["Bad", "Good"]]);
 });
 
 timed("all messages that are rejected in a row can be resent after a new login", async () => {

@@ -6,10 +6,11 @@ import type { UIMessage } from "ai";
 import type { StoredChat } from "./chat.js";
 import { Ledger } from "./ledger.js";
 import { Log } from "./log.js";
-import { isSame, lastOf, lastUserMessage, without } from "./messages.js";
+import { afterLastReply, idsOf, isSame, lastOf, lastUserMessage, without } from "./messages.js";
 import type { StoredChatOptions } from "./options.js";
 import { Outbox } from "./outbox.js";
 import { FOR_QUEUE, Post, wasDeclined } from "./post.js";
+import { messagesAfter } from "./protocol.js";
 import { Routes } from "./routes.js";
 import type { StreamRequest } from "./stream-request.js";
 import { Posted, tailOf } from "./tail.js";
@@ -91,7 +92,8 @@ export class Context<Message extends UIMessage> {
    *
    * If the route rejected or rate-limited the request, all its unstored messages are left out, because any of them may
    * be the cause. After any other failure, only an edited message is left out. `turn` stores an edit only if it is the
-   * request's last message, so the next request would rewind the later messages without storing the edit.
+   * request's last message, so the next request would rewind the later messages without storing the edit. An edit
+   * with a new ID is stored with the next request, unless a notice follows the edit.
    *
    * An edit is not left out if its original was accepted, but no poll has loaded the original yet. The page cannot
    * restore that original, and a request without the message would rewind the original too.
@@ -104,24 +106,50 @@ export class Context<Message extends UIMessage> {
     const isLoaded = isIn(log.transcript);
     if (wasDeclined(post)) return unstored.filter((message) => isLoaded(message) || !this.acceptedIds.has(message.id));
     const hasFailed = post.outcome === "lost" || post.outcome === "rejected";
-    return hasFailed ? unstored.filter(isLoaded) : [];
+    const wouldBeStored = isIn(afterLastReply(tab.chat.messages));
+    const isEdit = (message: Message) =>
+      isLoaded(message) || (!wouldBeStored(message) && this.droppedFor(message).length > 0);
+    return hasFailed ? unstored.filter(isEdit) : [];
   }
 
   /**
-   * Moves unstored messages from the page's `messages` to the hook's `unsent` list. If a moved message is an edit, the
-   * page shows the stored original and the messages after the original again.
+   * Undoes a failed request before the next one is sent. Moves its `messages` to `unsent`, and shows the stored messages
+   * that they had replaced again, which the next request would otherwise rewind. An edit replaces messages under the
+   * original's ID, or under a new ID after the page has dropped the original, as in assistant-ui.
    */
-  moveToUnsent(messages: Message[]): void {
+  withhold(messages: Message[]): void {
+    if (messages.length === 0) return;
+    const { log, tab } = this;
+    for (const message of messages) this.moveToUnsent(message, this.originalOf(message) ?? this.droppedFor(message));
+    // The page cannot restore a replaced message that no poll has loaded. If that message does not count as seen,
+    // `turn` rejects the next request instead of rewinding the message.
+    log.forgetAllBut([...tab.chat.messages, ...log.allMessages]);
+  }
+
+  /**
+   * Moves an unstored message from the page's `messages` to the hook's `unsent` list, and shows `restored` in its place.
+   * By default, an edit is replaced by the stored original and the messages after the original.
+   */
+  moveToUnsent(message: Message, restored = this.originalOf(message) ?? []): void {
     const { chat } = this.tab;
-    for (const message of messages) {
-      const position = chat.messages.findIndex(({ id }) => id === message.id);
-      const { transcript } = this.log;
-      const editedAt = transcript.findIndex(({ id }) => id === message.id);
-      const restored = editedAt < 0 ? [] : transcript.slice(editedAt);
-      const later = without(chat.messages.slice(position + 1), restored);
-      chat.messages = [...chat.messages.slice(0, position), ...restored, ...later];
-      this.outbox.displace(message);
-    }
+    const position = chat.messages.findIndex(({ id }) => id === message.id);
+    const later = without(chat.messages.slice(position + 1), restored);
+    chat.messages = [...chat.messages.slice(0, position), ...restored, ...later];
+    this.outbox.displace(message);
+  }
+
+  /** Returns the transcript from the stored message with the same ID on, if there is such a message. */
+  private originalOf(message: Message): Message[] | undefined {
+    const { transcript } = this.log;
+    const position = transcript.findIndex(({ id }) => id === message.id);
+    return position < 0 ? undefined : transcript.slice(position);
+  }
+
+  /** Returns the stored messages that the page has dropped at the position where it now shows `message`. */
+  private droppedFor(message: Message): Message[] {
+    const ids = idsOf(this.tab.chat.messages);
+    const stored = messagesAfter(this.log.stored, ids[ids.indexOf(message.id) - 1]);
+    return without(stored, without(this.tab.chat.messages, [message]));
   }
 
   /** Requests a stream that replays the open reply from its start. */

@@ -91,6 +91,12 @@ export class Log<Message extends UIMessage> {
     for (const id of idsOf(messages)) this.seen.add(id);
   }
 
+  /** Removes the IDs of all other messages from `seen`. */
+  forgetAllBut(messages: Message[]): void {
+    const kept = new Set(idsOf(messages));
+    for (const id of this.seen) if (!kept.has(id)) this.seen.delete(id);
+  }
+
   /**
    * Asks the route for changes to the chat.
    *

@@ -75,6 +75,19 @@ export function transcriptOf<Message extends UIMessage>(stored: Loaded<Message>)
   return transcript.reverse();
 }
 
+/**
+ * Returns the loaded messages that follow the message `id`, or the whole transcript without an `id`. On another branch
+ * than the transcript, follows the newest version of each message.
+ */
+export function messagesAfter<Message extends UIMessage>(stored: Loaded<Message>, id?: string): Message[] {
+  const transcript = transcriptOf(stored);
+  const position = transcript.findIndex((message) => message.id === id);
+  if (id === undefined) return transcript;
+  if (position >= 0) return transcript.slice(position + 1);
+  const next = "headId" in stored && stored.messages.filter(({ parentId }) => parentId === id).at(-1)?.message;
+  return next ? [next, ...messagesAfter(stored, next.id)] : [];
+}
+
 export function endOf<Message extends UIMessage>(stored: Loaded<Message>): Message | undefined {
   return lastOf(transcriptOf(stored));
 }

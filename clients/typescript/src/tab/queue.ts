@@ -31,7 +31,7 @@ export async function enqueue<Message extends UIMessage>(context: Context<Messag
   try {
     // Wait for earlier uploads, so that the messages are stored in order.
     while (context.isUploading) await pause(UPLOAD_POLL_MS);
-    context.moveToUnsent(context.withheld);
+    context.withhold(context.withheld);
     const { messages } = context.posted([...tab.chat.messages, message]);
     const body = JSON.stringify(await routes.body({ messages, trigger: "queue-message" }));
     const send = (signal: AbortSignal) => routes.post({ body, signal });

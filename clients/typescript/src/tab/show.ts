@@ -18,7 +18,7 @@ export function show<Message extends UIMessage>(context: Context<Message>, resul
   outbox.settle(chat.messages, log.allMessages, arrived);
   toolResponses.settle(log.transcript);
   const skipped = skippedMessages(context);
-  context.moveToUnsent(skipped);
+  for (const message of skipped) context.moveToUnsent(message);
 
   const page = chat.messages;
   const isOverruled = post?.outcome === "overruled";

@@ -54,7 +54,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     const { trigger, messageId, message } = post;
     // Move the messages that must not be posted again after a failed request (`withheld`) to `unsent`. Skip this when
     // the failed request itself is being retried, because a retry should post the same messages.
-    if (post.attempt === 1) context.moveToUnsent(without(withheld, [message]));
+    if (post.attempt === 1) context.withhold(without(withheld, [message]));
     const { messages } = context.tab.chat;
     const requester = generateId();
     // Send the token that identifies this request only if the hook's option `post` is set, because a route with a
