@@ -334,7 +334,7 @@ test("the entry imports only its own files and its peers", () => {
       name.startsWith(".") ? [new URL(name, url).href, ...imports(new URL(name, url))] : name,
     );
   const entry = new URL(import.meta.resolve("fastpaca/react"));
-  const others = imports(entry).filter((name) => !name.includes("/dist/react/"));
+  const others = imports(entry).filter((name) => !name.includes("/dist/tab/"));
   assert.deepEqual([...new Set(others)].sort(), ["@ai-sdk/react", "ai", "react"]);
   assert.match(readFileSync(entry, "utf8"), /^"use client"/);
 });
