@@ -1059,3 +1059,92 @@ timed("an edit whose request could not be built does not rewind the reply with t
   assert.deepEqual(texts(await site.stored()), ["Text 0", "Text 1", "Good", "Fine."]);
   assert.deepEqual(texts(tab.chat.unsent), ["Edit"]);
 });
+
+const FAILURE = [{ type: "error", error: "down" }];
+const clear = ({ client, id }) => client.erase(id).then(() => client.put(id));
+
+/** The states in which a page shows "Secret" as stored. Each is the model's reply, and whether a poll has loaded it. */
+const BEFORE_A_CLEAR = Object.entries({
+  "a loaded turn": [() => says("Secret too"), true],
+  "a loaded message without a reply": [() => FAILURE, true],
+  "a turn that no poll has loaded": [() => says("Secret too"), false],
+  "a message without a reply that no poll has loaded": [() => FAILURE, false],
+});
+
+async function clearBehindTheTab(reply, isLoaded, post) {
+  const site = new Site([reply()]);
+  const tab = await site.open("tab", { post });
+  await sleep(500);
+  const failPolls = () => (tab.fates.read = Array(50).fill("unreachable"));
+  if (!isLoaded) failPolls();
+  await tab.chat.sendMessage({ text: "Secret" });
+  await sleep(1_000);
+  failPolls();
+  await clear(site);
+  return [site, tab];
+}
+
+for (const [state, [reply, isLoaded]] of BEFORE_A_CLEAR) {
+  timed(`a page with ${state} shows the empty chat after a clear`, async () => {
+    const [, tab] = await clearBehindTheTab(reply, isLoaded, "new");
+    tab.fates.read = [];
+    await shows(tab, []);
+    assert.deepEqual([tab.chat.unsent, tab.chat.pending, tab.chat.error], [[], undefined, undefined]);
+    await tab.chat.sendMessage({ text: "Hello" });
+    await shows(tab, ["Hello", "Fine."]);
+  });
+
+  timed(`a page with ${state} stores nothing old in a chat that was cleared unnoticed`, async () => {
+    for (const post of ["new", "all"]) {
+      for (const action of ["sendMessage", "regenerate"]) {
+        const [site, tab] = await clearBehindTheTab(reply, isLoaded, post);
+        await (action === "regenerate" ? tab.chat.regenerate() : tab.chat.sendMessage({ text: "Hello" }));
+        tab.fates.read = [];
+        await sleep(3_000);
+        const [stored, { messages, unsent }] = [await site.stored(), tab.chat];
+        assert.doesNotMatch(JSON.stringify([stored, site.prompts.slice(1), messages, unsent]), /Secret/);
+        assert.equal(texts([...stored, ...unsent]).includes("Hello"), action === "sendMessage");
+        tab.close();
+      }
+    }
+  });
+}
+
+timed("a clear during a reply empties every page", async () => {
+  const site = new Site([slowReply(30)]);
+  const tabs = [await site.open(), await site.open()];
+  void tabs[0].chat.sendMessage({ text: "Secret" });
+  await soon(() => tabs[1].chat.status === "streaming");
+  await tabs[1].chat.queueMessage({ text: "Secret too" });
+  await clear(site);
+  for (const tab of tabs) {
+    await shows(tab, [], 10_000);
+    assert.deepEqual([tab.chat.queued, tab.chat.unsent, tab.chat.error], [[], [], undefined]);
+  }
+});
+
+timed("an approval that was given offline does not reach a cleared chat", async () => {
+  const site = new Site([calls("pay")]);
+  const tab = await site.open();
+  await tab.chat.sendMessage({ text: "Pay" });
+  await sleep(1_000);
+  tab.goOffline();
+  await tab.chat.addToolApprovalResponse({ id: approvalOf(tab).id, approved: true });
+  await clear(site);
+  tab.isOffline = false;
+  await shows(tab, []);
+  assert.deepEqual([site.ran, await site.stored(), tab.chat.pending], [[], [], undefined]);
+});
+
+timed("a message that the route has answered without `turn` stays on the page, and can be edited", async () => {
+  const site = new Site([]);
+  const refusal = () => ReadableStream.from([{ type: "start", messageId: "refusal" }, ...words("No")]);
+  site.post = () => ai.createUIMessageStreamResponse({ stream: refusal() });
+  const tab = await site.open();
+  await tab.chat.sendMessage({ text: "Bad" });
+  await sleep(3_000);
+  await shows(tab, ["Bad", "No"]);
+  delete site.post;
+  await tab.chat.sendMessage({ text: "Good", messageId: tab.chat.messages[0].id });
+  assert.deepEqual(texts(await site.stored()), ["Good", "Fine."]);
+});

@@ -5,7 +5,7 @@ import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { hasForeignLink } from "../http/links.js";
 import { isRefused, path, Refused } from "../http/transport.js";
-import { STORED_PART } from "../tab/markers.js";
+import { seenAsStored, STORED_PART } from "../tab/markers.js";
 import type { Conversation, EventsOptions, FormattedEvent, QueueState, Settings, SyncOptions } from "../types.js";
 import type { Newest } from "./check.js";
 import {
@@ -119,6 +119,7 @@ export class Store {
     // Reject the request if its last message has been redacted. A sync would rewind the chat to that message, and leave
     // the model nothing to reply to.
     if (known?.erased) throw movedOn("the message was redacted");
+    if (event === undefined && this.wasStored(last)) throw movedOn("the message was erased");
     // Check for a stale page, unless the request only continues a stored message, which rewinds nothing.
     if (!known || last.role === "user" || trigger === "regenerate-message") await this.checkSeen();
     // With the option `rewind`, if the page continues or regenerates from a message on another branch, make that branch
@@ -148,6 +149,12 @@ export class Store {
     const id = (await this.newest((event) => fitsList(event) && isOnEveryPage(event.message)))?.message.id;
     if (id !== undefined && !seen.includes(id) && !this.sent.some((message) => message?.id === id))
       throw movedOn("the page has not seen the newest message");
+  }
+
+  /** Whether the page knows that this message was stored once, so that the message must not be stored again. */
+  private wasStored({ id }: UIMessage): boolean {
+    const { seen } = this.body;
+    return Array.isArray(seen) && seen.includes(seenAsStored(id));
   }
 
   /** Returns the transcript's last user message if its reply has failed or not begun. Otherwise throws `moved_on`. */
@@ -250,7 +257,7 @@ export class Store {
       } else if (event) {
         if (!rewind) throw movedOn("the page has a message that was rewound");
         return this.returnTo(event);
-      } else if (isMarker(message)) {
+      } else if (isMarker(message) || this.wasStored(message)) {
         isNew = false;
       } else if (message.role === "user" && isNew) {
         // This earlier user message is not stored, so its request was lost. Store it now.

@@ -6,6 +6,7 @@ import type { UIMessage } from "ai";
 import type { StoredChat } from "./chat.js";
 import { Ledger } from "./ledger.js";
 import { Log } from "./log.js";
+import { seenAsStored } from "./markers.js";
 import { afterLastReply, idsOf, isSame, lastOf, lastUserMessage, without } from "./messages.js";
 import type { StoredChatOptions } from "./options.js";
 import { Outbox } from "./outbox.js";
@@ -33,7 +34,10 @@ export class Context<Message extends UIMessage> {
   readonly openRequests = new Set<StreamRequest>();
   /** The tab's newest `POST` request to the route that calls `turn`, and the outcome of that request. */
   post?: Post;
-  /** The IDs of the messages that the route has accepted from this tab, even if no poll has loaded them yet. */
+  /**
+   * The IDs of the messages that the route has accepted from this tab, and of their replies, even if no poll has loaded
+   * them yet.
+   */
   readonly acceptedIds = new Set<string>();
   /**
    * Whether the page's copy of the last reply may be incomplete, or came from a resumed stream. While this flag is set,
@@ -62,6 +66,11 @@ export class Context<Message extends UIMessage> {
     const { id, user } = this.tab.options;
     this.takenLedger ??= Ledger.of(this.routes.api, id, user);
     return this.takenLedger.successor ?? this.takenLedger;
+  }
+
+  /** The IDs of the messages that the page shows as stored: those that it has loaded, or that the route has accepted. */
+  get storedIds(): Set<string> {
+    return new Set([...idsOf(this.log.allMessages), ...this.acceptedIds]);
   }
 
   get isUploading(): boolean {
@@ -160,7 +169,10 @@ export class Context<Message extends UIMessage> {
 
   /** Returns the fields `messages` and `seen` of a request's body. With `post: "new"`, stored messages are left out. */
   posted(messages: Message[]): Posted<Message> {
-    const whole = { messages, seen: [...this.log.seen] };
-    return this.tab.options.post === "new" ? tailOf(whole, this.log.stored) : whole;
+    const { log, storedIds, tab } = this;
+    const whole = { messages, seen: [...log.seen] };
+    const posted = tab.options.post === "new" ? tailOf(whole, log.stored) : whole;
+    const newestStored = lastUserMessage(posted.messages.filter(({ id }) => storedIds.has(id)));
+    return newestStored ? { ...posted, seen: [...posted.seen, seenAsStored(newestStored.id)] } : posted;
   }
 }

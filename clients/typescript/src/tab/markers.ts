@@ -1,4 +1,4 @@
-// The types of two internal data parts that the hook and the routes exchange. Neither part is ever stored or shown.
+// The internal markers that the hook and the routes exchange. None of them is ever stored or shown.
 
 /** The part type that marks a posted message as a placeholder for the stored message with its ID. See `tail.ts`. */
 export const STORED_PART = "data-fastpaca-stored";
@@ -8,3 +8,12 @@ export const STORED_PART = "data-fastpaca-stored";
  * recognises its own replies by this token. See `ownership.ts`.
  */
 export const REQUESTER_CHUNK = "data-fastpaca-requester";
+
+/**
+ * Returns the entry of a body's `seen` which says that the page knows a user message to be stored. If the log lacks that
+ * message, the chat was erased, and `turn` must not store the message again. This is not a field of the body, because a
+ * route's schema would drop or reject a field that it does not know.
+ */
+export function seenAsStored(messageId: string): string {
+  return `fastpaca-stored:${messageId}`;
+}

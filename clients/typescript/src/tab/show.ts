@@ -1,20 +1,24 @@
 // Applies a poll's result to the page's messages and to the record of pending work. No user message is lost here: each
-// message is either stored, still on the page, or moved to `unsent`.
+// message is either stored, still on the page, or moved to `unsent`, unless it was stored and has been erased since.
 
 import type { UIMessage } from "ai";
 
 import type { Context } from "./context.js";
 import type { PollResult } from "./log.js";
 import { merge } from "./merge.js";
-import { callsOf, isSame, isWholeReply, lastOf } from "./messages.js";
+import { callsOf, idsOf, isSame, isWholeReply, lastOf } from "./messages.js";
+import { cursorOf, messagesOf } from "./protocol.js";
 
 export function show<Message extends UIMessage>(context: Context<Message>, result: PollResult<Message>): void {
   const { log, outbox, toolResponses, post } = context;
   const { chat, options } = context.tab;
   const { stored, update } = result;
-  const { gone = [], arrived = gone } = update;
   const previous = log.stored;
+  const erased = erasedIds(context, result);
+  const gone = [...(update.gone ?? []), ...erased];
+  const arrived = [...(update.arrived ?? []), ...gone];
   log.adopt(result);
+  forgetUnstored(context, arrived);
   outbox.settle(chat.messages, log.allMessages, arrived);
   toolResponses.settle(log.transcript);
   const skipped = skippedMessages(context);
@@ -40,7 +44,9 @@ export function show<Message extends UIMessage>(context: Context<Message>, resul
   for (const message of unsent) outbox.displace(message);
   const isAllStored = unsent.length === 0 && skipped.length === 0;
   const last = lastOf(log.transcript);
-  if (update.stored && isAllStored && isWholeReply(last) && isSame(last, lastOf(chat.messages))) chat.clearError();
+  const showsWholeReply = isWholeReply(last) && isSame(last, lastOf(chat.messages));
+  const wasCleared = erased.length > 0 && last === undefined;
+  if (update.stored && isAllStored && (showsWholeReply || wasCleared)) chat.clearError();
   options.onLoad?.(stored, { isChanged: merged.isChanged });
 }
 
@@ -57,6 +63,37 @@ export function showPendingWork<Message extends UIMessage>(context: Context<Mess
   // is stored outside the loaded range. The route reports these facts only when it loads the messages.
   const mayOwnCalls = ledger.pending.tokens.length > 0 && callsOf(lastOf(log.transcript)).length > 0;
   log.needsLoad = mayOwnCalls || outbox.unsent.length > 0;
+}
+
+/**
+ * Returns the IDs of the page's first messages if they were stored, but the log has no trace of them, as after the chat
+ * was cleared. Such messages must neither stay on the page nor move to `unsent`, even if no poll has ever loaded them.
+ */
+function erasedIds<Message extends UIMessage>(context: Context<Message>, result: PollResult<Message>): string[] {
+  const { arrived } = result.update;
+  if (arrived === undefined) return [];
+  const { storedIds } = context;
+  const shown = idsOf(context.tab.chat.messages).filter((id) => storedIds.has(id));
+  const existing = new Set([...idsOf(messagesOf(result.stored)), ...arrived]);
+  const firstExisting = shown.findIndex((id) => existing.has(id));
+  if (firstExisting < 0) return shown;
+  // If the load has a cursor, the page's earlier messages may only be outside the loaded range.
+  return cursorOf(result.stored) === undefined ? shown.slice(0, firstExisting) : [];
+}
+
+/**
+ * Stops counting the page's last messages as stored if the poll has not found them. A route may accept a request without
+ * calling `turn`, for example to stream a fixed refusal.
+ */
+function forgetUnstored<Message extends UIMessage>(
+  { log, acceptedIds, tab }: Context<Message>,
+  arrived: string[],
+): void {
+  const existing = new Set([...idsOf(log.allMessages), ...arrived]);
+  for (const id of idsOf(tab.chat.messages).reverse()) {
+    if (existing.has(id)) return;
+    acceptedIds.delete(id);
+  }
 }
 
 /** Sets the page's messages to `messages`, after applying the approvals and tool results that are not stored yet. */

@@ -88,7 +88,6 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     try {
       const chunks = await transport.sendMessages(sent);
       confirmResponses();
-      for (const { id } of afterLastReply(messages)) context.acceptedIds.add(id);
       if (ledger.pending.stop === earlierStop) ledger.record({ stop: undefined });
       if (trigger === FOR_QUEUE) ledger.record({ unanswered: undefined });
       else outbox.remove(message);
@@ -103,6 +102,8 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
       post.endedAt = Date.now();
       request.end();
       throw error;
+    } finally {
+      if (post.outcome === "accepted") for (const { id } of afterLastReply(messages)) context.acceptedIds.add(id);
     }
   }
 
@@ -204,6 +205,7 @@ export class Transport<Message extends UIMessage> implements ChatTransport<Messa
     log.see([{ id: messageId }]);
     if (request.posted === undefined || request.hasStarted) return;
     request.hasStarted = true;
+    this.context.acceptedIds.add(messageId);
     const { role, id } = request.posted.message;
     // Record the reply's ID in place of the posted message's ID. If another tab later regenerates the reply to that
     // message, this tab then does not mistake the new reply for its own. If this tab has made a newer request, keep
