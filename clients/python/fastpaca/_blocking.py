@@ -114,10 +114,12 @@ class Conversation(Generic[Request]):
     get = blocking(AsyncConversation.get)
     fingerprint = blocking(AsyncConversation.fingerprint)
     update = blocking(AsyncConversation.update)
+    revise_metadata = blocking(AsyncConversation.revise_metadata)
     patch_event = blocking(AsyncConversation.patch_event)
     redact = blocking(AsyncConversation.redact)
     delete = blocking(AsyncConversation.delete)
     erase = blocking(AsyncConversation.erase)
+    clear = blocking(AsyncConversation.clear)
 
     def request(self, /, instructions: str | Sequence[Any] | None = None, **options: Unpack[RequestOptions]) -> Request:
         """Returns the keyword arguments for your SDK's next model call: the system prompt, and the messages that fit.
@@ -152,7 +154,8 @@ class Conversation(Generic[Request]):
                 leading system messages of this handle's last `sync`.
 
         Raises:
-            Refused: With the codes of `request` and `append`.
+            Refused: With the codes of `request` and `append`. The code is `erased` if the conversation was cleared
+                during the model call.
             TypeError: If `call` returns a stream. Use `reply` for streams.
 
         Example:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextvars
+import functools
 import hashlib
 import time
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, cast, overload
 
 from . import _reply
@@ -20,10 +21,11 @@ from ._data.messages import annotated, as_list, is_note, messages_of, start_of_l
 from ._endpoints import Endpoints
 from ._http import ATTEMPTS_MAX, Http, Refused, Unreachable, log, path, present
 from ._http.errors import ignoring
+from ._http.generation import check_generation, in_generation
 from ._http.outage import Outage
 from ._http.owner import OwnedHttp, with_owner
 from ._http.pages import full_page
-from ._http.transport import Received
+from ._http.transport import Received, pause
 from ._model_call import budget
 from ._model_call.instructions import Instructions, as_blocks, instruct, of_messages, text_of
 from ._model_call.receipts import Requests, receipt_of
@@ -368,7 +370,8 @@ class AsyncConversation(Generic[Request]):
                 leading system messages of this handle's last `sync`.
 
         Raises:
-            Refused: With the codes of `request` and `append`.
+            Refused: With the codes of `request` and `append`. The code is `erased` if the conversation was cleared
+                during the model call.
             TypeError: If `call` returns a stream. Use `reply` for streams.
 
         Example:
@@ -407,7 +410,8 @@ class AsyncConversation(Generic[Request]):
         await recovery.succeeded(receipt.get("receipt"))
         messages, usage = read_response(response, format)
         if stamped := [with_window(message, **receipt) for message in as_list(messages)]:
-            await self.append(stamped, format=format, usage=usage)
+            append = functools.partial(self.append, stamped, format=format, usage=usage)
+            await in_generation(self._http, self.id, window["version"], lambda version: append(if_version=version))
         return response
 
     def _format_of(self, options: RequestOptions) -> Format:
@@ -895,6 +899,42 @@ class AsyncConversation(Generic[Request]):
         if metadata:
             await self._http.json("PATCH", path(self.id, "metadata"), {"metadata": metadata}, touch=touch and None)
 
+    async def revise_metadata(
+        self, change: Callable[[Json], Mapping[str, Any] | None], *, since: int | None = None
+    ) -> bool:
+        """Merges the keys that `change` returns into the metadata, without overwriting another writer's change.
+
+        Use it for a write that may be late, such as a generated title or a read mark. The conversation keeps its
+        position in the recently updated list. Returns whether the keys were merged. They are not if the conversation is
+        missing or deleted.
+
+        Args:
+            change: Receives the conversation, as `get` returns it, and returns the keys to merge, or `None` to write
+                nothing. It is called again if the conversation changes before the write, so it must be quick.
+            since: The conversation's `version` when your job began. If the conversation was cleared since, nothing is
+                written. Defaults to the current version.
+
+        Raises:
+            Refused: With the code `conflict` if other writers keep coming first.
+
+        Example:
+            chat.revise_metadata(lambda now: None if "title" in now["metadata"] else {"title": title}, since=version)
+        """
+        with ignoring("not_found", "tombstoned", "erased"):
+            for attempt in range(1, ATTEMPTS_MAX + 1):
+                now = await self.get()
+                since = now["version"] if since is None else since
+                if now["version"] != since:
+                    await check_generation(self._http, self.id, since)
+                if not (keys := change(now)):
+                    break
+                with ignoring("conflict") if attempt < ATTEMPTS_MAX else nullcontext():
+                    body = {"metadata": keys, "if_version": now["version"]}
+                    await self._http.json("PATCH", path(self.id, "metadata"), body, touch=False)
+                    return True
+                await self._http.runtime.sleep(pause(attempt - 1))
+        return False
+
     async def patch_event(self, event: int | str, keys: Mapping[str, Any]) -> Json:
         """Merges keys into the metadata of one message, given its seq or its ID. `None` removes a key."""
         return await self._event_request("PATCH", event, "metadata", body={"metadata": keys})
@@ -936,8 +976,47 @@ class AsyncConversation(Generic[Request]):
         await self._client.delete(self.id)
 
     async def erase(self) -> Json:
-        """Permanently deletes the conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
+        """Permanently deletes the conversation. For ten minutes, appends to its ID are rejected with `409 erased`.
+
+        To continue under the same ID, use `clear`.
+        """
         return await self._client.erase(self.id)
+
+    async def clear(self) -> Json:
+        """Erases the conversation, and returns an empty one with the same ID and this handle's settings and owner.
+
+        The stored metadata, such as a title, is erased too. Forks keep their copy of the text. Replies, summaries and
+        agents' runs that are in progress store nothing more, but your own appends need `if_version` for that.
+
+        The conversation need not exist. If this call fails, repeat it, because appends may be rejected until then.
+
+        Raises:
+            Refused: With the code `not_owner` if the conversation has another owner than `owned_by`, or if another
+                owner has created it between the two steps.
+        """
+        with ignoring("not_found"):
+            await self._erase_own()
+        self._forget_owner()
+        self._base = None
+        self._own_requests = Requests()
+        self._client._cache.forget(self.id)
+        self._client._failed_probes.pop(self.id, None)
+        return await self._client.create(self.id, **self._settings)
+
+    async def _erase_own(self) -> None:
+        """Erases the conversation whose owner has just been checked, and never one that has replaced it."""
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            self._forget_owner()
+            version = (await self.get())["version"]
+            # Make the last attempt unconditional, so that a busy conversation can be cleared too.
+            condition = version if attempt < ATTEMPTS_MAX else None
+            with ignoring("conflict"):
+                await self._http.json("DELETE", path(self.id), erase=True, if_version=condition)
+                return
+
+    def _forget_owner(self) -> None:
+        if self._owned:
+            self._owned.checked.clear()
 
     def token(self, user: str, **claims: Unpack[TokenOptions]) -> str:
         """Signs a token that lets the browser of `user` read this conversation. The client needs a `key_name`."""

@@ -7,9 +7,10 @@ import { isFromModel } from "./data/metadata.js";
 import { knownZone, timed } from "./data/times.js";
 import type { Endpoints, WithFormat } from "./endpoints.js";
 import { unlessAborted } from "./http/abort.js";
+import { checkGeneration, CONFLICTS_MAX, inGeneration } from "./http/generation.js";
 import { Owner, OwnerOptions, withoutOwner } from "./http/owner.js";
 import type { TokenOptions } from "./http/token.js";
-import { isRefused, path, randomId, segment, sleep } from "./http/transport.js";
+import { backoff, isRefused, path, randomId, segment, sleep } from "./http/transport.js";
 import { normalised, staysApart, withInstructions } from "./model-call/instructions.js";
 import { Receipts } from "./model-call/receipts.js";
 import {
@@ -280,8 +281,8 @@ export class Chat {
    * stored when you read its last event. Other streams need `reply`.
    *
    * If no attempt succeeds, throws the provider's first rejection of an invalid request, or the last error if that is
-   * of another kind. Throws `Refused` with the code `over_budget` if a required message does not fit, or
-   * `awaiting_results` if a tool call has no result yet.
+   * of another kind. Throws `Refused` with the code `over_budget` if a required message does not fit,
+   * `awaiting_results` if a tool call has no result yet, or `erased` if the conversation was cleared during the call.
    *
    * ```ts
    * const response = await chat.complete((request) => openai.chat.completions.create({ model, ...request }));
@@ -297,6 +298,7 @@ export class Chat {
     // tools again.
     if (format === "ai-sdk") throw new TypeError("with the AI SDK, use turn() of fastpaca/ai-sdk");
     let receipt: string | undefined;
+    let version = 0;
     const recovery = new Recovery(this.caller, () => ({ receipt }));
     recovery.isInFunction = true;
     const { failedProbes } = this.caller.http;
@@ -306,7 +308,7 @@ export class Chat {
       let given: GivenRequest | undefined;
       try {
         const read = await this.repeatableRequest(options, recovery.query);
-        ({ receipt, given } = read);
+        ({ receipt, version, given } = read);
         signal?.throwIfAborted();
         const response = await this.running(() => call(read.request));
         await throwIfRejected(response, this.others.hasExpanded);
@@ -322,7 +324,8 @@ export class Chat {
       failedProbes.delete(this.id);
       await recovery.succeeded();
       return stored(response, format, this.others.hasExpanded, async ({ messages, usage }) => {
-        if (messages.length > 0) await unlessAborted(this.append(messages, { format, usage, receipt }), signal);
+        const append = (if_version?: number) => this.append(messages, { format, usage, receipt, if_version });
+        if (messages.length > 0) await unlessAborted(inGeneration(this.client.http, this.id, version, append), signal);
       });
     };
     return unlessAborted(attempt().then(finish), signal).finally(() => {
@@ -366,7 +369,7 @@ export class Chat {
 
   private async requestWithReceipt(
     given: RequestOptions,
-  ): Promise<{ request: any; receipt?: string; probe?: boolean }> {
+  ): Promise<{ request: any; version: number; receipt?: string; probe?: boolean }> {
     const { format = this.format, cache_ttl = this.cacheTtl, ...options } = given;
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
     const instructions = normalised(
@@ -397,7 +400,7 @@ export class Chat {
       : window.request;
     // Move `systemInstruction` into `config`, because Gemini's SDK ignores the field anywhere else.
     const request = systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
-    return { request, receipt: window.receipt, probe: window.probe };
+    return { request, version: window.version, receipt: window.receipt, probe: window.probe };
   }
 
   /**
@@ -772,6 +775,48 @@ export class Chat {
   }
 
   /**
+   * Merges the keys that `change` returns into the metadata, without overwriting another writer's change. Use it for a
+   * write that may be late, such as a generated title or a read mark. The conversation keeps its position in lists.
+   *
+   * `change` receives the conversation, and may return `undefined` to write nothing. It is called again if the
+   * conversation changes before the write, so it must be quick.
+   *
+   * Resolves to whether the keys were merged. They are not if the conversation is missing or deleted. Throws `conflict`
+   * if other writers keep coming first.
+   *
+   * ```ts
+   * await chat.reviseMetadata(({ metadata }) => ({ title: metadata.title ?? title }), { since: version });
+   * ```
+   */
+  async reviseMetadata(
+    change: (now: Conversation) => Metadata | undefined,
+    {
+      since,
+    }: {
+      /**
+       * The conversation's `version` when your job began. If the conversation was cleared since, nothing is written. The
+       * default is the current version.
+       */
+      since?: number | undefined;
+    } = {},
+  ): Promise<boolean> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        const now = await this.get();
+        since ??= now.version;
+        if (now.version !== since) await checkGeneration(this.client.http, this.id, since);
+        const keys = change(now);
+        if (keys) await this.client.patchMetadata(this.id, keys, { touch: false, if_version: now.version });
+        return Boolean(keys);
+      } catch (error) {
+        if (isRefused(error, "not_found", "tombstoned", "erased")) return false;
+        if (!isRefused(error, "conflict") || attempt === CONFLICTS_MAX) throw error;
+        await sleep(backoff(attempt - 1));
+      }
+    }
+  }
+
+  /**
    * Creates the conversation without messages. Does nothing if it was just erased, or another writer has created it.
    */
   private async createEmpty(): Promise<void> {
@@ -794,10 +839,46 @@ export class Chat {
 
   /**
    * Permanently erases the conversation. It becomes unreadable immediately, and its data is deleted from disk in the
-   * background. Returns the number that identifies this erasure.
+   * background. Returns the number that identifies this erasure. To continue under the same ID, use `clear`.
    */
   erase(): Promise<{ erasure: number }> {
     return this.client.erase(this.id);
+  }
+
+  /**
+   * Erases the conversation, and resolves to an empty one with the same ID and this handle's settings and owner.
+   *
+   * The stored metadata, such as a title, is erased too. Forks keep their copy of the text. Replies and summaries that
+   * are in progress store nothing more, but your own appends need `if_version` for that.
+   *
+   * The conversation need not exist. If this call fails, repeat it, because appends may be rejected until then. Throws
+   * `not_owner` if the conversation has another owner than `owned_by`, or if another owner has created it between the
+   * two steps.
+   */
+  async clear(): Promise<Conversation> {
+    await this.eraseOwn();
+    this.owner?.forget();
+    this.base.forget();
+    this.receipts.moveOn();
+    this.client.recent.forget(this.id);
+    this.client.http.failedProbes.delete(this.id);
+    return this.client.create(this.id, this.create);
+  }
+
+  /** Erases the conversation whose owner has just been checked, and never one that has replaced it. */
+  private async eraseOwn(): Promise<void> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        this.owner?.forget();
+        const { version } = await this.get();
+        // Make the last attempt unconditional, so that a busy conversation can be cleared too.
+        const if_version = attempt < CONFLICTS_MAX ? version : undefined;
+        return await this.client.http.json("DELETE", path(this.id, "", { erase: true, if_version }));
+      } catch (error) {
+        if (isRefused(error, "not_found")) return;
+        if (!isRefused(error, "conflict") || attempt === CONFLICTS_MAX) throw error;
+      }
+    }
   }
 
   /**

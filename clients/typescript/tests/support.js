@@ -93,6 +93,15 @@ export async function proxy(t, fate, url = fp.url) {
   return relay;
 }
 
+/** Runs `action` before the first `count` requests whose method and URL match, as in "GET http://...". */
+export function before(t, pattern, action, count = 1) {
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, "fetch", async (url, init) => {
+    if (pattern.test(`${init?.method ?? "GET"} ${url}`) && count-- > 0) await action();
+    return fetch(url, init);
+  });
+}
+
 /** A server that wipes its files soon after an erasure. `wipe` erases a chat, and resolves to the bytes of all files. */
 export async function wiping(t) {
   const directory = mkdtempSync("wiping-");

@@ -111,9 +111,6 @@ class Chat(AsyncConversation[Any]):
         if self._owned:
             await self._owned.check(self._settings if creates else None)
 
-    async def create(self) -> None:
-        await self._client.put(self.id, **self._settings)
-
     def count_for(self, model: str | None) -> None:
         self._count_for(model)
 

@@ -7,21 +7,25 @@ request that ends the reply.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import functools
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import Any
+from typing import Any, TypeVar
 
 from .. import _reply
 from .._data.history import History
 from .._data.messages import has_result, is_models, is_note, with_window
 from .._http import ATTEMPTS_MAX, Probe, Refused, path, patient, present, probe
 from .._http.errors import ignoring
+from .._http.generation import check_generation, in_generation
 from .._http.outage import saving_results
 from .._runtime import setting
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
 from .chat import Chat
 from .times import with_timed_input
+
+Written = TypeVar("Written", Appended, Synced)
 
 EVENTS_MAX = 1_000
 # The ID prefix of a reply to a queued message. While the reply is open, only this prefix shows other workers that the
@@ -54,6 +58,9 @@ class Run:
         self._is_lock = self._has_saved = self._has_appended = False
         # The conversation's version after this run's last append, or the `if_version` with which the run took its lock.
         self._last_version: int | None = None
+        # A version of the conversation to which the run belongs, usually that of its last write. Once it is set, a
+        # write raises `erased` if the conversation was cleared since.
+        self.belongs_to: int | None = None
 
     @property
     def has_begun(self) -> bool:
@@ -81,12 +88,19 @@ class Run:
         """
         history = History.of(with_timed_input(events, self.chat.zone))
         await self._settle(history.messages[history.unchanged(self.base) if self.base else 0 :])
+        options: SyncOptions = {"format": self._format, "metadata": self._metadata, "rewind": rewind}
+
+        def send(version: int | None) -> Awaitable[Synced]:
+            return self.chat._sync(
+                history, self.base, options | {"if_replying": self.if_replying(), "if_version": version}
+            )
+
         for attempt in range(1, ATTEMPTS_MAX + 1):
-            options: SyncOptions = {"format": self._format, "metadata": self._metadata, "rewind": rewind}
-            if alone_since is not None:
-                options["if_version"] = await self._version_if_alone(alone_since) if attempt > 1 else alone_since
+            version = alone_since
+            if alone_since is not None and attempt > 1:
+                version = await self._version_if_alone(alone_since)
             try:
-                synced = await self.chat._sync(history, self.base, options | {"if_replying": self.if_replying()})
+                synced = await self._unless_cleared(send, version)
                 break
             except Refused as rejection:
                 # Retry after a version conflict, which may come from a summary or a note instead of a new message.
@@ -125,8 +139,13 @@ class Run:
         given: AppendOptions = {"format": self._format, "metadata": self._metadata, "if_replying": self.if_replying()}
         given.update(options)  # type: ignore[typeddict-item]
         events = with_timed_input(events, self.chat.zone)
+
+        def send(batch: list[Json], version: int | None) -> Awaitable[Appended]:
+            return self.chat.append(batch, **given | {"if_version": version})
+
         for start in range(0, len(events), EVENTS_MAX):
-            appended = await self.chat.append(list(events[start : start + EVENTS_MAX]), **given)
+            batch = list(events[start : start + EVENTS_MAX])
+            appended = await self._unless_cleared(functools.partial(send, batch), given.get("if_version"))
             given.update({"rewind_to": None, "if_version": None, "idempotency_key": None})
         if not events:
             return None
@@ -139,6 +158,25 @@ class Run:
         self._last_version = appended["version"]
         await self._begin(appended["version"])
         return appended
+
+    async def _unless_cleared(
+        self, write: Callable[[int | None], Awaitable[Written]], if_version: int | None
+    ) -> Written:
+        """Calls `write` with the caller's `if_version`, if any. Raises `erased` if the conversation was cleared."""
+        if if_version is None:
+            written = await in_generation(self.chat._http, self.chat.id, self.belongs_to, write)
+        else:
+            await self._check_not_cleared(if_version)
+            written = await write(if_version)
+        # A write that changes nothing ignores `if_version`, so its response may describe a cleared conversation.
+        if self.belongs_to is None or written.get("appended", not written.get("deduped")):
+            self.belongs_to = written["version"]
+        return written
+
+    async def _check_not_cleared(self, version: int) -> None:
+        """Raises `erased` if `version`, which was read later than `belongs_to`, is that of a cleared conversation."""
+        if self.belongs_to is not None and version > self.belongs_to:
+            await check_generation(self.chat._http, self.chat.id, self.belongs_to)
 
     def end_with(self, events: Sequence[Json], when_stored: Callable[[Json], object] | None = None) -> bool:
         """Defers storing the run's last messages until the reply ends, so that readers keep seeing the streamed text.
@@ -229,6 +267,7 @@ class Run:
         if not (self._is_lock and self.reply and events) or (self._metadata and not self._has_saved):
             return None
         if (version := await locks.unlock_with(self.reply, list(events), self._format)) is not None:
+            self.belongs_to = version
             await self.unlock()
         return version
 
@@ -262,7 +301,9 @@ class Run:
         except Refused as rejection:
             if rejection.code != "conflict" or version is None:
                 raise
-            await begin(await self._version_if_alone(version))
+            version = await self._version_if_alone(version)
+            await self._check_not_cleared(version)
+            await begin(version)
 
     async def _version_if_alone(self, version: int) -> int:
         """Returns the conversation's current version. Raises `moved_on` if messages were appended since `version`."""

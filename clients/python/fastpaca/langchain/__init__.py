@@ -308,6 +308,18 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         """The asynchronous version of `messages`."""
         return await self._store.run(self._messages(thread_id, owner))
 
+    def clear(self, thread_id: object, **owner: Unpack[OwnerOption]) -> None:
+        """Erases the thread's conversation, and creates an empty one with the middleware's settings.
+
+        This also erases the checkpoints of a `FastpacaSaver`. With another checkpointer, call its `delete_thread` too.
+        Pass the same `owned_by` as to the thread's runs, or else the new conversation has no owner and rejects them.
+        """
+        self._store.run_blocking(self._store.conversation(self._id(thread_id), owner).clear())
+
+    async def aclear(self, thread_id: object, **owner: Unpack[OwnerOption]) -> None:
+        """The asynchronous version of `clear`."""
+        await self._store.run(self._store.conversation(self._id(thread_id), owner).clear())
+
     def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
         """Returns a tool with which the model searches the current conversation, including what has left the window.
 

@@ -307,6 +307,9 @@ class Step(Run):
             version, log = await self._version(), await self.read()
         if graph.is_marked_in(log):
             graph.restored = restore_later(graph.tail, log[1:], self._hooks_have_met)
+            if not any(map(is_user, graph.tail)):
+                # Unlike a new user message, the rest of a turn belongs to the conversation that was just read.
+                self.belongs_to = self.belongs_to or version
         plan = _plan.plan(graph, log, in_reply=self.reply is not None)
         if isinstance(plan, _plan.BeginAgain):
             if not plan.messages:

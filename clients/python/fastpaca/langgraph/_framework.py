@@ -68,6 +68,12 @@ def parents_of(namespace: str, metadata: Mapping[str, Any]) -> dict[str, str]:
     return {graph: id for graph, id in parents.items() if graph != namespace}
 
 
+def root_of(metadata: Mapping[str, Any]) -> str | None:
+    """Returns the ID of the outermost graph's checkpoint, given the metadata of a subgraph's checkpoint."""
+    id: str | None = metadata.get("parents", {}).get("")
+    return id
+
+
 def root_checkpoint(config: RunnableConfig) -> str | None:
     """Returns the ID of the outermost graph's checkpoint, given a subgraph's config."""
     id: str | None = config["configurable"].get("checkpoint_map", {}).get("")

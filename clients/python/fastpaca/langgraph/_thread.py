@@ -27,7 +27,7 @@ from .._adapters import Chat
 from .._http import ATTEMPTS_MAX, Refused, present
 from .._http.outage import Outage
 from ._entries import HEAD_KEY, CheckpointDetail, Entries, Entry, Incomplete, Kind, Node, Stale, WritesDetail, new_key
-from ._framework import INTERRUPT, Transcript, TranscriptRef, TranscriptWrite, delta_channels, parents_of
+from ._framework import INTERRUPT, Transcript, TranscriptRef, TranscriptWrite, delta_channels, parents_of, root_of
 from ._values import Known, Values
 
 T = TypeVar("T")
@@ -146,6 +146,9 @@ class Thread:
         # Whether the current run has read or written any checkpoint entries. If so, and the thread is later found
         # empty, its checkpoints were erased or deleted during the run.
         self._had_entries = False
+        # The checkpoints from which a run of this process may continue: those that it has read, stored, or failed to
+        # store because of an erasure. They identify an old run even after a newer one has used the cleared thread.
+        self._continued: set[Place] = set()
         # The `owned_by` metadata that the last check has verified for this conversation.
         self.owner: object = None
         # The keys that this process has merged into the conversation's metadata.
@@ -257,7 +260,10 @@ class Thread:
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
+                # A run that names a missing checkpoint begins with an empty state, so it may write.
+                self._continued.discard((namespace, found))
                 return None
+            self._continued.add((namespace, found))
             channels = saved.channels
             pending = saved.pending()
             await values.load([*channels.values(), *(value for _, _, value in pending)])
@@ -340,8 +346,10 @@ class Thread:
         """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused."""
 
         async def work(values: Values) -> bool:
+            if namespace and (root_id := root_of(metadata)):
+                self._check_not_erased(("", root_id))
             if parent_id:
-                self._check_not_erased()
+                self._check_not_erased((namespace, parent_id))
                 self._require(namespace, parent_id)
             if self._entries.is_head_due:
                 self._put_head(values)
@@ -363,7 +371,30 @@ class Thread:
                 self._metadata = dict(conversation_metadata)
             return self._is_paused((namespace, checkpoint["id"]))
 
-        return await self._run(serde, work)
+        try:
+            is_paused = await self._run(serde, work)
+        except Refused as rejection:
+            if rejection.code == "erased":
+                await self._discard(serde, (namespace, checkpoint["id"]))
+            raise
+        self._continued.add((namespace, checkpoint["id"]))
+        return is_paused
+
+    async def _discard(self, serde: Serde, rejected: Place) -> None:
+        """Keeps the tasks and subgraphs of a rejected checkpoint out of the thread.
+
+        LangGraph saves in the background, so they run all the same, and their writes may have arrived first.
+        """
+
+        def keeps(place: Place, metadata: Mapping[str, Any]) -> bool:
+            return rejected not in (place, ("", root_of(metadata)))
+
+        async def has_arrived(values: Values) -> bool:
+            return not all(keeps(place, saved.metadata(values)) for place, saved in self._saved.items())
+
+        self._continued.add(rejected)
+        if await self._run(serde, has_arrived):
+            await self.prune(serde, keeps)
 
     async def put_writes(
         self, serde: Serde, place: Place, writes: Sequence[tuple[str, Any]], task: str, path: str
@@ -379,6 +410,9 @@ class Thread:
             if own.is_stored:
                 return False
             self._check_not_erased()
+            if self._is_lost(place):
+                # Nothing would read these writes. If the thread was cleared, the run's next checkpoint raises.
+                return False
             await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
             own.is_stored = True
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
@@ -393,14 +427,21 @@ class Thread:
         finally:
             self._waiting.remove(own)
 
-    def _check_not_erased(self) -> None:
-        """Raises if all of the thread's checkpoints were erased or deleted during this run.
+    def _check_not_erased(self, start: Place | None = None) -> None:
+        """Raises if the thread's checkpoints were erased or deleted during the run, which continues from `start`.
 
         The run still holds the whole state in memory, and would otherwise store the erased data again.
         """
-        if self._had_entries and not self._entries.nodes:
+        if (self._had_entries and not self._entries.nodes) or (start and self._is_lost(start)):
             message = f"the checkpoints of {self._chat.id!r} were erased or deleted during this run"
             raise Refused(409, {"error": "erased", "message": message})
+
+    def _is_lost(self, place: Place) -> bool:
+        """Whether a checkpoint that this process has met is gone. Raises `Incomplete` if that needs older entries."""
+        if place not in self._continued or self._find(*place):
+            return False
+        self._require(*place)
+        return True
 
     async def _send(self, values: Values, node: Node, waiting: Sequence[Writes], *, begins_run: bool = False) -> None:
         """Stores a checkpoint's or a task's `node`, together with other tasks' writes that are `waiting` to be sent.
@@ -411,7 +452,7 @@ class Thread:
         taken: dict[Writes, Node] = {}
         for writes in list(waiting):
             with suppress(Exception):
-                if not writes.is_stored:
+                if not (writes.is_stored or self._is_lost((writes.detail.namespace, writes.detail.checkpoint_id))):
                     taken[writes] = writes.encode(values)
         await values.settle(begins_run=begins_run)
         entries = [Entry(new_key(), each) for each in (*taken.values(), node)]

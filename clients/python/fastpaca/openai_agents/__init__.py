@@ -296,6 +296,8 @@ class FastpacaSession(SessionABC):
             limit = self.session_settings.limit
         view = self._log.view = await self._store.run(self._log.read(limit))
         view.is_for_run = wrapper is not None
+        if wrapper is not None:
+            self._log.belongs_to[wrapper] = view.version
         view.saved_count = len(self._log.saved)
         self._log.stored.update(view.fingerprints)
         return cast(list[TResponseInputItem], clone(view.items))
@@ -316,7 +318,7 @@ class FastpacaSession(SessionABC):
         view = self._log.view
         if view and view.is_for_run and saving.get() is None and any(map(is_models, cast(list[Json], items))):
             self._log.chat.warn_of_references(view.items, "Use the session's `run`, `reply` or `run_config`.")
-        await self._store.run(self._log.add(cast(list[Json], items)))
+        await self._store.run(self._log.add(cast(list[Json], items), wrapper))
         self._log.stored.update(fingerprints := list(map(convert.fingerprint, cast(list[Json], items))))
         self._log.saved += fingerprints
 
@@ -331,7 +333,9 @@ class FastpacaSession(SessionABC):
     async def clear_session(self, *, wrapper: Wrapper = None) -> None:
         """Permanently erases the conversation, and creates an empty conversation with the same ID.
 
+        A run that is in progress stores nothing more, and raises `Refused`. See `Conversation.clear`.
+
         Args:
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
-        await self._store.run(self._log.clear())
+        await self._store.run(self._log.chat.clear())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextvars
 import sys
+import weakref
 from contextlib import nullcontext
 from functools import cached_property
 
@@ -37,6 +38,7 @@ class View:
         # The placeholders that the server inserts where the window omits messages. They look like user messages.
         self.markers = [item for event, item in found if event and "to_seq" in event and shared.is_marker(event)]
         self.layout = Layout.of(window or {})
+        self.version: int | None = (window or {}).get("version")
         self.is_finished = is_finished
         # The length of `SessionLog.saved` at this read, and whether the SDK made the read to start a run.
         self.saved_count = 0
@@ -71,8 +73,10 @@ class SessionLog:
         self.receipt: Receipt = {}
         # The newest seq of this session's last window or append. `None` if unknown, as after a read with a limit.
         self._last_seq: int | None = None
+        # `Run.belongs_to` for each run that calls `Runner` directly, by the context that the SDK passes to the session.
+        self.belongs_to = weakref.WeakKeyDictionary[object, int | None]()
 
-    async def add(self, items: list[Json]) -> None:
+    async def add(self, items: list[Json], context: object = None) -> None:
         if any(map(is_models, items)):
             receipt = {} if saving.get() else self.receipt
             items = [with_receipt(item, receipt, None) if is_models(item) else item for item in items]
@@ -80,6 +84,13 @@ class SessionLog:
         # Append without a format. With one, the server would drop items with a known ID, and some providers give all
         # items the same ID.
         run = saving.get() or Run(self.chat, format=None)
+        if context is None or saving.get():
+            return await self._add(run, items)
+        run.belongs_to = self.belongs_to.get(context)
+        await self._add(run, items)
+        self.belongs_to[context] = run.belongs_to
+
+    async def _add(self, run: Run, items: list[Json]) -> None:
         waiting = run.last_events
         if ends_turn(items):
             # Mark the run's last item with `ends_turn`, which distinguishes a run's response from an imported response.
@@ -155,11 +166,6 @@ class SessionLog:
             if events:
                 return items[-1] if items and events[0]["seq"] == event["seq"] else convert.to_item(events[0], {})
         return None
-
-    async def clear(self) -> None:
-        with ignoring("not_found"):
-            await self.chat.erase()
-        await self.chat.create()
 
 
 def ends_turn(items: list[Json]) -> bool:

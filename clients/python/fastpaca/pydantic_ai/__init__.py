@@ -181,6 +181,18 @@ class FastpacaHistory(AbstractCapability[Any]):
         """The blocking version of `messages`."""
         return self._store.run_blocking(self._messages(conversation_id, owner))
 
+    async def clear(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> None:
+        """Erases the conversation, and creates an empty one with this capability's settings.
+
+        Raises:
+            ValueError: If the capability's owner is a function of the run, and you pass no `owned_by` here.
+        """
+        await self._store.run(self._clear(conversation_id, owner))
+
+    def clear_sync(self, conversation_id: str, **owner: Unpack[OwnerOption]) -> None:
+        """The blocking version of `clear`."""
+        self._store.run_blocking(self._clear(conversation_id, owner))
+
     async def reply(
         self,
         agent: AbstractAgent[Any, Any],
@@ -329,6 +341,11 @@ class FastpacaHistory(AbstractCapability[Any]):
             message = "messages() returns anybody's chat, since the owner is a function of the run."
             chat.warn_once("no_owner", f"{message} Pass it too, as in messages(id, owned_by={{'user': user_id}}).")
         return to_messages(await since(chat, lambda _: False), conversation_id)
+
+    async def _clear(self, conversation_id: str, owner: OwnerOption) -> None:
+        if self._setup.has_owner_of_run and not (owner.get("owned_by") or owner.get("others")):
+            raise ValueError("the new conversation needs its owner, as in clear(id, owned_by={'user': user_id})")
+        await self._store.conversation(self._store.id_of(conversation_id), owner).clear()
 
     def _text(
         self,

@@ -44,6 +44,9 @@ class Writer:
         self.window.use(window)
         if self.has_written or self.version is None:
             self.version = window["version"]
+        if self.has_written and self.run.belongs_to is None:
+            # The run had no input to store, so it belongs to the conversation that its model reads.
+            self.run.belongs_to = self.version
 
     async def write(self, events: list[Json]) -> None:
         if not events:

@@ -3,6 +3,7 @@
 import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { knownZone } from "../data/times.js";
+import { checkGeneration } from "../http/generation.js";
 import { Owner, withoutOwner } from "../http/owner.js";
 import { isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
@@ -236,9 +237,11 @@ export async function turn<T extends Tools | undefined = undefined>(
 
   for (let attempt = 1; ; attempt++) {
     let mayStop = false;
+    let storedAt: number | undefined;
     try {
       const stored = (attempt === 1 && (await shortcut.take())) || (await store());
       const { version: if_version, messageId = generateMessageId?.() } = stored;
+      storedAt = if_version;
       const continued = stored.continues ? stored : undefined;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions, ofCall?: Tools) =>
@@ -283,6 +286,8 @@ export async function turn<T extends Tools | undefined = undefined>(
     } catch (error) {
       const isInTheWay = mayStop && isRefused(error, "replying");
       if (attempt === ATTEMPTS_MAX || !(isInTheWay || isRefused(error, "conflict"))) throw error;
+      // If the chat was cleared, another attempt would store the erased message again.
+      if (storedAt !== undefined) await checkGeneration(client.http, chat.id, storedAt);
       if (isInTheWay) await chat.stop();
     }
   }

@@ -88,6 +88,11 @@ export class Owner<Client extends { http: Http }> {
     this.verify(conversation);
   }
 
+  /** Makes the next request check the owner again. */
+  forget(): void {
+    this.isChecked = false;
+  }
+
   private verify(conversation: Conversation): void {
     if (!Object.entries(this.metadata).every(([key, value]) => isEqual(value, conversation.metadata[key])))
       throw new Refused(403, "not_owner", `"${conversation.id}" has another owner than \`owned_by\``);
@@ -128,7 +133,7 @@ export class Owner<Client extends { http: Http }> {
     }
     const response = await this.http.json<T>(...request);
     // Check the owner again after a `DELETE`, because another user may reuse an erased conversation's ID.
-    if (isOwn && method === "DELETE") this.isChecked = false;
+    if (isOwn && method === "DELETE") this.forget();
     return response;
   }
 }

@@ -271,7 +271,7 @@ export function isFinal(error: unknown): boolean {
  * Returns the pause before a retry. The pause doubles with each attempt up to 5 s, with jitter so that clients do not
  * all retry at once. A longer `Retry-After` takes precedence.
  */
-function backoff(attempt: number, error?: unknown): number {
+export function backoff(attempt: number, error?: unknown): number {
   const ms = Math.min(5_000, 100 * 2 ** attempt) * (0.5 + Math.random() / 2);
   return Math.max(ms, error instanceof Refused ? error.retryAfterMs : 0);
 }

@@ -60,6 +60,11 @@ for (const [user, status, thrown] of [
   await assert.rejects(Page(context), thrown);
 }
 
+await assert.rejects(clearChat(id), { code: "not_owner" });
+signedIn = "42";
+await clearChat(id);
+assert.doesNotMatch(renderToString(await Page(context)), /How many|Well/);
+
 const others = { user: "43" };
 await fp.conversation("chat-2", { owned_by: others }).append({ role: "user", content: "I ordered QZ4711." });
 const body = { id: "chat-3", messages: [asks("What did I order?")] };

@@ -1,0 +1,155 @@
+"""Clearing a chat, and the writes that were under way meanwhile."""
+
+import itertools
+import threading
+
+import pytest
+from fastpaca import Refused
+from support import assistant, once, user
+
+ANA = {"user": "ana"}
+BEN = {"user": "ben"}
+
+
+def response(text):
+    return {"choices": [{"message": assistant(text)}]}
+
+
+def at_request(pattern, action):
+    """A proxy's fault that only runs `action`, before the first request that contains `pattern`."""
+    is_due = once(pattern, True)
+
+    def fault(request):
+        if is_due(request):
+            action()
+
+    return fault
+
+
+def test_a_cleared_chat_is_empty_and_has_the_settings_of_the_handle(fp):
+    chat = fp.conversation("chat", "openai-chat", context_tokens=50_000, owned_by=ANA)
+    chat.clear()
+    chat.sync([user("Hello"), assistant("Secret")])
+    chat.update(metadata={"title": "Secret"}, token_budget=100)
+    fork = chat.fork("fork")
+    for _ in range(2):
+        new = chat.clear()
+        assert (new["last_seq"], new["metadata"], new["token_budget"]) == (0, ANA, 50_000)
+        assert new["policy"]["strategy"] == "auto"
+    chat.sync([user("Hello")])
+    assert chat.request()["messages"] == [user("Hello")] and len(fork.messages()) == 2
+
+
+@pytest.mark.parametrize("before", ["erase", "delete"])
+def test_a_clear_follows_a_crash_or_a_deletion(fp, before):
+    chat = fp.conversation("chat", "openai-chat", owned_by=ANA)
+    chat.append(user("Old"))
+    getattr(chat, before)()
+    chat.clear()
+    chat.append(user("New"))
+    assert chat.messages() == [user("New")]
+
+
+@pytest.mark.parametrize("moment", ["GET", "DELETE", "PUT"])
+def test_a_clear_leaves_the_chat_of_another_owner(proxied, proxy, fastpaca_server, moment):
+    def replace():
+        fastpaca_server.erase("chat")
+        fastpaca_server.put("chat", metadata=BEN)
+        fastpaca_server.append("chat", user("Ben's"))
+
+    chat = proxied.conversation("chat", owned_by=ANA)
+    chat.append(user("Ana's"))
+    proxy.fault = at_request(moment, replace)
+    with pytest.raises(Refused, match="not_owner"):
+        chat.clear()
+    assert (fastpaca_server.get("chat")["metadata"], fastpaca_server.get("chat")["last_seq"]) == (BEN, 1)
+
+
+@pytest.mark.parametrize("method", ["DELETE", "PUT"])
+def test_a_clear_survives_a_lost_response(proxied, proxy, method):
+    chat = proxied.conversation("chat", owned_by=ANA)
+    chat.append(user("Old"))
+    proxy.fault = once(method, 0)
+    assert chat.clear()["last_seq"] == 0
+
+
+def test_a_busy_chat_is_cleared_and_receives_its_reply(proxied, proxy, fastpaca_server):
+    def overtake(request):
+        if request.startswith("DELETE") or request.endswith("/events"):
+            fastpaca_server.conversation("chat").update(metadata={"count": next(counts)})
+
+    counts = itertools.count()
+    chat = proxied.conversation("chat", "openai-chat")
+    chat.append(user("Hello"))
+    proxy.fault = overtake
+    chat.complete(lambda _: response("Hi"))
+    assert chat.messages() == [user("Hello"), assistant("Hi")]
+    assert chat.clear()["last_seq"] == 0
+
+
+def test_the_response_of_a_model_call_stays_out(fp, fastpaca_server):
+    def call(request):
+        fastpaca_server.conversation("chat").clear()
+        fastpaca_server.append("chat", user("New"))
+        return response("Secret")
+
+    chat = fp.conversation("chat", "openai-chat")
+    chat.append(user("Old"))
+    with pytest.raises(Refused, match="erased"):
+        chat.complete(call)
+    assert chat.messages() == [user("New")]
+
+
+def test_a_streamed_reply_stays_out(fastpaca):
+    def stream():
+        yield "Secret"
+        chat.clear()
+        chat.append(user("New"))
+        cleared.set()
+        yield "More"
+
+    cleared = threading.Event()
+    chat = fastpaca.conversation("chat")
+    chat.append(user("Old"))
+    with pytest.raises(Refused, match="not_found"):
+        chat.reply(stream()).wait()
+    assert cleared.wait(30)
+    assert [event["role"] for event in chat.events()] == ["user"] and chat.stop() == []
+
+
+def test_a_summary_stays_out(fastpaca):
+    def summarise(prompt):
+        if cleared.is_set():
+            return "New summary"
+        cleared.set()
+        chat.clear()
+        chat.append([user("New " * 60), assistant("Yes")] * 12)
+        return "Secret"
+
+    cleared = threading.Event()
+    chat = fastpaca.conversation("chat", "openai-chat", summarise, token_budget=1_000)
+    chat.append([user("Old " * 60), assistant("Yes")] * 12)
+    chat.summarise()
+    window = str(fastpaca.window("chat"))
+    assert "New summary" in window and "Secret" not in window
+
+
+@pytest.mark.parametrize("moment", ["GET", "PATCH"])
+@pytest.mark.parametrize(
+    ("meanwhile", "titles"),
+    [
+        (lambda chat: chat.append(user("More")), ["Late"]),
+        (lambda chat: chat.update(metadata={"title": "Mine"}), ["Mine"]),
+        (lambda chat: chat.clear(), [None]),
+        (lambda chat: chat.delete(), [None]),
+        (lambda chat: chat.erase(), []),
+    ],
+    ids=["append", "rename", "clear", "delete", "erase"],
+)
+def test_a_late_title_overwrites_nothing(proxied, proxy, fastpaca_server, moment, meanwhile, titles):
+    chat = proxied.conversation("chat")
+    version = chat.append(user("Hello"))["version"]
+    proxy.fault = at_request(moment, lambda: meanwhile(fastpaca_server.conversation("chat")))
+    is_merged = chat.revise_metadata(lambda now: None if now["metadata"] else {"title": "Late"}, since=version)
+    assert [listed["metadata"].get("title") for listed in fastpaca_server.conversations()] == titles
+    assert is_merged == (titles == ["Late"])
