@@ -216,13 +216,17 @@ async def rate(chat: Chat, seq: Annotated[int, Body()], rating: Annotated[Rating
 
 @app.post("/chats/{name}/title")
 async def generate_title(chat: Chat, text: Annotated[str, Body(embed=True)]) -> None:
-    before = (await chat.get())["metadata"].get("title")
+    before = await chat.get()
+
+    def unless_renamed(now: dict[str, Any]) -> dict[str, str] | None:
+        return {"title": title} if now["metadata"].get("title") == before["metadata"].get("title") else None
+
     with suppress(OpenAIError):
         written = await complete(TITLE_PROMPT.format(text[:1000]), max_completion_tokens=200)
         title = written.strip('"*#. \n')
-        # A small model may reply to the message instead, and the user may have renamed the chat meanwhile.
-        if 0 < len(title) <= 60 and "\n" not in title and (await chat.get())["metadata"].get("title") == before:
-            await chat.update(metadata={"title": title}, touch=False)
+        # A small model may reply to the message instead.
+        if 0 < len(title) <= 60 and "\n" not in title:
+            await chat.revise_metadata(unless_renamed, since=before["version"])
 
 
 class Labels(BaseModel):

@@ -284,6 +284,9 @@ class Endpoints(Client):
         Filter by a metadata key that the server indexes (`FASTPACA_INDEXED_METADATA`), or by `queue`. After the first
         page, transient errors are retried indefinitely. A server before release 0.8.0 is polled every five seconds.
 
+        In a web server, use `AsyncFastpaca`. The blocking iterator returns only when the list changes, so it keeps its
+        thread after the reader has left.
+
         Args:
             wait: How many seconds each request waits for a change, from 1 to 60. Keep it below your proxy's timeout.
                 Defaults to 55.

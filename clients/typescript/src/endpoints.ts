@@ -194,8 +194,8 @@ export class Endpoints {
   }
 
   /**
-   * Yields the first page of matching conversations, and yields it again whenever it changes. After the first page, it
-   * keeps retrying through outages. Throws `invalid_request` unless you filter by `queue` or by an indexed metadata key.
+   * Yields the first page of matching conversations, and yields it again whenever it changes. After the first page, or with
+   * `onConnection`, it keeps retrying through outages. Throws `invalid_request` unless you filter by `queue` or by an indexed metadata key.
    *
    * ```ts
    * for await (const page of fp.watchConversations({ metadata: { user }, signal })) render(page.conversations);

@@ -27,6 +27,12 @@ export interface WatchConversationsOptions extends Omit<ListOptions, keyof Searc
   wait?: number | undefined;
   /** Aborting this signal ends the iteration. By default, the iteration continues until you leave the loop. */
   signal?: AbortSignal | undefined;
+  /**
+   * Called with `false` when a request fails and will be retried, and with `true` when the list is current again. With
+   * this callback, even the first page is retried indefinitely, as a page needs. By default, the watch throws if it
+   * cannot read its first page, so that you notice a wrong URL.
+   */
+  onConnection?: ((isConnected: boolean) => void) | undefined;
 }
 
 export function listingPath({
@@ -58,12 +64,17 @@ function prefixed(prefix: string, filter: object): object {
 
 export async function* watchConversations(
   http: Http,
-  { order = "updated", wait = WAIT_SECONDS, signal, ...filters }: WatchConversationsOptions,
+  { order = "updated", wait = WAIT_SECONDS, signal, onConnection, ...filters }: WatchConversationsOptions,
 ): AsyncGenerator<ConversationPage> {
   let etag: string | null = null;
   let shown: string | undefined;
   let failures = 0;
   let isAtLimit = false;
+  let isConnected: boolean | undefined;
+  const report = (is: boolean) => {
+    if (is !== isConnected) onConnection?.(is);
+    isConnected = is;
+  };
   while (!signal?.aborted) {
     // Poll without waiting if the node rejected the last request because of a limit. A node that accepts no more long
     // polls still serves ordinary list requests.
@@ -74,18 +85,24 @@ export async function* watchConversations(
     let page: ConversationPage | undefined;
     try {
       ({ page, etag } = await readIfChanged(http, path, etag, waitSeconds, signal));
-      failures = 0;
       isAtLimit = false;
     } catch (error) {
       if (signal?.aborted) return;
       failures++;
       isAtLimit = isRefused(error, "too_many_streams", "rate_limited");
-      // Limit the attempts only until the first page has arrived, so that a wrong URL is reported to the caller.
-      const givesUp = shown === undefined && failures === http.attemptsMax;
+      // Limit the attempts only while the caller could not otherwise learn of a wrong URL.
+      const givesUp = shown === undefined && !onConnection && failures === http.attemptsMax;
       if (givesUp || !http.mayRetry(error)) throw error;
+      if (!isAtLimit) {
+        report(false);
+        // Make the next request an ordinary read, so that its response shows at once that the connection is back.
+        etag = null;
+      }
       await sleep(http.failOver(node, failures, error), signal);
       continue;
     }
+    failures = 0;
+    report(true);
     if (page && contentOf(page) !== shown) {
       shown = contentOf(page);
       yield page;

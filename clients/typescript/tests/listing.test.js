@@ -34,6 +34,28 @@ test("a watch yields each new page once, through expired waits and a failover", 
   assert.deepEqual(titlesIn(pages), [[], ["Oslo"], ["Rome", "Oslo"], ["Rome"]]);
 });
 
+test("only a watch with `onConnection` waits for its first page", async (t) => {
+  let fate = "down";
+  let requests = 0;
+  const relay = await proxy(t, () => (requests++, fate), fp.url);
+  const client = new Fastpaca(relay.url, KEY);
+  t.mock.getter(client.http, "attemptsMax", () => 1);
+  const metadata = { user: "offline" };
+  await assert.rejects(client.watchConversations({ metadata }).next(), { status: 502 });
+  const states = [];
+  const onConnection = (isConnected) => states.push(isConnected);
+  const pages = collect(t, (signal) => client.watchConversations({ metadata, onConnection, signal }));
+  await until(() => requests > 2);
+  fate = undefined;
+  await until(() => pages.length === 1);
+  fate = "down";
+  relay.cut();
+  await until(() => states.length === 3);
+  fate = undefined;
+  await until(() => states.length === 4);
+  assert.deepEqual(states, [false, true, false, true]);
+});
+
 test("an abort ends a watch during its wait", { timeout: 30_000 }, async (t) => {
   const done = new AbortController();
   const relay = await proxy(t, ({ headers }) => headers["if-none-match"] && done.abort(), fp.url);
