@@ -12,6 +12,7 @@ It needs Linux, libfaketime and libzstd, but not root. Read it in this order:
 
     driver.py                  the course of one seed, and `plan.py` what the seed chooses first
     clients.py, operators.py   the workload, and `reads.py` its reads
+    pages.py, users.py         what follows the workload with a user's token: lists, streams and replies
     faults.py                  what goes wrong, by way of `clock.py`, `network.py` and `disk.py`
     model.py, oracle.py        what must hold
     cluster.py, timeline.py    nodes, requests and commands, and the record of them
@@ -46,6 +47,9 @@ REQUIRED_OVERLAPS = [
     "a start during a wrong clock",
     "a crash during a wipe",
     "a transfer during a wipe",
+    "a stream during an outage",
+    "a waiting listing during a partition",
+    "a streamed chunk during a slow node",
 ]
 # With --basics, the seeds together must have each of these.
 BASICS = ["a crash", "a partition", "a pause", "damage", "an expiry"]

@@ -7,10 +7,12 @@ from itertools import count
 from typing import Any, NamedTuple
 
 from cluster import Cluster, Response
-from model import NEVER, SHORT_EXPIRY, TOKEN_BUDGET, Chat, Erasure, Message, Model
+from model import NEVER, SHORT_EXPIRY, TOKEN_BUDGET, Chat, Erasure, Message, Model, Reply
+from pages import read_reply
 from plan import some_of
-from reads import LISTINGS, USER, path_of, read_listing, read_log, read_window
+from reads import LISTINGS, path_of, read_as_another_user, read_listing, read_log, read_window
 from timeline import now
+from users import USERS
 
 CLIENTS = 5
 CHATS = 8
@@ -21,7 +23,7 @@ LONG_CHAT = 300
 NOT_APPLIED = ("unavailable", "draining", "rate_limited")
 UNKNOWN = ("unknown_outcome", "internal")
 
-Action = Callable[[Chat], Awaitable[None]]
+Action = Callable[[Chat], Awaitable[object]]
 
 
 class Outcome(NamedTuple):
@@ -48,7 +50,7 @@ class Clients:
         self._last_seq_chosen: dict[Chat, int] = {}
         optional: list[Action] = [self._call_tool, self._reply, self._edit, self._rewind, self._fork, self._delete]
         self.features = [*some_of(random, optional, 0.6), *some_of(random, [self._redact, self._erase], 0.8)]
-        self._actions = [self._append, self._append, self._read, self._read_window, self._list, *self.features]
+        self._actions = [self.append, self.append, self._read, self._read_window, self._list, *self.features]
         self._expiries = random.choice([[NEVER], [NEVER, NEVER, SHORT_EXPIRY, 3600]])
         if cluster.plan.nodes == 1:
             # A single node has no other clock to correct its own.
@@ -59,7 +61,7 @@ class Clients:
         while len(self._chats) < CHATS:
             await self._create()
         for chat in self._chats:
-            await self._append(chat)
+            await self.append(chat)
         oldest = self._chats[0]
         while self._has_long_chat and oldest.erased == NEVER and oldest.length_at(now()) < LONG_CHAT:
             await self._append_all(oldest, [self._new_message(oldest) for _ in range(50)])
@@ -68,6 +70,12 @@ class Clients:
         self._cluster.acknowledged_writes = 0
         await self._cluster.concurrently(*(self._work() for _ in range(CLIENTS)))
         await asyncio.gather(*self._replies)
+
+    async def create_lasting_chat(self) -> Chat:
+        self._expiries = [NEVER]
+        while not (chat := await self._create()):
+            await asyncio.sleep(1)
+        return chat
 
     async def _work(self) -> None:
         random, pause = self._random, self._cluster.plan.client_pause
@@ -148,30 +156,34 @@ class Clients:
         if outcome.response.is_ok:
             chat.require(outcome.response.status == 201, "it existed before it was created")
             chat.created = now()
+            chat.first_version = 0 if chat.source else outcome.response.body["version"]
             self._chats.append(chat)
         elif not outcome.has_unknown_attempt:
             self._model.chats[chat.id].pop()
         return outcome.response.is_ok
 
-    async def _create(self) -> None:
+    async def _create(self) -> Chat | None:
         newest = [generations[-1] for generations in self._model.chats.values() if generations]
         # The manual warns that a late request for an erased chat can reach the next one with its ID.
         free = [old.id for old in newest if old.erased < now() and not old.open_requests and not old.source]
         number = next(self._numbers)
         is_reused = bool(free) and self._random.random() < 0.5
-        chat_id = self._random.choice(free) if is_reused else f"chat-{number}"
+        chat_id = self._random.choice(free) if is_reused else f"{self._random.choice(USERS)}/chat-{number}"
         chat = Chat(chat_id, number, now(), self._random.choice(self._expiries))
         expiry = {} if chat.expires_in == NEVER else {"expires_in_seconds": chat.expires_in}
-        settings = {"token_budget": TOKEN_BUDGET, "metadata": {"generation": number, "user": USER}}
-        if await self._put(chat, {**settings, **expiry}) and is_reused:
+        settings = {"token_budget": TOKEN_BUDGET, "metadata": {"generation": number, "user": chat.user}}
+        if not await self._put(chat, {**settings, **expiry}):
+            return None
+        if is_reused:
             self._timeline.count("a reused ID")
+        return chat
 
     async def _fork(self, source: Chat) -> None:
         chosen = self._choose_event(source)
         if not chosen or source.expires_in != NEVER or len(self._chats) > CHATS + 2:
             return
         at_seq, number = chosen[0], next(self._numbers)
-        fork = Chat(f"fork-{number}", number, now(), source=source)
+        fork = Chat(f"{source.user}/fork-{number}", number, now(), source=source)
         self._timeline.note_request(fork.id, f"is a fork of {source.id} at event {at_seq}")
         for message in source.sent.values():
             message.is_forked = True
@@ -182,8 +194,8 @@ class Clients:
         else:
             source.has_failed_fork = True
 
-    async def _append(self, chat: Chat) -> None:
-        await self._append_all(chat, [self._new_message(chat) for _ in range(self._random.choice([1, 1, 1, 4]))])
+    async def append(self, chat: Chat) -> bool:
+        return await self._append_all(chat, [self._new_message(chat) for _ in range(self._random.choice([1, 1, 1, 4]))])
 
     async def _append_all(self, chat: Chat, messages: list[Message], **fields: object) -> bool:
         """Appends messages with these further fields, and returns whether they were stored."""
@@ -220,28 +232,40 @@ class Clients:
             await self._append_all(chat, [call.result], tool_call_id=call_id)
 
     async def _reply(self, chat: Chat) -> None:
-        path = f"/replies/reply-{next(self._numbers)}"
-        response, _, _ = await self._change("a reply", chat, "PUT", path, {"format": "text", "idle_seconds": 5})
+        reply = Reply(f"reply-{next(self._numbers)}", now())
+        chat.replies.append(reply)
+        body = {"format": "text", "idle_seconds": 5}
+        response, _, has_unknown_attempt = await self._change("a reply", chat, "PUT", f"/replies/{reply.id}", body)
         if response.status == 201:
+            reply.opened = now()
             chat.open_requests += 1
-            writing = self._write_reply(chat, path, response.body["writer"])
+            writing = self._write_reply(chat, reply, response.body["writer"])
             self._replies.append(self._cluster.tasks.create_task(writing))
+        elif not has_unknown_attempt:
+            reply.ended = now()
 
-    async def _write_reply(self, chat: Chat, path: str, writer: str) -> None:
+    async def _write_reply(self, chat: Chat, reply: Reply, writer: str) -> None:
+        path = f"/replies/{reply.id}"
         message = self._model.new_message(chat, "assistant", "in four chunks")
         message.acknowledged_text = ""
         first, *others = message.text.split()
-        for number, chunk in enumerate([first, *(f" {other}" for other in others)]):
+        chunks = [first, *(f" {other}" for other in others)]
+        reading = self._cluster.tasks.create_task(read_reply(self._cluster, chat, reply, message, chunks))
+        for number, chunk in enumerate(chunks):
             rest = f"{path}/chunks?writer={writer}&from={number}"
-            if not (await self._send(chat, "POST", rest, {"chunks": [chunk]}, [message])).response.is_ok:
+            response, began, _ = await self._send(chat, "POST", rest, {"chunks": [chunk]}, [message])
+            if not response.is_ok:
                 break
-            message.acknowledged_text += chunk
+            chat.saw_chunk_accepted(began, reply)
+            message.saw_committed("".join(chunks[: number + 1]))
             await asyncio.sleep(self._random.uniform(0, 1))
         if message.acknowledged_text:
             chat.promised.append(message)
         # Without an end, the server abandons the reply.
-        if self._random.random() < 0.8:
-            await self._send(chat, "POST", f"{path}/end?writer={writer}", {})
+        is_ended = self._random.random() < 0.8
+        if is_ended and (await self._send(chat, "POST", f"{path}/end?writer={writer}", {})).response.is_ok:
+            reply.ended = now()
+        await reading
         chat.open_requests -= 1
 
     async def _edit(self, chat: Chat) -> None:
@@ -306,11 +330,15 @@ class Clients:
     async def _delete(self, chat: Chat) -> None:
         if self._random.random() < 0.9:
             return
+        chat.deletion_began = min(chat.deletion_began, now())
         if (await self._change("a deletion", chat, "DELETE", "")).response.is_ok:
             chat.deleted = min(chat.deleted, now())
 
     async def _read(self, chat: Chat) -> None:
         await read_log(self._cluster, self._cluster.any_node(), chat)
+        if self._random.random() < 0.2:
+            rest = self._random.choice(["", "/events", "/window", "/stream?cursor=0", "/replies"])
+            await read_as_another_user(self._cluster, self._cluster.any_node(), chat, rest)
 
     async def _read_window(self, chat: Chat) -> None:
         await read_window(self._cluster, self._cluster.any_node(), chat)

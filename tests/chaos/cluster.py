@@ -4,26 +4,28 @@ import asyncio
 import json
 import os
 import signal
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
-from typing import Any
+from typing import Any, NamedTuple
 
 from clock import Clock, remove_shared_memory
 from disk import Disk
 from network import HOST, Network
 from plan import Plan
 from timeline import Timeline, Violation, now
+from users import API_KEY, write_keys_file
 
 # How long anything that must happen may take, in seconds. This allows for faults, and for an overloaded machine.
 WAIT_MAX = 180
-LOG_LINE_BYTES_MAX = 1 << 20
+LINE_BYTES_MAX = 1 << 20
 
 SETTINGS = {
+    "api_key": API_KEY,
     "cluster_secret": "shared-by-the-nodes-of-a-test",
     "indexed_metadata": "user",
     "pin_workers": "false",
@@ -41,12 +43,14 @@ EVENTS_OF_DAMAGE = {"group_halted", "start_failed", "stopped_by_failure", "journ
 BEGINNINGS = {"wipe_started": "a wipe", "index_rebuild_started": "a rebuild", "journal_damaged": "healing"}
 ENDS = {"wipe_finished": "a wipe", "index_rebuild_finished": "a rebuild", "healing_finished": "healing"}
 NOTED_EVENTS = {*BEGINNINGS, *ENDS, "clock_wrong", "clock_right", "time_unconfirmed", "damage_repaired"}
+NOTED_EVENTS |= {"node_demoted", "node_undemoted"}
 
 
 @dataclass
 class Response:
     # 0 if there was no response. `error` is then "unavailable" or "unknown_outcome", as in a 503.
     status: int
+    # JSON, or for a stream a generator of each `ServerEvent`, which ends with the connection.
     body: Any
     headers: dict[str, str] = field(default_factory=dict)
 
@@ -57,6 +61,13 @@ class Response:
     @property
     def is_ok(self) -> bool:
         return 200 <= self.status < 300
+
+
+class ServerEvent(NamedTuple):
+    """A server-sent event. `data` is its JSON."""
+
+    id: str | None
+    data: Any
 
 
 Forward = Callable[[], Awaitable[Response]]
@@ -73,6 +84,7 @@ class Node:
         self.disk = Disk(Path(self.name))
         self.settings = SETTINGS | cluster.plan.settings
         self.settings |= {"node_name": self.name, "listen": self.address, "data_dir": self.disk.data}
+        self.settings["keys_file"] = cluster.keys_file
         # Whether its disk was ever damaged, so that it may fail.
         self.is_damaged = False
         self._cluster = cluster
@@ -85,13 +97,17 @@ class Node:
     def is_up(self) -> bool:
         return not self._outages
 
+    @property
+    def may_have_wrong_clock(self) -> bool:
+        return bool(self._cluster.plan.clock_error) and self._cluster.plan.wrong_clock == self.number
+
     def start(self) -> None:
         if self._outages or self._process:
             return
         self._timeline.note(self.name, "starts")
         self._timeline.count("a start")
         environment = {f"FASTPACA_{name.upper()}": str(value) for name, value in self.settings.items()}
-        if self._cluster.plan.clock_error and self._cluster.plan.wrong_clock == self.number:
+        if self.may_have_wrong_clock:
             environment |= self._cluster.wrong_clock.environment()
         self._process = self._cluster.spawn(["serve"], environment)
         self._cluster.tasks.create_task(self._supervise(self._process))
@@ -165,28 +181,31 @@ class Node:
         elif event == "snapshot_begins":
             self._cluster.transfer_begins(self)
 
-    async def request(self, method: str, path: str, body: object = None, timeout: float = 40) -> Response:
-        forward = partial(self._exchange, method, path, body, timeout)
+    async def request(
+        self, method: str, path: str, body: object = None, timeout: float = 40, headers: dict[str, str] | None = None
+    ) -> Response:
+        """The timeout does not apply to the events of a stream."""
+        usual = {"host": self.address, "content-type": "application/json", "authorization": f"Bearer {API_KEY}"}
+        forward = partial(self._exchange, _encode(method, path, usual | (headers or {}), body), timeout)
         proxy = self._cluster.proxy
         return await (proxy(method, path, forward) if proxy else forward())
 
-    async def _exchange(self, method: str, path: str, body: object, timeout: float) -> Response:
-        content = b"" if body is None else json.dumps(body).encode()
-        # HTTP/1.0 has no chunks, and the response ends with the connection.
-        head = f"{method} {path} HTTP/1.0\r\nhost: {self.address}\r\ncontent-type: application/json\r\n"
+    async def _exchange(self, request: bytes, timeout: float) -> Response:
         try:
-            reader, writer = await asyncio.open_connection(HOST, self.port)
+            reader, writer = await asyncio.open_connection(HOST, self.port, limit=LINE_BYTES_MAX)
         except OSError:
             return Response(0, {"error": "unavailable"})
-        try:
-            writer.write(f"{head}content-length: {len(content)}\r\n\r\n".encode() + content)
+        with ExitStack() as connection, suppress(OSError, EOFError):
+            connection.callback(writer.close)
+            writer.write(request)
             async with asyncio.timeout(timeout):
-                received = await reader.read()
-        except OSError:
-            received = b""
-        finally:
-            writer.close()
-        return _parse(received)
+                status, headers = _parse_head(await reader.readuntil(b"\r\n\r\n"))
+                if headers.get("content-type", "").startswith("text/event-stream"):
+                    return Response(status, _events_of(reader, connection.pop_all()), headers)
+                content = await reader.read()
+            if status == 304 or len(content) >= int(headers.get("content-length", 0)):
+                return Response(status, json.loads(content) if content else None, headers)
+        return Response(0, {"error": "unknown_outcome"})
 
     async def is_ready(self) -> bool:
         return (await self.request("GET", "/health/ready")).is_ok
@@ -201,6 +220,7 @@ class Cluster:
         numbers = range(1, plan.nodes + 1)
         self.network = Network(numbers, plan.random_for("network"), tasks)
         self.wrong_clock = Clock(Path("clock"))
+        self.keys_file = write_keys_file()
         self.nodes = [Node(self, number) for number in numbers]
         if plan.nodes > 1:
             relays = {node: f"{HOST}:{self.network.relay_port_of(node.number)}" for node in self.nodes}
@@ -258,7 +278,8 @@ class Cluster:
         output = Path(f"output-{next(self._outputs)}")
         shown = " ".join(["fastpaca", *arguments, *([f"(at {node.name})"] if node else []), f"> {output}"])
         self.timeline.note("operator", shown)
-        process = self.spawn(list(arguments), {"FASTPACA_URL": node.address} if node else {}, output)
+        environment = {"FASTPACA_URL": node.address, "FASTPACA_API_KEY": API_KEY} if node else {}
+        process = self.spawn(list(arguments), environment, output)
         errors = [line async for line in _log_of(process)]
         code = process.wait()
         self.timeline.note("operator", " ".join([f"{output}: exit code {code}", *(errors[-2:] if code else [])]))
@@ -285,7 +306,7 @@ def _kill(process: Popen[bytes]) -> None:
 
 async def _log_of(process: Popen[bytes]) -> AsyncIterator[str]:
     """The lines of a process's standard error, until it ends."""
-    reader = asyncio.StreamReader(limit=LOG_LINE_BYTES_MAX)
+    reader = asyncio.StreamReader(limit=LINE_BYTES_MAX)
     protocol = asyncio.StreamReaderProtocol(reader)
     pipe, _ = await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, process.stderr)
     with closing(pipe):
@@ -293,10 +314,23 @@ async def _log_of(process: Popen[bytes]) -> AsyncIterator[str]:
             yield line.decode(errors="replace").rstrip()
 
 
-def _parse(received: bytes) -> Response:
-    head, blank_line, content = received.partition(b"\r\n\r\n")
-    status, *lines = head.decode().split("\r\n")
-    headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
-    if not blank_line or len(content) < int(headers.get("content-length", 0)):
-        return Response(0, {"error": "unknown_outcome"})
-    return Response(int(status.split()[1]), json.loads(content) if content else None, headers)
+def _encode(method: str, path: str, headers: dict[str, str], body: object) -> bytes:
+    content = b"" if body is None else json.dumps(body).encode()
+    lines = [f"{name}: {value}" for name, value in {**headers, "content-length": len(content)}.items()]
+    # HTTP/1.0 has no chunks, and the response ends with the connection.
+    return "\r\n".join([f"{method} {path} HTTP/1.0", *lines, "", ""]).encode() + content
+
+
+def _parse_head(head: bytes) -> tuple[int, dict[str, str]]:
+    status, *lines = head.decode().strip().split("\r\n")
+    return int(status.split()[1]), {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
+
+
+async def _events_of(reader: asyncio.StreamReader, connection: ExitStack) -> AsyncGenerator[ServerEvent, None]:
+    """Like a browser, this drops an event that the end of the connection has cut short."""
+    with connection, suppress(OSError, EOFError):
+        while True:
+            lines = (await reader.readuntil(b"\n\n")).decode().splitlines()
+            fields = {name: value for name, _, value in (line.partition(": ") for line in lines)}
+            if "data" in fields:
+                yield ServerEvent(fields.get("id"), json.loads(fields["data"]))

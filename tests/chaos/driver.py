@@ -3,6 +3,7 @@
 import asyncio
 import traceback
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 from clients import Clients
@@ -11,6 +12,7 @@ from faults import Faults
 from model import Model
 from operators import Operators
 from oracle import Oracle
+from pages import Pages
 from plan import draw_plan
 from timeline import Timeline, Violation, reset_time
 
@@ -45,7 +47,7 @@ async def _exercise(cluster: Cluster) -> None:
     plan, timeline, model = cluster.plan, cluster.timeline, Model()
     random = plan.random_for("driver")
     clients, operators, faults = Clients(cluster, model), Operators(cluster), Faults(cluster)
-    oracle = Oracle(cluster, model)
+    pages, oracle = Pages(cluster, model), Oracle(cluster, model)
     features = [*clients.features, *operators.features, *faults.features]
     timeline.note("plan", str(plan))
     timeline.note("plan", ", ".join(feature.__name__.strip("_") for feature in features))
@@ -65,9 +67,13 @@ async def _exercise(cluster: Cluster) -> None:
             await asyncio.sleep(1)
         cluster.workload_ended.set()
 
-    await cluster.concurrently(clients.run(), operators.run(), faults.run(), oracle.watch(), end_workload())
+    await cluster.concurrently(
+        clients.run(), pages.run(), operators.run(), faults.run(), oracle.watch(), end_workload()
+    )
     timeline.note("oracle", f"all faults have ended, after {cluster.acknowledged_writes} acknowledged writes")
     await oracle.check_recovery()
+    chat = await clients.create_lasting_chat()
+    await pages.check_delivery(chat, partial(clients.append, chat))
 
     await until("the erasures are listed", operators.list_erasures)
     for node in cluster.nodes:

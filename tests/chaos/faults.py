@@ -11,6 +11,8 @@ from timeline import now
 
 # Once the planned time is over, each further fault waits for this many acknowledged writes.
 WRITES_BETWEEN_FAULTS = 50
+# A slow node stays slow for this many seconds, or until the workload ends. Its peers need about ten to demote it.
+SLOW_SECONDS = 40
 
 # A fault makes all its random choices before it first waits, so that they do not depend on timing.
 Fault = Callable[[], Coroutine[None, None, None]]
@@ -35,6 +37,8 @@ class Faults:
         plan, tasks = self._cluster.plan, self._cluster.tasks
         random = plan.random_for("the order of faults")
         begun = [tasks.create_task(self._shift_clock())] if plan.clock_error else []
+        if plan.slow_node:
+            begun.append(tasks.create_task(self._slow_down(self._cluster.nodes[plan.slow_node - 1])))
         planned_end = now() + plan.seconds
         while await self._cluster.goes_on_after(random.uniform(0, plan.fault_pause)):
             await self._timeline.await_target(random.uniform(0, plan.fault_pause))
@@ -115,6 +119,25 @@ class Faults:
         await self._last("a wrong clock", node.name, f"has its clock off by {plan.clock_error:+} s", seconds)
         self._cluster.wrong_clock.shift(0)
 
+    async def _slow_down(self, node: Node) -> None:
+        """Starves a node of CPU, or delays its links. It keeps responding, so no election replaces it."""
+        delay = self._cluster.plan.random_for("the slow node").choice([None, None, 0.2, 0.7])
+        self._timeline.note(node.name, f"has its bytes delayed by up to {delay} s" if delay else "is starved of CPU")
+        with self._timeline.during("a slow node"):
+            if delay:
+                with self._cluster.network.delayed(node.number, delay):
+                    await self._cluster.goes_on_after(SLOW_SECONDS)
+            else:
+                await self._starve(node)
+        self._timeline.note(node.name, "is no longer slow")
+
+    async def _starve(self, node: Node) -> None:
+        """Lets a node run for a fifth of the time, as a CPU quota would."""
+        end = now() + SLOW_SECONDS
+        while now() < end and await self._cluster.goes_on_after(0.05):
+            with node.paused():
+                await asyncio.sleep(0.2)
+
     async def _partition(self) -> None:
         one, other = (node.number for node in self._random.sample(self._cluster.nodes, 2))
         others = [node.number for node in self._cluster.nodes if node.number != one]
@@ -131,9 +154,7 @@ class Faults:
 
     async def _delay(self) -> None:
         node, delay = self._any_node(), self._random.choice([0.005, 0.05, 0.8])
-        with ExitStack() as delays:
-            for link in self._cluster.network.links_of(node.number):
-                delays.enter_context(link.delayed(delay))
+        with self._cluster.network.delayed(node.number, delay):
             text = f"delays the bytes of {node.name} by up to {delay} s"
             await self._last("a slow network", "network", text, self._duration())
 

@@ -50,8 +50,34 @@ class Message:
     open_requests: int = 0
     last_sent: float = 0
 
+    def saw_committed(self, text: str) -> None:
+        """Notes a start of a reply's text that a writer has had acknowledged, or that a reader has received."""
+        self.acknowledged_text = max(self.acknowledged_text, text, key=len)
+
     def with_earlier_texts(self) -> list["Message"]:
         return [self, *(self.replaces.with_earlier_texts() if self.replaces else [])]
+
+
+@dataclass(eq=False)
+class Reply:
+    id: str
+    began: float
+    # Since when it is known to have been opened, and to have ended or been rejected.
+    opened: float = NEVER
+    ended: float = NEVER
+    # When a listing first showed its chat without a reply, although this one had been opened.
+    unlisted: float = NEVER
+
+
+class Listing(NamedTuple):
+    order: str
+    # The value of the filter `metadata.user`.
+    label: str | None = None
+    # The user whose token is sent in place of the API key.
+    viewer: str | None = None
+
+    def includes(self, chat: "Chat") -> bool:
+        return {self.label, self.viewer} <= {None, chat.user}
 
 
 class Stored(NamedTuple):
@@ -72,14 +98,18 @@ class Chat:
 
     # What clients have asked for, whether or not it has happened.
     sent: dict[str, Message] = field(default_factory=dict)
+    replies: list[Reply] = field(default_factory=list)
     redactions_begun: set[str] = field(default_factory=set)
     rewinds_from: float = NEVER
     erasure_began: float = NEVER
+    deletion_began: float = NEVER
     has_failed_fork: bool = False
     open_requests: int = 0
 
     # What is known to have happened, and since when.
     created: float = NEVER
+    # The version before its first event. A reused ID continues the versions of the erased chat.
+    first_version: int = 0
     log: dict[int, Stored] = field(default_factory=dict)
     redacted: dict[str, float] = field(default_factory=dict)
     rewound: dict[int, float] = field(default_factory=dict)
@@ -88,8 +118,14 @@ class Chat:
     # Queued messages and replies, which have no seq yet.
     promised: list[Message] = field(default_factory=list)
     versions: list[tuple[float, int]] = field(default_factory=list)
+    # Each `last_seq` that listings have shown, and since when.
+    listed_lengths: dict[int, float] = field(default_factory=dict)
     # When the last acknowledged append began.
     renewed: float = 0
+
+    @property
+    def user(self) -> str:
+        return self.id.partition("/")[0]
 
     def require(self, condition: object, otherwise: str) -> None:
         if not condition:
@@ -105,10 +141,15 @@ class Chat:
         return self.versions[known - 1][1] if known else 0
 
     def length_at(self, time: float) -> int:
-        return max((seq for seq, stored in self.log.items() if stored.since <= time), default=0)
+        read = (seq for seq, stored in self.log.items() if stored.since <= time)
+        listed = (seq for seq, since in self.listed_lengths.items() if since <= time)
+        return max(chain(read, listed), default=0)
 
     def earliest_expiry(self) -> float:
         return max(self.creation_began, self.renewed) + self.expires_in - EXPIRY_TOLERANCE
+
+    def may_be_gone(self) -> bool:
+        return self.erasure_began != NEVER or now() >= self.earliest_expiry()
 
     def may_be_redacted(self, word: str) -> bool:
         # A redaction reaches a fork that is still being copied.
@@ -256,6 +297,57 @@ class Chat:
         for seq, parts in shown.items():
             self.require(parts == expected[seq], f"its window has another text for event {seq}")
 
+    def saw_row(self, began: float, row: dict[str, Any]) -> None:
+        """Checks the fields of its row in a linearizable listing."""
+        self.saw_version(began, row["version"], "its row in a listing")
+        length = self.length_at(began)
+        self.require(row["last_seq"] >= length, f"its row has last_seq {row['last_seq']}, after {length} was seen")
+        self.listed_lengths.setdefault(row["last_seq"], now())
+        self.require(row["metadata"]["user"] == self.user, "its row has the metadata of another user")
+        if row["status"] == "active":
+            self.require(began < self.deleted, f"its row is active, but it was deleted at {self.deleted:.3f}")
+        else:
+            self.require(self.deletion_began != NEVER, f"its row is {row['status']}, but nobody has deleted it")
+        if row["replying"]:
+            self.require(any(began < reply.ended for reply in self.replies), "its row shows a reply, but none is open")
+            return
+        for reply in self.replies:
+            if reply.opened <= began:
+                reply.unlisted = min(reply.unlisted, now())
+
+    def saw_chunk_accepted(self, began: float, reply: Reply) -> None:
+        """Only an open reply accepts a new chunk, so it was open during every earlier listing."""
+        self.require(
+            began < reply.unlisted, f"its row showed no reply at {reply.unlisted:.3f}, but {reply.id} was open"
+        )
+
+    def saw_frame(self, began: float, frame: dict[str, Any]) -> None:
+        """Checks the content of a frame, on a stream that was opened at `began`."""
+        match frame:
+            case {"type": "event", "seq": seq, "event": event}:
+                message = self.message_of(event)
+                self.saw_stored(seq, message)
+                if message:
+                    self.require(
+                        self.redacted.get(message.word, NEVER) > began, f"its stream shows redacted event {seq}"
+                    )
+                else:
+                    self._check_streamed_redaction(seq)
+            case {"type": "rewind", "range": {"from_seq": first}}:
+                self.require(first >= self.rewinds_from, f"its stream rewinds event {first}, but nobody asked for that")
+            case {"type": "erased", "seq": seq}:
+                self._check_streamed_redaction(seq)
+            case {"type": "erased"}:
+                self.saw_missing()
+            case {"type": "tombstoned"}:
+                self.require(self.deletion_began != NEVER, "its stream has ended, but nobody has deleted it")
+            case _:
+                self.require(frame["type"] in ("window", "queue", "ping"), f"its stream has the frame {frame}")
+
+    def _check_streamed_redaction(self, seq: int) -> None:
+        if known := self.log[seq].message:
+            self.require(self.may_be_redacted(known.word), f"its stream redacts event {seq}, but nobody asked for that")
+
     def unkept_promises(self, queue: list[Event]) -> list[str]:
         kept = [stored.message for stored in self.log.values()] + [self.message_of(event) for event in queue]
         return [message.word for message in self.promised if message not in kept]
@@ -290,16 +382,21 @@ class Model:
         chat.sent[word] = Message(word, role, text, acknowledged_text=text)
         return chat.sent[word]
 
-    def saw_listing(self, began: float, rows: list[dict[str, Any]]) -> None:
-        """Checks a linearizable listing of all chats."""
+    def saw_listing(self, began: float, listing: Listing, rows: list[dict[str, Any]]) -> None:
+        """Checks a linearizable listing that fits on one page."""
         listed: set[Chat] = set()
         for row in rows:
             chat = next((chat for chat in self.chats.get(row["id"], []) if chat.is_described_by(row)), None)
             if chat is None:
                 raise Violation("it is listed, but nobody has created it", row["id"])
+            chat.require(listing.includes(chat), f"it is listed for another user: {listing}")
             chat.require(chat not in listed, "it is listed twice")
-            chat.saw_version(began, row["version"], "its row in a listing")
+            chat.saw_row(began, row)
             listed.add(chat)
-        for chat in chain.from_iterable(self.chats.values()):
-            must_exist = chat.created <= began and chat.erasure_began == NEVER and now() < chat.earliest_expiry()
+        for chat in filter(listing.includes, chain.from_iterable(self.chats.values())):
+            must_exist = chat.created <= began and not chat.may_be_gone()
             chat.require(chat in listed or not must_exist, f"a listing omits it, which began at {began:.3f}")
+        # Times have a fixed width, so they sort as text.
+        keys = [row["id" if listing.order == "id" else f"{listing.order}_at"] for row in rows]
+        if keys != sorted(keys, reverse=listing.order != "id"):
+            raise Violation(f"its rows are not in the order {listing.order}: {keys}", "listing")

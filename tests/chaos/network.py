@@ -9,7 +9,7 @@ import re
 import socket
 from asyncio import StreamReader, StreamWriter
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from itertools import cycle, product
 from random import Random
@@ -87,6 +87,13 @@ class Network:
 
     def links_of(self, node: int) -> list[Link]:
         return [link for pair, link in self.links.items() if node in pair]
+
+    @contextmanager
+    def delayed(self, node: int, seconds_max: float) -> Iterator[None]:
+        with ExitStack() as delays:
+            for link in self.links_of(node):
+                delays.enter_context(link.delayed(seconds_max))
+            yield
 
     async def listen(self) -> None:
         def accept(target: int, reader: StreamReader, writer: StreamWriter) -> None:

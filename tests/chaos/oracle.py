@@ -42,8 +42,10 @@ class Oracle:
             await self._check_chat(chat)
         for chat in created:
             await self._check_expiry(chat)
-        for node, query in product(self._cluster.nodes, LISTINGS):
-            await until(f"{node.name} lists the chats", partial(read_listing, self._cluster, node, self._model, query))
+        for node, listing in product(self._cluster.nodes, LISTINGS):
+            await until(
+                f"{node.name} lists the chats", partial(read_listing, self._cluster, node, self._model, listing)
+            )
         await until("all replicas have applied the same entries", self._compare_replicas, pause=2)
         await self._check_erasures(self._model.erasures)
         for erasure in self._model.erasures:

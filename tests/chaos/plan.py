@@ -30,6 +30,8 @@ class Plan:
     clock_error: int
     # Only this node's disk is damaged or replaced. So every acknowledged write keeps a good copy.
     fragile_disk: int
+    # This node is slow for much of the seed, if there is one.
+    slow_node: int | None
 
     def zone_of(self, node: int) -> str | None:
         """Six nodes are spread over three zones. Other layouts have no zones."""
@@ -60,6 +62,7 @@ def draw_plan(seed: int) -> Plan:
         wrong_clock=random.randint(1, nodes),
         clock_error=random.choice([-1, 0, 1]) * random.choice([90, 2 * HOUR, 2 * DAY]),
         fragile_disk=random.randint(1, nodes),
+        slow_node=random.randint(1, nodes) if nodes > 1 and random.random() < 0.4 else None,
     )
 
 
