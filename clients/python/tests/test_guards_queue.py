@@ -176,3 +176,23 @@ async def test_the_model_speaks_again_after_an_import_or_an_edit(fastpaca, chat,
     await speak()
     with pytest.raises(Refused, match="moved_on"):
         await speak()
+
+
+@pytest.mark.parametrize("new", [[], ["A", "B", "C"]])
+@pytest.mark.parametrize("queued", ["secret1", "Old"])
+@pytest.mark.parametrize(("kind", "guard"), [*BLOCKING, (LangChainWithSaver, "before_model masks")])
+async def test_a_guard_changes_nothing_in_a_chat_that_is_cleared_while_it_runs(
+    fastpaca, chat, world, kind, guard, queued, new
+):
+    def clear():
+        world.on_guard = lambda: None
+        chat.clear()
+        for text in new:
+            chat.append(user(text))
+
+    app = kind(world, guard, fastpaca, redact_guarded=True)
+    await queue_during_a_reply(app, chat, queued)
+    world.on_guard = clear
+    with pytest.raises((Refused, *kind.ERRORS)):
+        await (await app.reply(None)).wait()
+    assert texts(chat) == new

@@ -85,8 +85,8 @@ def planned(graph, log, *, in_reply):
             return words("begin again with", messages)
         case _plan.Edit(verdicts):
             return words("edit", (verdict.seq for verdict in verdicts))
-        case _plan.Remove(seqs, replacements):
-            return words("remove", seqs) if seqs else words("replace", replacements)
+        case _plan.Remove(events, replacements):
+            return words("remove", (event["seq"] for event in events)) if events else words("replace", replacements)
         case _plan.Rewind(to_seq, events, then_edits, foreign):
             again = words(", append", (each["id"] for each in events)) * bool(events)
             rest = ", then edit" * then_edits + words(", warn of", foreign) * bool(foreign)

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from .._data.messages import is_note
 from .._http import Refused, Unreachable, log, patient
+from .._http.generation import cleared
 from .._http.outage import Outage
 from .._types import EditOptions, Format, Json
 from .chat import Chat
@@ -48,9 +49,9 @@ class Stop(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """A correction of the event `seq`, whose text the hooks have masked or blocked."""
+    """A correction of a stored event, whose text the hooks have masked or blocked."""
 
-    seq: int
+    event: Json
     # The event's replacement, or `None` to remove the event.
     edit: Json | None
     format: Format | None = None
@@ -61,6 +62,10 @@ class Verdict(NamedTuple):
     # Whether a guard has certainly objected to all the text that the correction removes. False if, for example, the
     # hooks saw only a shortened version. The original is then not redacted.
     is_certain: bool = True
+
+    @property
+    def seq(self) -> int:
+        return int(self.event["seq"])
 
 
 def unguarded(framework: str, events: Sequence[Json]) -> list[Json]:
@@ -132,12 +137,20 @@ async def carry_out(chat: Chat, verdicts: Iterable[Verdict]) -> None:
     # Begin with the newest event, because an edit gives all later messages new seqs.
     for verdict in sorted(verdicts, key=lambda verdict: -verdict.seq):
         with patient(patience_of(None)):
+            await check_still_stored(chat, verdict.event)
             if verdict.edit is not None:
                 await edit(chat, verdict.seq, verdict.edit, verdict.format)
             else:
                 await chat.remove(verdict.seq)
                 log.warning("A guard has blocked event %d of %r, so it was removed.", verdict.seq, chat.id)
             await handle_original(chat, verdict)
+
+
+async def check_still_stored(chat: Chat, event: Json) -> None:
+    """Raises if the conversation was cleared while the guards ran, because the event's seq may name a new message."""
+    stored = [each async for each in chat.events(event["seq"], event["seq"], media="link")]
+    if [each["inserted_at"] for each in stored] != [event["inserted_at"]]:
+        raise cleared(chat.id)
 
 
 async def edit(chat: Chat, seq: int, event: Json, format: Format | None = "ai-sdk") -> None:
@@ -201,7 +214,7 @@ async def remove_blocked(chat: Chat, framework: str, error: Exception, *, has_in
     new = [event for event in unseen(await last_turn(chat)) if not is_note(event)]
     waiting = unguarded(framework, new)
     if len(waiting) == 1 and waiting == new and not has_input:
-        await carry_out(chat, [Verdict(waiting[0]["seq"], None, stop=Stop(error), is_certain=is_whole)])
+        await carry_out(chat, [Verdict(waiting[0], None, stop=Stop(error), is_certain=is_whole)])
     elif waiting:
         message = "A guard has stopped a run of %r, perhaps at one of the events %s. Without trials, these stay."
         log.warning(message, chat.id, [event["seq"] for event in waiting])

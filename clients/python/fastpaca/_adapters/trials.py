@@ -110,12 +110,12 @@ async def try_messages(
             if not (stop := await stop_again(hooks, history, messages[0], stand_ins, greeting)):
                 found.undecided = left
                 break
-            found.verdicts.append(Verdict(event["seq"], with_results(with_parts(event, [])), stop=stop))
+            found.verdicts.append(Verdict(event, with_results(with_parts(event, [])), stop=stop))
             continue
         history.append(left)
         pending.remove(given)
         if edit := edit_of(event, given, hooks.parts(left), hooks.format):
-            found.verdicts.append(Verdict(event["seq"], with_results(edit)))
+            found.verdicts.append(Verdict(event, with_results(edit)))
         found.passed.add(identity((edit or event)["parts"]))
     return found
 

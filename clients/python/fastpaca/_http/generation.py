@@ -16,6 +16,10 @@ from .transport import Http, path
 T = TypeVar("T")
 
 
+def cleared(id: str) -> Refused:
+    return Refused(409, {"error": "erased", "message": f"{id!r} was cleared or erased meanwhile"})
+
+
 async def check_generation(http: Http, id: str, version: int) -> None:
     """Raises `erased` if the conversation was cleared or erased since it had this version."""
     try:
@@ -24,7 +28,7 @@ async def check_generation(http: Http, id: str, version: int) -> None:
     except Refused as rejection:
         if rejection.code != "not_found":
             raise
-        raise Refused(409, {"error": "erased", "message": f"{id!r} was cleared or erased meanwhile"}) from None
+        raise cleared(id) from None
 
 
 async def in_generation(http: Http, id: str, version: int | None, write: Callable[[int | None], Awaitable[T]]) -> T:

@@ -237,8 +237,8 @@ def warn_of_dropped(step: Step, window: list[Json]) -> None:
         step.chat.warn_once(
             "dropped",
             f"The model still receives messages of {step.chat.id!r} that the graph's state has dropped. To forget "
-            "them, call the conversation's `remove` or `rewind`. To change the messages of one call only, pass the "
-            "whole state to `invoke`, and the changed list as `send`.",
+            "them, call the conversation's `remove`, `rewind` or `clear`. To change the messages of one call only, "
+            "pass the whole state to `invoke`, and the changed list as `send`.",
         )
 
 

@@ -62,7 +62,7 @@ class Remove(NamedTuple):
     A rewind is unsuitable here, because it would also remove the queued messages that follow.
     """
 
-    seqs: list[int]
+    events: list[Json]
     # Maps the ID of a stored reply to the message with which a hook has replaced it. The replacement is stored as an
     # edit, so that it keeps the reply's position.
     replacements: dict[str, BaseMessage]
@@ -190,7 +190,7 @@ def edits(graph: Graph, log: list[Json], *, may_be_undone: bool = False) -> list
         # Treat the edit as uncertain if the message was rebuilt with a new ID, so that the original is not redacted.
         # The change may not come from a guard: outer middleware can also replace a tool result, such as after an error.
         is_certain = event["id"] not in graph.restored
-        verdicts.append(Verdict(event["seq"], edit, "ai-sdk", is_own=event in own, is_certain=is_certain))
+        verdicts.append(Verdict(event, edit, "ai-sdk", is_own=event in own, is_certain=is_certain))
     return verdicts
 
 
@@ -286,7 +286,7 @@ def removal(graph: Graph, log: list[Json], dropped: Json) -> Remove | None:
     removed = [event for event in later if event.get("id") in gone and not has_results(event)]
     if replacement and list(map(ends_turn, removed)) == [True]:
         return Remove([], {removed[0]["id"]: replacement})
-    return Remove([event["seq"] for event in removed], {})
+    return Remove(removed, {})
 
 
 def only_new_reply(graph: Graph, log: list[Json]) -> BaseMessage | None:

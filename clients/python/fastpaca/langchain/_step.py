@@ -450,7 +450,7 @@ class Step(Run):
             return bool(plan.verdicts)
         for id, message in plan.replacements.items():
             message.id = id
-        await guards.carry_out(self.chat, [guards.Verdict(seq, None, is_own=False) for seq in plan.seqs])
+        await guards.carry_out(self.chat, [guards.Verdict(event, None, is_own=False) for event in plan.events])
         await guards.carry_out(self.chat, _plan.edits(self.graph, await self._read_whole()))
         return True
 

@@ -325,7 +325,7 @@ class GuardRunner:
             # store the unmasked result as a newer edit.
             if own := next((each for each in self._graph.messages if each.id == event["id"]), None):
                 edit["metadata"][FRAMEWORK][UNGUARDED] = digest(to_parts(own))
-            verdict = Verdict(event["seq"], edit, self.format, blocked.get(event["id"]))
+            verdict = Verdict(event, edit, self.format, blocked.get(event["id"]))
             self._result_verdicts.append(verdict._replace(is_certain=event["id"] not in doubted))
         self._passed.update(ids)
         self._results = []

@@ -155,7 +155,7 @@ class GuardRunner:
         verdicts = []
         for event in await self._do(guards.last_turn(self._chat)):
             if (id := call_id(item := convert.to_item(event, {}))) in outputs and is_result(item):
-                verdicts.append(guards.Verdict(event["seq"], item | {"output": outputs[id]}))
+                verdicts.append(guards.Verdict(event, item | {"output": outputs[id]}))
         await self._do(guards.carry_out(self._chat, verdicts))
 
 

@@ -66,7 +66,7 @@ class Logged:
                 # that an earlier run has stored, because the hooks check that request's results and prompts only now.
                 is_own = old.run_id == run_id or isinstance(old, m.ModelRequest)
                 edit = edit_of(event, found.message)
-                yield guards.Verdict(event["seq"], edit, "ai-sdk", found.stop, is_own, found.is_certain)
+                yield guards.Verdict(event, edit, "ai-sdk", found.stop, is_own, found.is_certain)
 
     def _of_foreign(
         self, event: Json, olds: list[m.ModelMessage], new: Mapping[int, Replacement]
@@ -87,4 +87,4 @@ class Logged:
         texts = [words_of(*x.message.parts) if call in known and (x := next(changes, None)) else None for call in calls]
         stop = next((each.stop for each in found if each and each.stop), None)
         parts = with_texts(event["parts"], texts, is_mask=not stop)
-        yield guards.Verdict(event["seq"], shared.with_parts(event, parts), stop=stop, is_own=False)
+        yield guards.Verdict(event, shared.with_parts(event, parts), stop=stop, is_own=False)

@@ -218,7 +218,7 @@ class GuardRunner:
                 left = masks.get(form(old), old)
                 if edit := trials.edit_of(event, prompt_parts(old), prompt_parts(left), "ai-sdk"):
                     masked = trials.with_results(edit)
-                    verdicts.append(guards.Verdict(event["seq"], masked, is_certain=not self._has_added))
+                    verdicts.append(guards.Verdict(event, masked, is_certain=not self._has_added))
         if any(map(is_shortened, masks.values())):
             log.warning("A hook has changed a shortened message of %r. The transcript keeps all of it.", self._chat.id)
         await self._carry_out(ctx, turn, verdicts)
