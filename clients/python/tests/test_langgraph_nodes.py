@@ -6,15 +6,17 @@ import operator
 import os
 import random
 from contextlib import suppress
-from typing import Annotated, TypedDict
+from typing import Annotated, ClassVar, TypedDict
 
 import pytest
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
 from langchain.agents import create_agent
+from langchain.chat_models import init_chat_model
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessage, HumanMessage, RemoveMessage, SystemMessage, ToolMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
+from langchain_core.runnables import ConfigurableField
 from langchain_core.utils.function_calling import convert_to_openai_tool
 from langchain_shop import OutageError, Scripted, brief, calls
 from langgraph.checkpoint.memory import InMemorySaver
@@ -326,10 +328,66 @@ def test_parallel_nodes_are_rejected(fastpaca, concurrency):
         app.use(chain(app.ask).add_node("other", app.ask).add_edge(START, "other")).say("Hello.")
 
 
+class Failing(Model):
+    """Fails on every first attempt."""
+
+    failures: list
+
+    def _generate(self, *arguments, **options):
+        self.failures.append(OutageError())
+        if len(self.failures) % 2:
+            raise self.failures[-1]
+        return super()._generate(*arguments, **options)
+
+
+def ask_twice(app, model, config=None):
+    """Asks in two runs that share no state, so that only the window can bring the first turn into the second."""
+    graph = chain(lambda state: {"messages": [app.history.invoke(model, state["messages"])]}).compile()
+    for text in ("One.", "Two."):
+        graph.invoke({"messages": [text]}, {"configurable": {"thread_id": "chat", **(config or {})}})
+
+
+def test_a_model_keeps_its_retries(fastpaca):
+    app = App(fastpaca)
+    app.model = Failing(requests=[], failures=[])
+    ask_twice(app, app.model.bind_tools([app.look]).with_retry(wait_exponential_jitter=False))
+    assert app.seen() == ["One.", "a1", "Two."] and app.model.requests[-1][0] == ["look"]
+    assert len(app.model.failures) == 4
+
+
+@pytest.mark.parametrize("kind", ["alternatives", "fields", "init_chat_model"])
+def test_the_config_selects_a_configurable_model(fastpaca, monkeypatch, kind):
+    app = App(fastpaca)
+    other = Model(requests=[])
+    if kind == "alternatives":
+        model = other.configurable_alternatives(ConfigurableField("model"), chosen=app.model)
+    elif kind == "fields":
+        model = Named(requests=[]).configurable_fields(model=ConfigurableField("model"))
+        monkeypatch.setattr(Named, "models", {"chosen": app.model})
+    else:
+        helper = "langchain.chat_models.base._init_chat_model_helper"
+        monkeypatch.setattr(helper, lambda model, **_: {"chosen": app.model}[model])
+        model = init_chat_model()
+    ask_twice(app, model.bind(tools=[schema_of(app.look)]), {"model": "chosen"})
+    assert app.seen() == ["One.", "a1", "Two."] and app.model.requests[-1][0] == ["look"] and not other.requests
+
+
+class Named(Model):
+    """Passes each call on to the model with its name."""
+
+    model: str = "default"
+    models: ClassVar[dict] = {}
+
+    def _generate(self, *arguments, **options):
+        return self.models[self.model]._generate(*arguments, **options)
+
+
 def test_mistakes_name_their_cause(fastpaca):
     app = App(fastpaca)
     with pytest.raises(TypeError, match="chain"):
         app.history.invoke(app.model | str, ["Hello."])
+    with pytest.raises(TypeError, match="own window"):
+        app.history.invoke(app.model.with_fallbacks([app.model]), ["Hello."])
     with pytest.raises(RuntimeError, match="running graph"):
         app.call(["Hello."])
     with pytest.raises(ValueError, match="thread_id"):

@@ -154,7 +154,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         ```
 
         Args:
-            model: A chat model, or the result of its `bind_tools`.
+            model: A chat model, which may have bound tools, retries or configurable fields.
             messages: The thread's messages. System messages are sent, but not stored.
             config: The model's config, as for `model.invoke`. Defaults to the config of the running node.
             send: A changed version of `messages` for the model to receive in this call only, for example with retrieved
@@ -163,7 +163,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 reply that stays in the graph's state is then stored by the next `invoke` or `save`. Defaults to `True`.
 
         Raises:
-            TypeError: `model` is another runnable, such as a chain.
+            TypeError: `model` is another runnable, such as a chain or a model with fallbacks.
             ValueError: The run has no `thread_id`, or a parallel node uses the same conversation.
         """
         return finish(self._node(blocks=True).invoke(model, messages, config, send, save))
@@ -180,7 +180,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         """The asynchronous version of `invoke`. On Python 3.10, pass the node's `config`.
 
         Args:
-            model: A chat model, or the result of its `bind_tools`.
+            model: A chat model, which may have bound tools, retries or configurable fields.
             messages: The thread's messages. System messages are sent, but not stored.
             config: The model's config, as for `model.invoke`. Defaults to the config of the running node.
             send: A changed version of `messages` for the model to receive in this call only, for example with retrieved

@@ -146,6 +146,11 @@ def traced(model: object, settings: Mapping[str, Any]) -> Json:
     return dict(getattr(model, "_get_ls_params", dict)(**settings))
 
 
+def configured(model: Any, config: Mapping[str, Any]) -> Any:
+    """Returns the model that `config` selects, if `init_chat_model` has made `model` configurable, or else `model`."""
+    return model._model(config) if type(model).__name__ == "_ConfigurableModel" else model
+
+
 def is_chat_anthropic(model: object) -> bool:
     return isinstance(model, BaseChatModel) and model._llm_type == "anthropic-chat"
 

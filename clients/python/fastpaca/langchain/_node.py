@@ -14,9 +14,9 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from langchain.agents.middleware import ModelRequest, ModelResponse
-from langchain_core.language_models import BaseChatModel, LanguageModelInput
+from langchain_core.language_models import LanguageModelInput
 from langchain_core.messages import AIMessage, BaseMessage, convert_to_messages
-from langchain_core.runnables import Runnable, RunnableBinding, RunnableConfig
+from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import var_child_runnable_config
 
 from .._adapters.events import kept_by
@@ -29,10 +29,9 @@ from ._call import Call
 from ._events import is_tool_use
 from ._graph import is_stored, with_ids
 from ._hook import Hook
+from ._model import BoundModel, Model
 from ._rebuilt import is_same
 from ._step import Step
-
-Model = Runnable[LanguageModelInput, AIMessage]
 
 
 class LastCall(NamedTuple):
@@ -65,20 +64,20 @@ class Node:
         send: LanguageModelInput | None,
         save: bool,
     ) -> AIMessage:
-        binding = binding_of(model)
+        bound = BoundModel(model, config)
         messages = as_messages(input)
         requested = messages if send is None else as_messages(send)
 
         async def handler(request: ModelRequest[Any]) -> ModelResponse[Any]:
             system = [request.system_message] if request.system_message else []
-            reply = await self._call_model(bound_for(request, binding), [*system, *request.messages], config, save)
+            reply = await self._call_model(bound.for_request(request), [*system, *request.messages], config, save)
             reply.id = reply.id or str(uuid.uuid4())
             return ModelResponse([reply])
 
         with self._in_node(config):
             if (hook := await self._hook(messages)) is None:
                 return await self._call_model(model, requested, config, is_streamed=False)
-            call = Call(hook, request_for(binding, requested))
+            call = Call(hook, bound.request(requested))
             reply: AIMessage = (await call.run(handler)).result[0]
             warn_of_dropped(hook.step, call.window)
             last_calls.setdefault(_framework.current_run(), {})[self._id] = LastCall(reply, save)
@@ -190,38 +189,6 @@ async def recover_ids(step: Step) -> None:
             if "id" in event and (event.get("erased") or is_same(event, messages[0])):
                 messages[0] = messages[0].model_copy(update={"id": event["id"]})
                 graph.messages = with_ids(messages, graph.seed)
-
-
-def binding_of(model: Model) -> RunnableBinding[Any, Any]:
-    """Returns a chat model together with its bound arguments, such as its tools."""
-    binding = model.bind() if isinstance(model, BaseChatModel) else model
-    if isinstance(binding, RunnableBinding) and isinstance(binding.bound, BaseChatModel):
-        return binding
-    raise TypeError(
-        f"`model` must be a chat model or the result of its bind_tools(), not a {type(model).__name__}. "
-        "For a chain such as `prompt | model`, pass `model` and `prompt.invoke(state)`"
-    )
-
-
-def request_for(binding: Any, messages: Sequence[Any]) -> ModelRequest[Any]:
-    """Returns the request that an agent with this model and these tools would pass to its middleware."""
-    settings = dict(binding.kwargs)
-    tools = settings.pop("tools", None)
-    choice = settings.pop("tool_choice", None)
-    return ModelRequest(
-        model=binding.bound, messages=list(messages), tools=tools, tool_choice=choice, model_settings=settings
-    )
-
-
-def bound_for(request: ModelRequest[Any], binding: RunnableBinding[Any, Any]) -> Model:
-    """Returns `binding` with the model and tools of `request`.
-
-    The class `Call` may have changed both, to turn on prompt caching or to remove the tool that searches other chats.
-    """
-    arguments = {name: value for name, value in binding.kwargs.items() if name != "tools"}
-    if request.tools:
-        arguments["tools"] = request.tools
-    return binding.model_copy(update={"bound": request.model, "kwargs": arguments})
 
 
 def warn_of_dropped(step: Step, window: list[Json]) -> None:
