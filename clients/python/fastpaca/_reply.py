@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from ._data.formats import AutomaticCalls, encode, encode_chunk
+from ._data.messages import is_models, with_window
 from ._http import Refused, Unreachable, log, path, present
 from ._http.outage import Outage
 from ._model_call.receipts import Receipt, Requests
@@ -444,7 +445,7 @@ class AsyncReply:
             end["error"] = {"type": type(self._error).__name__, "message": str(self._error)[:ERROR_CHARACTERS_MAX]}
         if self._final:
             try:
-                final = {"events": self._final, "format": self._final_format}
+                final = {"events": list(map(self._with_own_metadata, self._final)), "format": self._final_format}
                 outcome = await self._request("POST", "end", end | final, writer=self._writer)
                 if self._when_stored and outcome["status"] == "completed":
                     self._when_stored(outcome)
@@ -454,6 +455,14 @@ class AsyncReply:
                 self._error = self._error or rejection
                 end["failed"] = True
         return await self._request("POST", "end", end, writer=self._writer)
+
+    def _with_own_metadata(self, event: Json) -> Json:
+        """Adds the reply's `metadata` to a model's message. The server adds it only to a message that it assembles."""
+        own = self._options.get("metadata")
+        if not (own and is_models(event)):
+            return event
+        event = event | {"metadata": {**own, **event.get("metadata", {})}}
+        return with_window(event, **own["window"]) if "window" in own else event
 
 
 def has_ended(error: BaseException) -> bool:

@@ -325,8 +325,8 @@ class EditOptions(Conditions, EstimatorOption, total=False):
 class ReplyOptions(VersionCondition, EstimatorOption, total=False):
     metadata: Mapping[str, Any] | None
     """Your own metadata to store on the assistant message that the server assembles from the stream. By default, none
-    is added. An adapter stores the framework's finished messages instead, so there the metadata reaches only the
-    partial text of an interrupted reply."""
+    is added. An adapter adds the metadata to the model's last response, but not to earlier responses whose tools
+    have run."""
 
     idle_seconds: int | None
     """How many seconds the server waits without hearing from this client, as after a crash, before it ends the reply as

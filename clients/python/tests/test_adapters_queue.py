@@ -153,3 +153,38 @@ async def test_a_plain_runner_warns_of_an_unseen_message(fastpaca, queue, caplog
     assert "not seen" not in caplog.text
     await Runner.run(shop.agent, "Paint.", session=session)
     assert "follows event 4 of 'chat', which it has not seen" in caplog.text
+
+
+@pytest.mark.asyncio
+async def test_a_pydantic_reply_with_instructions_answers_a_queued_message_once(fastpaca, queue):
+    shop = pydantic_ai.Shop(fastpaca, ["refund"], "Refunded.")
+    approved = (await shop.run("Refund.")).output.build_results(approve_all=True)
+    queue()
+    await (await shop.reply(deferred_tool_results=approved)).wait()
+    outcome = await (await shop.reply(instructions="Be polite.")).wait()
+    with pytest.raises(Refused, match="moved_on"):
+        await shop.reply(instructions="Be polite.")
+    assert (await shop.log())[-3:] == ["Refunded.", "Blue.", "Done."]
+    # A further reply is still possible on purpose, and after any other message.
+    await (await shop.reply(instructions="Say more.", reply_options={"if_version": outcome["version"]})).wait()
+    await shop.run("Thanks.")
+    assert (await (await shop.reply(instructions="Say goodbye.")).wait())["status"] == "completed"
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("adapter", ["langchain", "pydantic-ai", "openai-agents"])
+async def test_a_completed_reply_has_its_metadata(fastpaca, adapter):
+    options = {"reply_options": {"metadata": {"trace": "t-1", "window": {"pinned": True}}}}
+    if adapter == "langchain":
+        shop = Shop(fastpaca).will(calls("pay"))
+        reply = await shop.history.areply(shop.agent, {"messages": ["Pay."]}, shop.config, **options)
+    elif adapter == "pydantic-ai":
+        reply = await pydantic_ai.Shop(fastpaca, ["pay"]).reply("Pay.", **options)
+    else:
+        reply = await FastpacaSession("chat", fastpaca).reply(
+            agents_sdk.Shop("pay()", "Done.").agent, "Pay.", **options
+        )
+    assert (await reply.wait())["status"] == "completed"
+    *earlier, last = [event["metadata"] for event in fastpaca.conversation("chat").events()]
+    assert last["trace"] == "t-1" and last["window"]["pinned"] and adapter.replace("-", "_") in last
+    assert len(earlier) == 3 and not any("trace" in metadata for metadata in earlier)

@@ -25,10 +25,11 @@ RECENT_EVENTS = 100
 class Due:
     """Reads the end of a conversation, to decide whether a run without input still has a message to reply to."""
 
-    def __init__(self, chat: Chat, framework: str, options: ReplyOptions) -> None:
+    def __init__(self, chat: Chat, framework: str, options: ReplyOptions, has_instructions: bool) -> None:
         self._chat = chat
         self._framework = framework
         self._options = options
+        self._has_instructions = has_instructions
         self._version: int | None = None
         self._turn: list[Json] = []
         # `_is_due` is true if a message from the queue still needs a reply. `_has_begun` is true if a worker has
@@ -36,8 +37,9 @@ class Due:
         self._is_due = self._has_begun = False
 
     @classmethod
-    async def read(cls, chat: Chat, framework: str, options: ReplyOptions) -> Due:
-        due = cls(chat, framework, options)
+    async def read(cls, chat: Chat, framework: str, options: ReplyOptions, has_instructions: bool = False) -> Due:
+        """`has_instructions` is true if the run has its own instructions, which may ask for a further reply."""
+        due = cls(chat, framework, options, has_instructions)
         with ignoring("not_found"):
             await due._read()
         return due
@@ -54,13 +56,13 @@ class Due:
 
         Workers compete only for queued or appended messages. If the last `RECENT_EVENTS` events contain neither kind,
         returns false, because the caller is deliberately asking the model for another reply. If `if_replying` is
-        `"stop"` or `"proceed"`, only a reply to a queued message counts.
+        `"stop"` or `"proceed"`, or the run has its own instructions, only a reply to a queued message counts.
         """
         last = self._turn[-1] if self._turn and is_response(self._turn[-1]) else None
         is_answered = last and not has_calls(last) and "interrupted" not in last["metadata"]
         if not (last and is_answered) or self.is_waiting or self._options.get("if_version"):
             return False
-        if self._asks_for_second():
+        if self._asks_for_second() or self._has_instructions:
             return self._has_begun or "from_queue" in last["metadata"].get("window", {})
         log = await self._chat.read("events", order="desc", limit=RECENT_EVENTS, media="link", versions=True)
         return has_answered_outsider(self._framework, log["events"][::-1])
@@ -115,22 +117,22 @@ def is_user_message(event: Json, following: Json | None) -> bool:
     return bool(event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))))
 
 
-async def claim(chat: Chat, framework: str, options: ReplyOptions) -> NamedReply:
+async def claim(chat: Chat, framework: str, options: ReplyOptions, has_instructions: bool = False) -> NamedReply:
     """Returns the reply options with which only one worker can begin a reply without input.
 
     Raises `moved_on` if another worker has already replied.
     """
-    due = await Due.read(chat, framework, options)
+    due = await Due.read(chat, framework, options, has_instructions)
     if await due.is_late():
         raise nothing_left(chat)
     return due.claim()
 
 
-async def claim_in_run(run: Run, framework: str) -> None:
+async def claim_in_run(run: Run, framework: str, has_instructions: bool) -> None:
     """Sets the options of the run's reply so that only one worker can begin a reply without input.
 
     Use this function instead of `claim` if the conversation's owner is known only once the run has started.
     """
     if (reply := run.reply) is not None and not run.has_begun:
-        reply._options = options = await claim(run.chat, framework, reply._options)
+        reply._options = options = await claim(run.chat, framework, reply._options, has_instructions)
         reply.id = options.pop("id", reply.id)

@@ -228,8 +228,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             reply_options: A dictionary that configures the streamed reply. Its key `if_replying` decides what happens
                 if another reply is open: `"reject"` (the default), `"stop"` or `"proceed"`. `idle_seconds` is how long
                 the reply stays open if this process dies (30 by default). `if_version` is the conversation version that
-                a run without input requires (any by default). `metadata` and the token `estimator` apply only to the
-                partial text of an interrupted reply.
+                a run without input requires (any by default). `metadata` is stored with the model's last response.
+                The token `estimator` applies only to the partial text of an interrupted reply.
             **options: The keys of `reply_options` as keyword arguments, such as `if_replying="stop"`. A keyword
                 argument overrides the same key in `reply_options`.
 
@@ -276,8 +276,8 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             reply_options: A dictionary that configures the streamed reply. Its key `if_replying` decides what happens
                 if another reply is open: `"reject"` (the default), `"stop"` or `"proceed"`. `idle_seconds` is how long
                 the reply stays open if this process dies (30 by default). `if_version` is the conversation version that
-                a run without input requires (any by default). `metadata` and the token `estimator` apply only to the
-                partial text of an interrupted reply.
+                a run without input requires (any by default). `metadata` is stored with the model's last response.
+                The token `estimator` applies only to the partial text of an interrupted reply.
             **options: The keys of `reply_options` as keyword arguments, such as `if_replying="stop"`. A keyword
                 argument overrides the same key in `reply_options`.
         """

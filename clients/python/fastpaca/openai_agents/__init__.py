@@ -215,8 +215,8 @@ class FastpacaSession(SessionABC):
                 another reply is open: `"reject"` this call (the default), `"stop"` the other reply, or `"proceed"` with
                 both. `idle_seconds` is how long the server keeps the reply open after losing contact with this client
                 (30 seconds by default). `if_version` rejects the call unless the conversation is at that version
-                (unchecked by default). `metadata` and the token `estimator` apply only to the partial text of an
-                interrupted reply.
+                (unchecked by default). `metadata` is stored with the model's last response. The token `estimator`
+                applies only to the partial text of an interrupted reply.
             **options: The options of `run`.
 
         Raises:
@@ -251,8 +251,8 @@ class FastpacaSession(SessionABC):
                 another reply is open: `"reject"` this call (the default), `"stop"` the other reply, or `"proceed"` with
                 both. `idle_seconds` is how long the server keeps the reply open after losing contact with this client
                 (30 seconds by default). `if_version` rejects the call unless the conversation is at that version
-                (unchecked by default). `metadata` and the token `estimator` apply only to the partial text of an
-                interrupted reply.
+                (unchecked by default). `metadata` is stored with the model's last response. The token `estimator`
+                applies only to the partial text of an interrupted reply.
             **options: The options of `run`.
         """
         run = AgentRun(self, self._log, agent, options)

@@ -44,7 +44,7 @@ from .._endpoints import OMITTED
 from .._recall import other_chats, this_chat
 from .._runtime import Work, resolved
 from .._types import ChatOptions, ConversationOptions, OwnerOption, ReplyOptions
-from ._hooks import RunHistory, Setup, lacks_input, run_key
+from ._hooks import RunHistory, Setup, run_key, without_input
 from ._messages import FRAMEWORK, to_messages
 from ._turn import since
 
@@ -68,9 +68,9 @@ class RunOptions(TypedDict, total=False):
     """Model settings for this run, such as `max_tokens`. Each overrides the agent's setting of the same name. By
     default, the agent's settings apply."""
     instructions: str
-    """Additional instructions for this run, which are not stored. They count as input, so `reply` skips its check of
-    whether another worker has already replied to a queued message. To prevent a second reply, pass the previous
-    outcome's `due_version` as `if_version` in `reply_options`. By default, only the agent's instructions apply.
+    """Additional instructions for this run, which are not stored. Without a prompt, they let the model add a
+    further reply. But a queued message gets only one reply, unless you pass the conversation's version as `if_version`
+    in `reply_options`. By default, only the agent's instructions apply.
     """
     output_type: OutputSpec[Any]
     """The type of this run's output. Defaults to the agent's output type."""
@@ -327,7 +327,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         """
         if has_input(prompt, run) or self._setup.has_owner_of_run:
             return options
-        return await claim(self._store.conversation(id), FRAMEWORK, options)
+        return await claim(self._store.conversation(id), FRAMEWORK, options, bool(run.get("instructions")))
 
     def _tool(self, tool: this_chat.Tool, call: Callable[[Chat, Json], Work[str]]) -> Tool[Any]:
         async def recall(ctx: RunContext[Any], /, **arguments: Any) -> str:
@@ -361,7 +361,7 @@ class FastpacaHistory(AbstractCapability[Any]):
             run["capabilities"] = [self, *run.get("capabilities", [])]
 
         async def text() -> AsyncIterator[str]:
-            lacks_input.set(not has_input(prompt, run))
+            without_input.set(None if has_input(prompt, run) else run)
             reply = Run(self._store.conversation(self._store.id_of(conversation_id)))
             try:
                 async with agent.run_stream_events(prompt, conversation_id=conversation_id, **run) as events:
@@ -387,4 +387,4 @@ class FastpacaHistory(AbstractCapability[Any]):
 
 
 def has_input(prompt: Prompt, run: RunOptions) -> bool:
-    return prompt is not None or any(map(run.get, ("message_history", "deferred_tool_results", "instructions")))
+    return prompt is not None or any(map(run.get, ("message_history", "deferred_tool_results")))

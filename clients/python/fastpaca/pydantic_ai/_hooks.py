@@ -58,9 +58,9 @@ T = TypeVar("T")
 
 # The runs that have called the currently executing tools, outermost first.
 callers: ContextVar[tuple[RunHistory, ...]] = ContextVar("fastpaca_pydantic_ai_callers", default=())
-# Whether the current code runs inside a `reply` call that received no prompt, message history, deferred tool results or
-# instructions.
-lacks_input: ContextVar[bool] = ContextVar("fastpaca_pydantic_ai_lacks_input", default=False)
+# The run's options, if the current code runs inside a `reply` call that received no prompt, message history or deferred
+# tool results.
+without_input: ContextVar[Mapping[str, Any] | None] = ContextVar("fastpaca_pydantic_ai_without_input", default=None)
 
 
 @dataclass
@@ -160,8 +160,8 @@ class RunHistory(AbstractCapability[Any]):
         self._chat = self._setup.owned_conversation(ctx, self)
         if self._setup.of_run:
             await self._setup.store.run(self._chat.check_owner(creates=True))
-        if lacks_input.get() and self._setup.has_owner_of_run:
-            await self._setup.store.run(claim_in_run(Run(self._chat), FRAMEWORK))
+        if (options := without_input.get()) is not None and self._setup.has_owner_of_run:
+            await self._setup.store.run(claim_in_run(Run(self._chat), FRAMEWORK, bool(options.get("instructions"))))
         metadata = self._setup.metadata and self._setup.metadata(ctx)
         self._recorder = recorder = Recorder(Run(self._chat, metadata=metadata), ctx.run_id, ctx.conversation_id)
         self._guards = GuardRunner(recorder.writer, recorder.changes, recorder.request, self._do)
