@@ -113,6 +113,8 @@ class AsyncReply:
         # The IDs of the tool calls that are running on threads. A stopped reply waits for these calls before it cancels
         # the agent.
         self._blocking_calls: set[str] = set()
+        # The IDs of the other running tool calls, each with a function that cancels only that call, if there is one.
+        self._cancellable_calls: dict[str, Callable[[], object] | None] = {}
 
     async def __aiter__(self) -> AsyncGenerator[Any, None]:
         """Yields each chunk once it is stored, and ends after the message was appended."""
@@ -305,17 +307,25 @@ class AsyncReply:
                 if isinstance(step, Step):
                     self._reject(step)
             self._changed.notify()
-        try:
-            if self._outcome.get("status") == "stopped":
-                # Wait for tools that are running on threads before cancelling the agent. Cancelling would not stop
-                # those tools, but would discard their results.
-                await self._changed.until(lambda: self._is_read or not self._blocking_calls)
-        finally:
-            cancel_reading()
         if self._error is not None and self._writer is not None:
             # Log the error, because the caller may never wait for the reply.
             shown = summary(self._error) if self._chat._others.may_be_quoted else self._error
             log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, shown)
+        try:
+            await self._wait_for_blocking_tools()
+        finally:
+            cancel_reading()
+
+    async def _wait_for_blocking_tools(self) -> None:
+        """Lets an agent's tools on threads finish. Cancelling the agent would not stop them, but discard their results.
+
+        The agent's other tools are cancelled first. If one of them ends only with the whole agent, nothing is awaited.
+        """
+        cancels = list(self._cancellable_calls.values())
+        if self._blocking_calls and all(cancels):
+            for cancel in filter(None, cancels):
+                cancel()
+            await self._changed.until(lambda: self._is_read or not self._blocking_calls)
 
     async def _send_and_end(self) -> None:
         try:

@@ -36,6 +36,9 @@ IDLE_CONNECTIONS_MAX = 32
 
 log = logging.getLogger("fastpaca")
 
+# The future that is cancelled to cancel the current thread's background work.
+cancellation: contextvars.ContextVar[Future[None]] = contextvars.ContextVar("fastpaca_cancellation")
+
 
 @functools.cache
 def certificates(trust_env: bool) -> ssl.SSLContext:
@@ -88,6 +91,30 @@ def setting(variable: contextvars.ContextVar[T], value: T) -> Iterator[None]:
         variable.reset(token)
 
 
+def canceller() -> Callable[[], None]:
+    """Returns a function with which any thread can cancel the current task."""
+    task = asyncio.current_task()
+    assert task is not None
+
+    def cancel() -> None:
+        with suppress(RuntimeError):  # The task's event loop may have been closed.
+            task.get_loop().call_soon_threadsafe(task.cancel)
+
+    return cancel
+
+
+async def until_cancelled(work: Work[None]) -> None:
+    """Runs work until it ends, or until the background work of the current thread is cancelled."""
+    cancelled = cancellation.get()
+    cancel = canceller()
+    cancelled.add_done_callback(lambda _: cancel())
+    try:
+        await work
+    except asyncio.CancelledError:
+        if not cancelled.cancelled():
+            raise
+
+
 class Threads:
     """The blocking runtime. `Tasks` has the same methods."""
 
@@ -127,12 +154,15 @@ class Threads:
         return future.result()
 
     def spawn(self, work: Work[None], *, awaited: bool = True, on_end: OnEnd | None = None) -> Callable[[], object]:
-        """Starts background work, and returns a function that cancels it. Only a task, not a thread, can be cancelled.
+        """Starts background work, and returns a function that cancels it.
 
-        If `awaited` is true, `close` waits for the work.
+        A thread cannot be cancelled, but the asynchronous stream that it `consume`s is. If `awaited` is true, `close`
+        waits for the work.
         """
+        cancelled = Future[None]()
 
         def run() -> None:
+            cancellation.set(cancelled)
             try:
                 finish(work)
             finally:
@@ -145,7 +175,7 @@ class Threads:
         if awaited:
             self._jobs.add(thread)
         thread.start()
-        return lambda: None
+        return cancelled.cancel
 
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Calls a function of the application, which may block or be asynchronous."""
@@ -155,7 +185,7 @@ class Threads:
     async def consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
         """Calls `take` with each item of a provider's stream until `take` returns false, then closes the stream."""
         if hasattr(stream, "__aiter__") and not hasattr(stream, "__iter__"):
-            return asyncio.run(Tasks(self._trust_env).consume(stream, take))
+            return asyncio.run(until_cancelled(Tasks(self._trust_env).consume(stream, take)))
         with ExitStack() as stack:
             if hasattr(stream, "__enter__"):
                 stream = stack.enter_context(stream)

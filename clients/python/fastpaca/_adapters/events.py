@@ -171,6 +171,11 @@ def text(words: str, type: str = "text") -> Json:
     return {"type": type, "text": words}
 
 
+def late_result(tool: str | None, words: str) -> str:
+    """Returns the text that replaces a call's second result. The server gives a late result the same label."""
+    return f"[result of the tool call: {tool or 'tool'}] {words}"
+
+
 def attachment() -> Json:
     """Returns a placeholder for content that no part can represent, such as a file in a provider's store.
 

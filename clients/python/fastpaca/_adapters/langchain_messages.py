@@ -193,18 +193,24 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
     """Puts a result for each call right after the call, as providers require.
 
     The log stores results in the order in which the tools finished. It contains no result for a tool that failed or was
-    cancelled, so an "interrupted" result is added for such a call.
+    cancelled, so an "interrupted" result is added for such a call. A call's second result becomes text, and a result
+    without a call is dropped.
     """
     rounds: list[tuple[BaseMessage, list[str], list[ToolMessage]]] = []
-    results_by_call: dict[str | None, list[ToolMessage]] = {}
+    # Maps each call ID to the call IDs and the results of the newest response that has used it.
+    by_call: dict[str | None, tuple[list[str], list[ToolMessage]]] = {}
     message: Any
     for message in messages:
-        if base_of(message.__class__) is ToolMessage and message.tool_call_id in results_by_call:
-            results_by_call[message.tool_call_id].append(message)
-        else:
+        if base_of(message.__class__) is not ToolMessage:
             rounds.append((message, calls := call_ids(message), []))
             for call in calls:
-                results_by_call[call] = rounds[-1][2]
+                by_call[call] = calls, rounds[-1][2]
+        elif (id := message.tool_call_id) in by_call:
+            calls, results = by_call[id]
+            if sum(result.tool_call_id == id for result in results) < calls.count(id):
+                results.append(message)
+            else:
+                rounds.append((HumanMessage(shared.late_result(message.name, message.text), id=message.id), [], []))
     positions = {message.id: at for at, message in enumerate(state)}
     ordered = []
     for message, calls, results in rounds:

@@ -23,6 +23,7 @@ from .._runtime import setting
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 from . import locks
 from .chat import Chat
+from .results import StoredCalls
 from .times import with_timed_input
 
 Written = TypeVar("Written", Appended, Synced)
@@ -61,6 +62,8 @@ class Run:
         # A version of the conversation to which the run belongs, usually that of its last write. Once it is set, a
         # write raises `erased` if the conversation was cleared since.
         self.belongs_to: int | None = None
+        # The position of the model's last stored response. Tool results are saved only while it is in the transcript.
+        self.calls: StoredCalls | None = None
 
     @property
     def has_begun(self) -> bool:
@@ -119,13 +122,19 @@ class Run:
     async def append(self, events: Sequence[Json], **options: Any) -> Appended | None:
         """Saves new messages.
 
-        Tool results are saved even after the reply was stopped, since their tools have run. During an outage, a write
-        with tool results is retried for `patience_of(self.reply)` seconds.
+        Tool results are saved even after the reply was stopped, since their tools have run. They raise `moved_on` if
+        their call has left the transcript. During an outage, a write with tool results is retried for
+        `patience_of(self.reply)` seconds.
         """
+        if not events:
+            return await self._settle(events)
         with patient(patience_of(self.reply) if any(map(has_result, events)) else 0):
+            if self.calls and not options and has_result(events[0]) and not is_models(events[0]):
+                await self._settle(events)
+                return await self.calls.append_results(self.chat, events, self._append_results)
             return await self._settle_and_append(events, options)
 
-    async def _settle_and_append(self, events: Sequence[Json], options: Json) -> Appended | None:
+    async def _settle_and_append(self, events: Sequence[Json], options: Json) -> Appended:
         if self.if_replying() == "proceed" and self._is_lock and probe.get() and self._last_version and not options:
             # Append directly, to save the request with which `_settle` would check whether the run was stopped.
             # `if_version` keeps a stopped run from writing into the next turn, and the append's response reports a stop
@@ -135,7 +144,12 @@ class Run:
         await self._settle(events)
         return await self._append(events, options)
 
-    async def _append(self, events: Sequence[Json], options: Json) -> Appended | None:
+    async def _append_results(self, events: Sequence[Json], version: int | None) -> Appended:
+        # `StoredCalls` passes only versions of the calls' own generation, so they need no second check.
+        self.belongs_to = version or self.belongs_to
+        return await self._append(events, present(if_version=version))
+
+    async def _append(self, events: Sequence[Json], options: Json) -> Appended:
         given: AppendOptions = {"format": self._format, "metadata": self._metadata, "if_replying": self.if_replying()}
         given.update(options)  # type: ignore[typeddict-item]
         events = with_timed_input(events, self.chat.zone)
@@ -147,8 +161,6 @@ class Run:
             batch = list(events[start : start + EVENTS_MAX])
             appended = await self._unless_cleared(functools.partial(send, batch), given.get("if_version"))
             given.update({"rewind_to": None, "if_version": None, "idempotency_key": None})
-        if not events:
-            return None
         if appended.get("deduped") and "if_version" in options and self.reply and not self.has_begun:
             # Return without beginning the reply, because the server has skipped the input as a duplicate. The caller
             # must first find out why the input was already stored.
@@ -156,6 +168,8 @@ class Run:
         self._has_saved = True
         self._has_appended = True
         self._last_version = appended["version"]
+        if any(map(is_models, events)):
+            self.calls = StoredCalls(appended["version"], appended.get("last_seq") or appended["seq"])
         await self._begin(appended["version"])
         return appended
 
@@ -230,9 +244,21 @@ class Run:
         if self.reply is not None and not self._is_lock:
             self.reply._blocking_calls.add(call_id)
 
+    def begin_cancellable_tool(self, call_id: str, cancel: Callable[[], object] | None = None) -> None:
+        """Makes a stop cancel this tool at once, even while a blocking tool runs.
+
+        `cancel` may be called on any thread. Without it, the whole run is cancelled, which discards the results of its
+        blocking tools.
+        """
+        if self.reply is not None and not self._is_lock:
+            self.reply._cancellable_calls[call_id] = cancel
+
     def end_tool(self, call_id: str) -> None:
-        """Lets a stopped reply cancel the run again. Call it once the tool has failed, or its result is stored."""
-        if self.reply is not None and call_id in self.reply._blocking_calls:
+        """Reports that a tool has ended. For a blocking tool, store the result first."""
+        if self.reply is None:
+            return
+        self.reply._cancellable_calls.pop(call_id, None)
+        if call_id in self.reply._blocking_calls:
             self.reply._blocking_calls.remove(call_id)
             self.reply._changed.notify()
 

@@ -209,6 +209,10 @@ class Step(Run):
         messages = self.graph.messages
         return bool(messages) and MARK not in messages[-1].response_metadata and not await self._is_logged(messages[-1])
 
+    async def known_version(self) -> int:
+        """Returns a recent version of the conversation: the one after this step's sync, or else the current one."""
+        return self.base["version"] if self._has_saved and self.base else await self._version()
+
     async def read(self) -> list[Json]:
         """Reads the log from the event that `graph.mark` records as already stored, or else from the beginning."""
         return [event async for event in self.chat.events(self.graph.mark.get("seq", 1))]

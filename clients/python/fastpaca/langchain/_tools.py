@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextvars
 import uuid
+import weakref
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Any, TypeVar, cast
@@ -21,6 +22,7 @@ from .._adapters.cancellation import to_the_end
 from .._adapters.guards import WITHHELD, unchecked
 from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
 from .._adapters.locks import Claim, unlock_with
+from .._adapters.results import StoredCalls
 from .._adapters.tool_parts import parts_of
 from .._http import Refused, log, present
 from .._http.outage import noting_cancellation
@@ -28,7 +30,7 @@ from .._recall import other_chats
 from .._recall.excerpts import bypassing
 from .._runtime import Work, setting
 from .._types import Json
-from ._framework import is_blocking
+from ._framework import current_run, is_blocking
 from ._graph import Graph
 from ._hook import Hook
 from ._output import Output, watcher
@@ -47,6 +49,9 @@ TOO_LARGE = "The tool has run, but its result was too large to store."
 # The ID of the conversation whose tool is running. A subagent inside the tool inherits the `thread_id`, but its
 # messages must not be stored in that conversation.
 calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_calling", default=None)
+# Maps each run, and then a model response's ID, to that response's position in the log. Parallel tool calls share the
+# position, so that each knows the version after the others' results.
+stored_calls: weakref.WeakKeyDictionary[object, dict[str | None, StoredCalls]] = weakref.WeakKeyDictionary()
 
 
 async def save_pause(chat: Chat, state: Mapping[str, Any]) -> None:
@@ -74,6 +79,7 @@ class ToolCall:
         self._id = str(uuid.uuid5(uuid.NAMESPACE_OID, shared.digest(jsonable(name))))
         self._claim = Claim(step.chat, shared.digest(self._caller), self._id)
         self._output = Output()
+        self._stored_calls = stored_calls.setdefault(current_run(), {})
 
     async def run(self, handler: Handler) -> ToolResult:
         with self._hook.storing():
@@ -120,10 +126,12 @@ class ToolCall:
             # run's reply has not been stopped.
             await step.check(probed)
             return None
+        version = 0 if self._caller in self._stored_calls else await step.known_version()
         with step.probing() as probed:
             known = {event.get("id"): event for event in await step.read() if "id" in event}
         if (caller := known.get(self._caller)) is None or caller.get("taken_back"):
             raise Refused(409, {"error": "moved_on", "message": f"{step.chat.id!r} no longer has this tool call"})
+        step.calls = self._stored_calls.setdefault(self._caller, StoredCalls(version, caller["seq"]))
         if (event := known.get(self._id)) is None:
             await step.check(probed)
             return None

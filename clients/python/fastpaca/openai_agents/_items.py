@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import aclosing, suppress
 from itertools import pairwise
 from typing import cast
 
 from .._adapters import Chat
-from .._adapters.events import TEXT_DIGEST, is_rewritten, is_shortened, text_digest, text_of
+from .._adapters.events import TEXT_DIGEST, is_rewritten, is_shortened, late_result, text_digest, text_of
 from .._adapters.files import files_of, is_url
 from .._adapters.run import EVENTS_MAX
 from .._adapters.times import time_line
@@ -64,8 +65,12 @@ def identity(item: Json, known_fingerprint: str = "") -> str:
 
 def without_orphans(items: list[Json]) -> list[Json]:
     """Drops each result whose call is missing, which providers would reject."""
-    calls = {item.get("call_id") for item in items if not is_result(item)}
-    return [item for item in items if not is_result(item) or not item.get("call_id") or item["call_id"] in calls]
+    return [item for _, item in without_orphaned_pairs([(None, item) for item in items])]
+
+
+def without_orphaned_pairs(found: Found) -> Found:
+    calls = {None, "", *(item.get("call_id") for _, item in found if not is_result(item))}
+    return [(event, item) for event, item in found if not is_result(item) or item.get("call_id") in calls]
 
 
 def interrupted_result(call: Json) -> Json | None:
@@ -73,6 +78,51 @@ def interrupted_result(call: Json) -> Json | None:
     if call["type"] not in ("function_call", "custom_tool_call") or call.get("async"):
         return None
     return {"type": f"{call['type']}_output", "call_id": call["call_id"], "output": INTERRUPTED}
+
+
+def with_results_after_calls(found: Found) -> Found:
+    """Moves each tool result up to the response that contains its call, as providers require.
+
+    The log can have other messages in between, if a tool has outlasted its turn. A result whose call has another result
+    already, such as "interrupted", keeps its position and becomes text. Calls marked `async` are left unchanged.
+    """
+    # Each group is a model response with its results, or a single message of the user or the system.
+    groups: list[Found] = []
+    calls: dict[str, tuple[Json, Found]] = {}
+    # Count the calls without a result, because some models give every call the same ID.
+    waiting = Counter[str]()
+    for event, item in found:
+        id = item.get("call_id")
+        if id in calls and is_result(item) and not is_models(item):
+            call, group = calls[id]
+            if waiting[id] > 0:
+                group.append((event, item))
+            else:
+                groups.append([(None, result_as_text(call, item))])
+            waiting[id] -= 1
+            continue
+        if not groups or not is_same_group(groups[-1][-1][1], item):
+            groups.append([])
+        groups[-1].append((event, item))
+        if id and item.get("async"):
+            calls.pop(id, None)
+        elif id and not is_result(item):
+            calls[id] = item, groups[-1]
+            waiting[id] = max(waiting[id], 0) + 1
+    return [each for group in groups for each in group]
+
+
+def is_same_group(previous: Json, item: Json) -> bool:
+    if is_models(item):
+        return is_models(previous)
+    return is_result(item) and (is_models(previous) or is_result(previous))
+
+
+def result_as_text(call: Json, result: Json) -> Json:
+    """Turns a tool result into a user message, without the result's files."""
+    output = result.get("output")
+    parts = [part for part in output if isinstance(part, dict) and "type" in part] if isinstance(output, list) else []
+    return message_item("user", late_result(call.get("name"), output if isinstance(output, str) else text_of(parts)))
 
 
 def with_interrupted_results(found: Found) -> Found:
@@ -287,8 +337,8 @@ async def window_items(chat: Chat, window: Json) -> Found:
     messages = window["messages"]
     items = cast(list[Json], [derived(event, ordinary_item) for event in messages])
     if all(items) and all(is_models(b) for a, b in pairwise(items) if a.get("type") == "reasoning"):
-        return without_stale_ids(with_interrupted_results(list(zip(messages, items, strict=True))))
-    found = without_stale_ids(with_interrupted_results(await with_events(chat, await rejoined(chat, messages))))
+        return repaired(list(zip(messages, items, strict=True)))
+    found = repaired(await with_events(chat, await rejoined(chat, messages)))
     # Check whether a window with translated items has omitted or shortened anything. `omitted` alone is not enough,
     # because it does not count the old tool results that the policy `auto` shortens.
     if any(event is None for event, _ in found) and (window.get("omitted") or any(map(is_shortened, messages))):
@@ -297,6 +347,10 @@ async def window_items(chat: Chat, window: Json) -> Found:
             shown = {identity(item): item for item in await chat.translated(window) if call_id(item)}
             return [(event, item if event else shown.get(identity(item), item)) for event, item in found]
     return found
+
+
+def repaired(found: Found) -> Found:
+    return without_stale_ids(with_interrupted_results(with_results_after_calls(without_orphaned_pairs(found))))
 
 
 def without_stale_ids(found: Found, next_seq: int | None = 1) -> Found:

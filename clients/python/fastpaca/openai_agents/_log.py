@@ -135,7 +135,7 @@ class SessionLog:
         events = await convert.newest(self.chat, limit)
         found = await convert.with_events(self.chat, events)
         if found and limit != sys.maxsize:
-            found = convert.without_stale_ids(found, events[0]["seq"])
+            found = convert.without_stale_ids(convert.with_results_after_calls(found), events[0]["seq"])
         return View(found[-limit:], is_finished=is_reply(found))
 
     async def _read_window(self) -> View:

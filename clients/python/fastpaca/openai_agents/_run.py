@@ -436,11 +436,14 @@ class AgentRun(RunHooks[Any]):
         await self._hooks.on_tool_start(context, agent, tool)
         with self._run.probing() as probed:
             await self._save(self._before_tools)
+        # The SDK can cancel a tool only with the whole run.
+        begin = self._run.begin_blocking_tool if is_blocking(tool) else self._run.begin_cancellable_tool
+        begin(call_key(context, tool))
         await self._call(self._run.check(probed))
-        if isinstance(context, ToolContext) and is_blocking(tool):
-            self._run.begin_blocking_tool(context.tool_call_id)
 
     async def on_tool_end(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool, result: object) -> None:
+        if not is_blocking(tool):
+            self._run.end_tool(call_key(context, tool))
         call = context.tool_call if isinstance(context, ToolContext) else None
         if isinstance(tool, agents.FunctionTool) and call is not None:
             # Skip a result that does not fit the tool's output schema, such as an error message. The SDK
@@ -451,12 +454,16 @@ class AgentRun(RunHooks[Any]):
                     self._guards.unchecked[call.call_id] = item["output"]
                 await self._save([item])
         await self._hooks.on_tool_end(context, agent, tool, result)
-        if isinstance(context, ToolContext):
-            self._run.end_tool(context.tool_call_id)
+        self._run.end_tool(call_key(context, tool))
 
     async def on_agent_start(self, context: agents.AgentHookContext[Any], agent: Agent[Any]) -> None:
         self._input.agent_starts = True
         await self._hooks.on_agent_start(context, agent)
+
+
+def call_key(context: RunContextWrapper[Any], tool: Tool) -> str:
+    """Identifies a running call. The hooks of some built-in tools receive no call ID, so their name is used."""
+    return context.tool_call_id if isinstance(context, ToolContext) else tool.name
 
 
 def same_call(call: Json) -> str:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar
@@ -42,7 +43,7 @@ from .._http.outage import Outage
 from .._model_call.recovery import Recovery
 from .._recall import other_chats
 from .._recall.excerpts import bypassing
-from .._runtime import Work, setting
+from .._runtime import Work, canceller, setting
 from .._types import Json
 from . import _framework as framework
 from ._call import describe, enable_cache, places, with_times
@@ -353,16 +354,20 @@ class RunHistory(AbstractCapability[Any]):
         # of this run, instead of the model, has made the call.
         if self._is_nested or any(caller is self for caller in callers.get()):
             return await handler(args)
+        with running_tool(self._recorder.writer.run, call.tool_call_id, framework.is_blocking(ctx, call.tool_name)):
+            return await self._execute(ctx, call, tool_def, functools.partial(handler, args))
+
+    async def _execute(
+        self, ctx: RunContext[Any], call: m.ToolCallPart, tool_def: ToolDefinition, tool: Callable[[], Awaitable[Any]]
+    ) -> Any:
+        """Stores a tool call, runs the tool, and stores its result."""
         self._messages = ctx.messages
         if not await self._do(self._recorder.before_tool(ctx.messages, call, self._outgoing is not None)):
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
-        run = self._recorder.writer.run
-        if framework.is_blocking(ctx, call.tool_name):
-            run.begin_blocking_tool(call.tool_call_id)
         as_request = functools.partial(framework.result_request, ctx, call, tool_def)
         try:
             with setting(callers, (*callers.get(), self)), bypassing(call.tool_name != other_chats.NAME):
-                result = await handler(args)
+                result = await tool()
         except Exception as error:
             self._tool_errors.append(error)
             returned = [self._returned[call.tool_call_id]] if call.tool_call_id in self._returned else []
@@ -375,7 +380,6 @@ class RunHistory(AbstractCapability[Any]):
                 await self._do(self._recorder.after_tool(call, as_request(result)))
         finally:
             self._returned.pop(call.tool_call_id, None)
-            run.end_tool(call.tool_call_id)
         return result
 
     async def after_tool_execute(self, ctx: RunContext[Any], *, call: m.ToolCallPart, result: Any, **_: Any) -> Any:
@@ -427,6 +431,32 @@ class ReplyHistory(RunHistory):
             # Report the call as interrupted with `ToolFailed`. Any other exception would reach the application's
             # `on_tool_execute_error` as a failure of its tool.
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT) from None
+
+
+@contextmanager
+def running_tool(run: Run, call_id: str, is_blocking: bool) -> Iterator[None]:
+    """Tells the run's reply that a tool is running, so that a stop waits for a blocking tool, and cancels any other."""
+    cancel_task = canceller()
+    is_stopped = False
+
+    def stop() -> None:
+        nonlocal is_stopped
+        is_stopped = True
+        cancel_task()
+
+    if is_blocking:
+        run.begin_blocking_tool(call_id)
+    else:
+        run.begin_cancellable_tool(call_id, stop)
+    try:
+        yield
+    except asyncio.CancelledError:
+        if not is_stopped:
+            raise
+        # Report the call as interrupted. A cancelled call would make Pydantic AI discard the results of the others.
+        raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT) from None
+    finally:
+        run.end_tool(call_id)
 
 
 def run_key(ctx: RunContext[Any]) -> object:

@@ -148,15 +148,30 @@ def converted(events: list[Json]) -> list[m.ModelMessage]:
 
 
 def in_call_order(stored: list[m.ModelMessage]) -> list[m.ModelMessage]:
-    """Sorts tool results into the order of their calls. The log stores them in the order that the tools finished."""
-    places = []
-    # Maps each call ID to the index of its response, and to the call's number within that response.
-    calls: dict[str | None, tuple[int, int]] = {}
+    """Sorts tool results into the order of their calls. The log stores them in the order that the tools finished.
+
+    A call's second result keeps its position, and becomes text.
+    """
+    placed: list[tuple[tuple[int, int], m.ModelMessage]] = []
+    # Maps each call ID to the places that await a result: the index of its newest response, and the call's number.
+    places: dict[str | None, list[tuple[int, int]]] = {}
     for at, message in enumerate(stored):
-        if isinstance(message, m.ModelResponse):
-            calls |= {call.tool_call_id: (at, number) for number, call in enumerate(message.tool_calls, 1)}
-        places.append(calls.get(call_of(message), (at, 0)))
-    return [stored[at] for at in sorted(range(len(stored)), key=places.__getitem__)]
+        if isinstance(message, m.ModelResponse) and (calls := message.tool_calls):
+            places |= {call.tool_call_id: [] for call in calls}
+            for number, call in enumerate(calls, 1):
+                places[call.tool_call_id].append((at, number))
+        if (id := call_of(message)) not in places:
+            placed.append(((at, 0), message))
+        elif places[id]:
+            placed.append((places[id].pop(0), message))
+        else:
+            placed.append(((at, 0), as_text(results_of([message])[0])))
+    return [message for _, message in sorted(placed, key=lambda pair: pair[0])]
+
+
+def as_text(result: m.ToolReturnPart) -> m.ModelRequest:
+    words = shared.late_result(result.tool_name, result.model_response_str())
+    return m.ModelRequest([m.UserPromptPart(words, timestamp=FROM_LOG)])
 
 
 def arranged(stored: list[m.ModelMessage], conversation_id: str | None) -> list[m.ModelMessage]:

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from enum import IntEnum, auto
 from itertools import filterfalse, takewhile
@@ -20,6 +20,7 @@ from .._adapters import events as shared
 from .._data.cache import clone
 from .._data.messages import with_metadata
 from .._http import Refused
+from .._http.errors import ignoring
 from .._model_call.recovery import Recovery
 from .._types import Json, ModelCall
 from . import _messages as convert
@@ -110,7 +111,7 @@ class Recorder:
         round.resume(response)
         self.changes.has_new_results = True
         await self.writer.claim()
-        round.has_crashed = await self.writer.were_started(round.called_at)
+        round.has_crashed = await self.writer.resume_calls(round.called_at)
 
     async def before_tool(self, messages: list[m.ModelMessage], call: m.ToolCallPart, is_early: bool) -> bool:
         """Stores a tool call before its tool starts. Returns false if a crashed process may have run the tool."""
@@ -267,7 +268,10 @@ class Recorder:
                 await writer.write_last(self._final_events())
             elif has_begun and self._failure is None:
                 is_blocked = is_blocked_by(error, source, self._chat.guard_errors)
-                await writer.write_last(await self._interrupted(is_blocked or source is Source.RUN, is_blocked))
+                events = await self._interrupted(is_blocked or source is Source.RUN, is_blocked)
+                # Calls that have left the transcript need no "interrupted" results.
+                with ignoring("moved_on", "erased") if events and events[0]["role"] == "tool" else nullcontext():
+                    await writer.write_last(events)
                 await self.changes.store(HookOutput(messages))
                 is_reader = is_blocked and source is not Source.HOOK
                 if is_reader and self.changes.has_new_results and isinstance(error, Exception):

@@ -6,6 +6,7 @@ from contextlib import nullcontext, suppress
 
 from .._adapters import Run
 from .._adapters import events as shared
+from .._adapters.results import StoredCalls
 from .._adapters.run import overtaken, overtakes
 from .._http import ATTEMPTS_MAX, Refused
 from .._http.errors import ignoring
@@ -119,9 +120,14 @@ class Writer:
                 raise moved_on(self._chat)
         self.is_claimed = True
 
-    async def were_started(self, called_at: str) -> bool:
-        """Whether another process has started the approved tools of the response with this timestamp."""
-        self._is_marked = bool((await self._chat.get())["metadata"].get(STARTED) == called_at)
+    async def resume_calls(self, called_at: str) -> bool:
+        """Prepares to store the results of the calls that an earlier run made in the response with this timestamp.
+
+        Returns whether another process has already started their tools.
+        """
+        conversation = await self._chat.get()
+        self.run.calls = StoredCalls(conversation["version"], conversation["last_seq"])
+        self._is_marked = bool(conversation["metadata"].get(STARTED) == called_at)
         return self._is_marked
 
     async def mark_started(self, called_at: str) -> None:
