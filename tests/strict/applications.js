@@ -1,6 +1,8 @@
 // The TypeScript package and its adapter for the AI SDK, as the manual shows them. `applications.py` posts the turns.
 
+import { once } from "node:events";
 import { createServer } from "node:http";
+import { connect } from "node:net";
 import { json } from "node:stream/consumers";
 
 import { createAnthropic } from "@ai-sdk/anthropic";
@@ -48,6 +50,15 @@ const toolsOf = ({ tools, tools_ttl }) =>
 function runTool(turn, crate) {
   turn.ran.push(crate);
   return turn.results[crate];
+}
+
+/** Waits at the test's `Depot`. The tool `haul` ignores the signal, as a blocking tool does in Python. */
+async function runSlowTool(turn, name, crate, signal) {
+  const result = runTool(turn, crate);
+  const socket = connect({ host: "127.0.0.1", port: turn.depot_port, signal: name === "haul" ? undefined : signal });
+  socket.write(crate);
+  await once(socket.resume(), "close");
+  return result;
 }
 
 const FORMATS = {
@@ -141,7 +152,8 @@ async function withAISDK(turn) {
         description,
         inputSchema: jsonSchema(SCHEMA),
         providerOptions: mark(ttl),
-        execute: ({ crate }) => runTool(turn, crate),
+        execute: ({ crate }, { abortSignal }) =>
+          turn.depot_port ? runSlowTool(turn, name, crate, abortSignal) : runTool(turn, crate),
       },
     ]),
   );

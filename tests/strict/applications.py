@@ -1,6 +1,5 @@
 """An application for each package and adapter, written as the manual shows, on the providers' real SDKs."""
 
-import asyncio
 import atexit
 import base64
 import json
@@ -8,8 +7,9 @@ import os
 import subprocess
 import urllib.request
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import asdict
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ import fastpaca.openai_agents
 import httpx2
 import openai
 import pydantic_ai
+from anyio.from_thread import BlockingPortal, start_blocking_portal
 from fastpaca import Conversation, Fastpaca
 from fastpaca._data.formats import read_response
 from fastpaca.langchain import FastpacaMiddleware
@@ -34,7 +35,7 @@ from pydantic_ai.models.openai import OpenAIChatModel, OpenAIResponsesModel
 from pydantic_ai.providers.anthropic import AnthropicProvider
 from pydantic_ai.providers.openai import OpenAIProvider
 from tool_calls import calls_in, result_messages, tool_definition
-from turns import OUTPUT_TOKENS, SUMMARISER, Application, Turn
+from turns import BLOCKING_TOOL, OUTPUT_TOKENS, SUMMARISER, Application, Turn
 
 # No framework may report to its maker.
 os.environ.update(LANGSMITH_TRACING="false", PYDANTIC_AI_NO_BANNER="1")
@@ -76,20 +77,51 @@ def tools_of(turn: Turn) -> list[tuple[str, str, Json]]:
     ]
 
 
+def function_of(turn: Turn, tool: str) -> Any:
+    def blocking(crate: str) -> str:
+        return turn.run_tool(crate)
+
+    async def asynchronous(crate: str) -> str:
+        return await turn.run_tool_async(crate)
+
+    return blocking if tool == BLOCKING_TOOL else asynchronous
+
+
 class InPython:
     can_stream = True
 
     def __init__(self, fp: Fastpaca, url: str) -> None:
         self.fp = fp
         self.url = url
-        self.runner = asyncio.Runner()
+        self.resources = ExitStack()
         self.anthropic = anthropic.Anthropic(base_url=url, api_key="none")
         self.async_anthropic = anthropic.AsyncAnthropic(base_url=url, api_key="none")
         self.openai = openai.OpenAI(base_url=url, api_key="none")
         self.async_openai = openai.AsyncOpenAI(base_url=url, api_key="none")
 
     def close(self) -> None:
-        self.runner.close()
+        self.resources.close()
+
+    @cached_property
+    def loop(self) -> BlockingPortal:
+        """As in a web server, the event loop outlives each turn."""
+        return self.resources.enter_context(start_blocking_portal())
+
+    def stream(self, turn: Turn, reply: Any, reply_blocking: Any, *arguments: Any, **options: Any) -> None:
+        """Runs a turn with an adapter's asynchronous or blocking method for replies."""
+        options["reply_options"] = {"if_replying": "stop"} if turn.depot_port else None
+
+        async def run() -> None:
+            await (await reply(*arguments, **options)).wait()
+
+        if turn.blocks:
+            reply_blocking(*arguments, **options).wait()
+        else:
+            self.loop.call(run)
+
+    def async_client(self, turn: Turn) -> openai.AsyncOpenAI:
+        """An adapter's blocking method runs each turn in a new event loop, which needs its own connections."""
+        return openai.AsyncOpenAI(base_url=self.url, api_key="none") if turn.blocks else self.async_openai
 
     def summarise(self, prompt: str) -> str:
         messages: Any = [{"role": "user", "content": prompt}]
@@ -184,44 +216,48 @@ class LangChain(InPython):
     models = tuple(CLAUDES)
 
     def run(self, turn: Turn) -> None:
-        def look_up(crate: str) -> str:
-            return turn.run_tool(crate)
+        def tool(name: str, description: str, extras: Json) -> StructuredTool:
+            coroutine = None if name == BLOCKING_TOOL else function_of(turn, name)
+            blocking = function_of(turn, BLOCKING_TOOL)
+            return StructuredTool.from_function(blocking, coroutine, name, description, extras=extras)
 
         setup = turn.setup
         history = FastpacaMiddleware(self.fp, **self.options(turn))
-        tools = [StructuredTool.from_function(look_up, name=n, description=d, extras=m) for n, d, m in tools_of(turn)]
+        tools = [tool(*each) for each in tools_of(turn)]
         agent = create_agent(
-            init_chat_model(
-                f"anthropic:{setup.model}",
-                base_url=self.url,
-                api_key="none",
-                max_tokens=OUTPUT_TOKENS,
-                thinking=thinking(setup.model),
-            ),
+            self.model(setup.model),
             tools + ([history.recall_tool()] if setup.recalls else []),
             system_prompt=SystemMessage(marked(turn, setup.instructions, setup.instructions_ttl)),
             middleware=[history],
         )
         image = {"type": "image", "base64": turn.image, "mime_type": "image/png"}
         message = HumanMessage([{"type": "text", "text": turn.text}, image]) if turn.image else turn.text
+        config = {"configurable": {"thread_id": turn.chat}}
+        if turn.depot_port:
+            return self.stream(turn, history.areply, history.reply, agent, {"messages": [message]}, config)
         # Parallel tools store their results in the order in which they finish, which a seed could not replay.
-        arguments: Any = {"messages": [message]}, {"configurable": {"thread_id": turn.chat}, "max_concurrency": 1}
+        arguments: Any = {"messages": [message]}, config | {"max_concurrency": 1}
         if turn.streams:
             history.reply(agent, *arguments).wait()
         else:
             agent.invoke(*arguments)
+
+    def model(self, name: str) -> Any:
+        options: Json = {"base_url": self.url, "api_key": "none", "max_tokens": OUTPUT_TOKENS}
+        if format_of(name) == "anthropic":
+            return init_chat_model(f"anthropic:{name}", thinking=thinking(name), **options)
+        if format_of(name) == "openai-responses":
+            options |= {"use_responses_api": True, "store": False, "include": ENCRYPTED}
+        return init_chat_model(f"openai:{name}", stream_usage=True, **options)
 
 
 class PydanticAI(InPython):
     models = (*CLAUDES, *GPTS)
 
     def run(self, turn: Turn) -> None:
-        async def look_up(crate: str) -> str:
-            return turn.run_tool(crate)
-
         setup = turn.setup
         history = FastpacaHistory(self.fp, **self.options(turn))
-        tools = [pydantic_ai.Tool(look_up, name=name, description=text) for name, text in setup.tools.items()]
+        tools = [pydantic_ai.Tool(function_of(turn, n), name=n, description=d) for n, d in setup.tools.items()]
         agent = pydantic_ai.Agent(
             self.model(turn),
             instructions=setup.instructions,
@@ -233,10 +269,10 @@ class PydanticAI(InPython):
         if turn.image:
             prompt = [turn.text, pydantic_ai.BinaryContent(base64.b64decode(turn.image), media_type="image/png")]
 
-        async def stream() -> None:
-            await (await history.reply(agent, prompt, conversation_id=turn.chat)).wait()
-
-        self.runner.run(stream() if turn.streams else agent.run(prompt, conversation_id=turn.chat))
+        if turn.streams:
+            self.stream(turn, history.reply, history.reply_sync, agent, prompt, conversation_id=turn.chat)
+        else:
+            self.loop.call(partial(agent.run, prompt, conversation_id=turn.chat))
 
     def model(self, turn: Turn) -> Any:
         setup = turn.setup
@@ -252,20 +288,18 @@ class PydanticAI(InPython):
                 setup.model, provider=AnthropicProvider(anthropic_client=self.async_anthropic), settings=settings
             )
         model = OpenAIChatModel if format == "openai-chat" else OpenAIResponsesModel
-        return model(setup.model, provider=OpenAIProvider(openai_client=self.async_openai), settings=settings)
+        return model(setup.model, provider=OpenAIProvider(openai_client=self.async_client(turn)), settings=settings)
 
 
 class OpenAIAgents(InPython):
     models = tuple(GPTS)
 
     def run(self, turn: Turn) -> None:
-        async def look_up(crate: str) -> str:
-            return turn.run_tool(crate)
-
         setup = turn.setup
         session = fastpaca.openai_agents.FastpacaSession(turn.chat, self.fp, **self.options(turn))
         tools: Any = [
-            agents.function_tool(look_up, name_override=n, description_override=d) for n, d in setup.tools.items()
+            agents.function_tool(function_of(turn, n), name_override=n, description_override=d)
+            for n, d in setup.tools.items()
         ]
         model = (
             agents.OpenAIChatCompletionsModel
@@ -275,7 +309,7 @@ class OpenAIAgents(InPython):
         agent = agents.Agent(
             "warehouse",
             instructions=setup.instructions,
-            model=model(setup.model, self.async_openai),
+            model=model(setup.model, self.async_client(turn)),
             model_settings=agents.ModelSettings(
                 max_tokens=OUTPUT_TOKENS, store=False, response_include=ENCRYPTED, include_usage=True
             ),
@@ -287,10 +321,10 @@ class OpenAIAgents(InPython):
             image = {"type": "input_image", "image_url": f"data:image/png;base64,{turn.image}", "detail": "auto"}
             input = [{"role": "user", "content": [{"type": "input_text", "text": turn.text}, image]}]
 
-        async def stream() -> None:
-            await (await session.reply(agent, input, max_turns=50)).wait()
-
-        self.runner.run(stream() if turn.streams else session.run(agent, input, max_turns=50))
+        if turn.streams:
+            self.stream(turn, session.reply, session.reply_sync, agent, input, max_turns=50)
+        else:
+            self.loop.call(partial(session.run, agent, input, max_turns=50))
 
 
 class NodeProcess:

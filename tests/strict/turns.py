@@ -4,9 +4,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
+import depot
+
 OUTPUT_TOKENS = 1_100
 SUMMARISER = "claude-haiku-4-5"
 TOOLS = {"look_up": "Describes a crate.", "weigh": "Weighs a crate."}
+# In the adapters, a tool with this name cannot be cancelled.
+BLOCKING_TOOL = "haul"
 
 
 @dataclass(frozen=True)
@@ -45,9 +49,21 @@ class Turn:
     image: str | None = None
     # The crates for which a tool has run.
     ran: list[str] = field(default_factory=list)
+    # If set, the adapters' tools wait at this port of a `Depot`, and the turn stops a reply that is still open.
+    depot_port: int | None = None
+    # Whether a Python adapter streams such a turn with its blocking method.
+    blocks: bool = False
 
     def run_tool(self, crate: str) -> str:
         self.ran.append(crate)
+        if self.depot_port:
+            depot.wait_blocking(self.depot_port, crate)
+        return self.results[crate]
+
+    async def run_tool_async(self, crate: str) -> str:
+        self.ran.append(crate)
+        if self.depot_port:
+            await depot.wait(self.depot_port, crate)
         return self.results[crate]
 
 
