@@ -380,7 +380,10 @@ export class Reply<T> implements AsyncIterable<T> {
   private async abortWhenEnded(signal: AbortSignal): Promise<void> {
     while (!this.isOver) {
       const response = this.http.open(`${this.url}?wait=60`, { signal });
-      const status = await response.then(async (it) => (await it.json()).status).catch(() => undefined);
+      // The server forgets a reply when its conversation is erased.
+      const status = await response
+        .then(async (it) => (await it.json()).status)
+        .catch((error) => (isRefused(error, "not_found", "erased") ? "erased" : undefined));
       if (status === undefined) await sleep(POLL_MS, signal);
       else if (status !== "open") break;
     }

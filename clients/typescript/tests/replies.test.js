@@ -61,6 +61,23 @@ test("a stop from elsewhere keeps the text, and closes a silent model's stream",
   assert.deepEqual([textOf(kept), kept.metadata.interrupted], ["Once upon", "stopped"]);
 });
 
+test("an erasure aborts the model call before the reply's next write", async (t) => {
+  const chat = await asked("erased-while-replying");
+  const reply = await chat.reply(model().stream);
+  const { fetch } = globalThis;
+  const writes = Promise.withResolvers();
+  t.after(writes.resolve);
+  t.mock.method(globalThis, "fetch", async (url, init) => {
+    if (String(url).includes("/chunks")) await writes.promise;
+    return fetch(url, init);
+  });
+
+  await chat.erase();
+  await until(() => reply.signal.aborted);
+  writes.resolve();
+  await assert.rejects(reply.wait(), { code: "not_found" });
+});
+
 test("a model's error fails the reply", async (t) => {
   const chat = await asked("failed");
   const views = collect(t, (signal) => chat.watch({ signal }));
