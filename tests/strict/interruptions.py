@@ -13,7 +13,7 @@ import json
 import re
 import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -54,10 +54,12 @@ class Interrupted:
     turn: Turn
     # The tools' names, by crate.
     names: dict[str, str]
+    # Done once the application knows that the reply has ended.
+    run: Future[None]
+    # Set to let the provider finish a response that it has begun.
+    may_respond: threading.Event
     tools: list[WaitingTool] = field(default_factory=list)
     replies: set[AsyncReply] = field(default_factory=set)
-    # Set to let the provider finish a response that it has begun.
-    may_respond: threading.Event = field(default_factory=threading.Event)
 
 
 class InterruptedChat(Chat):
@@ -105,7 +107,8 @@ class InterruptedChat(Chat):
     def episode(self, interrupt: Callable[[], None], moment: str) -> None:
         if interrupt == self.write_again and moment == "before":
             moment = "first call"
-        learns = self.random.random() < 0.6
+        # The TypeScript package long-polls its reply, so it always learns of the interruption.
+        learns = self.random.random() < 0.6 or self.client == "ai-sdk"
         first = self.begin_first_turn()
         self.situation = f"{interrupt.__name__}, {first.names}, returning at {moment!r}, {learns=}"
         interrupt()
@@ -139,16 +142,17 @@ class InterruptedChat(Chat):
         """Returns once the model is in the middle of its response, or all of that response's tools are running."""
         tools = self.random.choices([BLOCKING_TOOL, CANCELLABLE_TOOL], [3, 2], k=self.random.choice([1, 2, 2, 3]))
         names = {self.script.name("crate"): tool for tool in tools}
-        first = Interrupted(self.plan_turn(names), names)
+        turn = self.plan_turn(names)
+        may_respond = threading.Event()
         is_writing = threading.Event()
 
         def pause() -> None:
             is_writing.set()
-            first.may_respond.wait(SECONDS_MAX)
+            may_respond.wait(SECONDS_MAX)
 
         if pauses := self.random.random() < 0.15:
             self.script.plan[0].midway = pause
-        self.background.submit(self.application.run, first.turn)
+        first = Interrupted(turn, names, self.background.submit(self.application.run, turn), may_respond)
         if pauses:
             assert is_writing.wait(SECONDS_MAX), self.provider.calls[-1].outcome
         else:
@@ -171,10 +175,10 @@ class InterruptedChat(Chat):
         run.result()
 
     def let_run_learn(self, first: Interrupted) -> None:
-        """Sends an empty chunk in place of a heartbeat. The TypeScript package needs none, since it long-polls."""
+        """Sends an empty chunk in place of a heartbeat, and checks that the asynchronous tools are cancelled."""
         for reply in first.replies:
             reply._add("")
-            until(lambda reply=reply: reply._has_ended)
+        until(first.run.done)
         if self.client == "langchain" and first.turn.blocks:
             return  # A blocking run of LangChain has only blocking tools.
         for tool in first.tools:

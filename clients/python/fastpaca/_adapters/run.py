@@ -127,7 +127,8 @@ class Run:
         `patience_of(self.reply)` seconds.
         """
         if not events:
-            return await self._settle(events)
+            await self._settle(events)
+            return None
         with patient(patience_of(self.reply) if any(map(has_result, events)) else 0):
             if self.calls and not options and has_result(events[0]) and not is_models(events[0]):
                 await self._settle(events)
