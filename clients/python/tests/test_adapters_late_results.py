@@ -53,7 +53,7 @@ def test_a_result_is_not_stored_for_another_call_with_the_same_id(fastpaca, chat
             chat.rewind(0, if_replying="stop")
             chat.append([anew(question), anew(call)])
 
-    with pytest.raises(Refused, match="no longer has the tool call|cleared or erased"):
+    with pytest.raises(Refused, match=r"no longer has the tool call|cleared or erased"):
         agent_of(kind, fastpaca, monkeypatch, replace_turn).ask("Book.", pages=1)
     assert [event["role"] for event in transcript(chat)] == ["user", "assistant"]
 
