@@ -141,13 +141,16 @@ function exportsOf(files) {
 
 const exportedNames = new Set(Object.values(exports).flatMap((files) => exportsOf(files).map(({ name }) => name)));
 const undescribed = new Set();
+const printed = new Set();
 for (const [entry, files] of Object.entries(exports)) {
   print(`## fastpaca${entry.slice(1)}`);
   for (const symbol of exportsOf(files)) {
-    if (symbol.flags & SymbolFlags.Class) printClass(symbol);
+    if (printed.has(placeOf(symbol))) print(`Also exports [${symbol.name}](#${symbol.name.toLowerCase()}).`);
+    else if (symbol.flags & SymbolFlags.Class) printClass(symbol);
     else if (symbol.flags & SymbolFlags.Interface) printInterface(symbol);
     else if (isValue(symbol)) printFunction(`### ${symbol.name}`, symbol, signaturesOf(symbol));
     else print(`### ${symbol.name}`, codeBlock(textOf(symbol)), commentOf(symbol));
+    printed.add(placeOf(symbol));
   }
 }
 api.close();

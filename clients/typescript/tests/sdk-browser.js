@@ -2,8 +2,10 @@
 // and their own network, which fails on demand.
 
 import { useStoredChat } from "fastpaca/react";
+import { useStoredChat as useVueChat } from "fastpaca/vue";
 import { createElement, StrictMode } from "react";
 import { createRoot } from "react-dom/client";
+import { createRenderer, reactive, ref } from "vue";
 
 import * as ai from "./sdk-version.js";
 import { sleep, within } from "./virtual-time.js";
@@ -57,21 +59,28 @@ export class Tab {
       // A tool keeps the hook of the component in which it began.
       onToolCall: ({ toolCall }) => void (page.isOver || this.options.onToolCall?.(toolCall, view, page)),
     };
-    const Page = (changes) => {
-      this.chat = view.chat = useStoredChat({ ...options, ...changes });
-      this.options.onRender?.(this.chat);
-    };
-    const listens = { addEventListener() {} };
-    const root = createRoot({ nodeType: 1, tagName: "DIV", ...listens, ownerDocument: { nodeType: 9, ...listens } });
-    this.render = (changes) => root.render(createElement(StrictMode, {}, createElement(Page, changes)));
-    this.render();
+    const { render, unmount } = this.mount(options, (chat) => {
+      this.chat = view.chat = chat;
+      this.options.onRender?.(chat);
+    });
+    this.render = render;
     this.leave = () => {
-      root.unmount();
+      unmount();
       this.chat = undefined;
     };
     await within(1_000, () => view.chat, 5);
     await sleep(5);
     return this;
+  }
+
+  /** Mounts a component that passes the hook's result to `onRender`. `render` changes some of its options. */
+  mount(options, onRender) {
+    const Page = (changes) => onRender(useStoredChat({ ...options, ...changes }));
+    const listens = { addEventListener() {} };
+    const root = createRoot({ nodeType: 1, tagName: "DIV", ...listens, ownerDocument: { nodeType: 9, ...listens } });
+    const render = (changes) => root.render(createElement(StrictMode, {}, createElement(Page, changes)));
+    render();
+    return { render, unmount: () => root.unmount() };
   }
 
   async reload() {
@@ -142,6 +151,26 @@ export class Tab {
     });
     this.#streams.push(stream);
     return new Response(response.body.pipeThrough(wire), response);
+  }
+}
+
+/** A tab that uses the Vue composable. Its `chat` has the values that the component last rendered. */
+export class VueTab extends Tab {
+  mount(options, onRender) {
+    const changes = ref({});
+    const setup = () => {
+      const chat = reactive(useVueChat(() => ({ ...options, ...changes.value })));
+      return () => onRender({ ...chat });
+    };
+    const app = createRenderer({
+      createComment: () => ({}),
+      insert() {},
+      remove() {},
+      parentNode() {},
+      nextSibling() {},
+    }).createApp({ setup });
+    app.mount({});
+    return { render: (given) => (changes.value = given), unmount: () => app.unmount() };
   }
 }
 

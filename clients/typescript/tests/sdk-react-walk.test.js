@@ -5,6 +5,7 @@
 // - No call of the page's own tool is left without a result.
 // - Each tab shows the transcript, and can go on.
 //
+// Every third walk uses the Vue composable instead of the React hook.
 // `SEEDS` is the number of walks. `FASTPACA_SEED` replays one, and prints what happens in it.
 
 import assert from "node:assert/strict";
@@ -14,7 +15,7 @@ import { Fastpaca } from "fastpaca";
 import { history } from "fastpaca/ai-sdk";
 
 import { App, calls, says, use } from "./sdk-app.js";
-import { asReleased, FATES, Tab } from "./sdk-browser.js";
+import { asReleased, FATES, Tab, VueTab } from "./sdk-browser.js";
 import { all, fp, KEY, picker } from "./support.js";
 import { onVirtualTime, sleep, within } from "./virtual-time.js";
 
@@ -50,8 +51,9 @@ class Walk {
       rewind: pick([false, false, true]),
       hasOldRoutes: pick([false, false, false, true]),
       repeatsCallIds: pick([false, false, true]),
+      usesVue: seed % 3 === 0,
     };
-    const { post, limit, wait_seconds, rewind, hasOldRoutes } = this.setup;
+    const { post, limit, wait_seconds, rewind, hasOldRoutes, usesVue } = this.setup;
     this.fp = new Fastpaca(fp.url, KEY);
     const app = (this.app = new App([], { fp: this.fp, options: { rewind }, serve: { limit, wait_seconds } }));
     app.model.doStream = async (call) => ({ stream: ReadableStream.from(this.reply(call)) });
@@ -63,7 +65,7 @@ class Walk {
     };
     this.tabs = ["A", "B"].map((name) => {
       const onToolCall = (call, view, page) => call.toolName === "pick" && this.locate(name, call, view, page);
-      return Object.assign(new Tab(site, { post, onToolCall }), { name });
+      return Object.assign(new (usesVue ? VueTab : Tab)(site, { post, onToolCall }), { name });
     });
     this.note(JSON.stringify(this.setup));
   }

@@ -333,8 +333,11 @@ test("the entry imports only its own files and its peers", () => {
     [...readFileSync(url, "utf8").matchAll(/^(?:import|export) .* from "(.*)";$/gm)].flatMap(([, name]) =>
       name.startsWith(".") ? [new URL(name, url).href, ...imports(new URL(name, url))] : name,
     );
-  const entry = new URL(import.meta.resolve("fastpaca/react"));
-  const others = imports(entry).filter((name) => !name.includes("/dist/tab/"));
-  assert.deepEqual([...new Set(others)].sort(), ["@ai-sdk/react", "ai", "react"]);
-  assert.match(readFileSync(entry, "utf8"), /^"use client"/);
+  const urlOf = (entry) => new URL(import.meta.resolve(`fastpaca/${entry}`));
+  const peers = { react: ["@ai-sdk/react", "ai", "react"], vue: ["ai", "vue"], store: ["ai"] };
+  for (const [entry, expected] of Object.entries(peers)) {
+    const others = imports(urlOf(entry)).filter((name) => !name.includes("/dist/tab/"));
+    assert.deepEqual([...new Set(others)].sort(), expected);
+  }
+  assert.match(readFileSync(urlOf("react"), "utf8"), /^"use client"/);
 });

@@ -3,7 +3,7 @@
 
 import type { UIMessage } from "ai";
 
-import type { StoredChat } from "./chat.js";
+import type { Chat } from "./chat.js";
 import { Ledger } from "./ledger.js";
 import { Log } from "./log.js";
 import { seenAsStored } from "./markers.js";
@@ -19,7 +19,7 @@ import { ToolResponses } from "./tool-responses.js";
 
 interface Owner<Message extends UIMessage> {
   readonly options: StoredChatOptions<Message, any>;
-  readonly chat: StoredChat<Message>;
+  readonly chat: Chat<Message>;
   /** Makes the tab poll the route for changes as soon as possible. */
   wake(): void;
   /** Renders any change of the tab's state. */

@@ -1,12 +1,12 @@
-// The options of `useStoredChat`, and the state that it returns in addition to the state of `useChat`.
+// The options and the results that the React hook, the Vue composable and the store share.
 
-import type { ChatInit, FileUIPart, UIMessage } from "ai";
+import type { AbstractChat, ChatInit, FileUIPart, UIMessage } from "ai";
 
 import type { History } from "../ai-sdk/page.js";
 import type { Loaded } from "./protocol.js";
 import type { RouteOptions } from "./routes.js";
 
-/** The options of `useStoredChat`. It also takes the callbacks and schemas of `useChat`. */
+/** The options of `useStoredChat` and `createChatStore`. They also take the callbacks and schemas of `useChat`. */
 export interface StoredChatOptions<Message extends UIMessage = UIMessage, Stored = History<Message>>
   extends Omit<ChatInit<Message>, "id" | "messages" | "transport">, RouteOptions {
   /** The chat's ID. To start a new chat, pass any unused ID, such as a UUID. */
@@ -85,4 +85,62 @@ export interface TabState<Message> {
   hasCaughtUp: boolean;
   /** Whether the chat has older messages, which `loadOlder` can fetch. */
   hasOlder: boolean;
+}
+
+export interface TabActions<Message extends UIMessage> {
+  /**
+   * Stops the reply on the server, whichever process is writing it. If the request fails, the promise rejects,
+   * `pending` becomes `"stop"`, and the hook retries automatically.
+   */
+  stop(): Promise<void>;
+  /**
+   * Queues a user message on the server, without interrupting the current reply. The model replies to the queued
+   * messages once the current turn has ended. If the request fails, the promise rejects, and the message moves to
+   * `unsent`. A chat's first message is sent with `sendMessage` instead.
+   */
+  queueMessage(message: NewMessage<Message>): Promise<void>;
+  /**
+   * Sends a message from the `unsent` list again. Without an argument, retries the action that `pending` names.
+   * A message is never stored twice, and the promise never rejects.
+   */
+  resend(message?: Message): Promise<void>;
+  /** Loads the previous page of messages, if `hasOlder` is true. A failure is reported in `error`. */
+  loadOlder(): Promise<void>;
+}
+
+type SdkAction = "sendMessage" | "regenerate" | "addToolOutput" | "addToolApprovalResponse" | "clearError";
+
+/**
+ * The state and the actions of a stored chat outside React. It also has these members of the SDK's `useChat`: `messages`,
+ * `status`, `error`, `sendMessage`, `regenerate`, `addToolOutput`, `addToolApprovalResponse` and `clearError`.
+ */
+export interface StoredChatState<Message extends UIMessage = UIMessage>
+  extends
+    Pick<AbstractChat<Message>, "messages" | "status" | "error" | SdkAction>,
+    TabState<Message>,
+    TabActions<Message> {
+  /** The chat's ID. */
+  id: string;
+  /** Replaces the messages that the page shows. It changes nothing on the server. */
+  setMessages(messages: Message[] | ((messages: Message[]) => Message[])): void;
+}
+
+let hasWarned = false;
+
+export function warnIfMissing(post: StoredChatOptions["post"]): void {
+  if (post !== undefined || hasWarned || !isDevelopment()) return;
+  hasWarned = true;
+  console.warn(
+    'fastpaca: pass `post: "new"` to `useStoredChat`, or `post: "all"` if your route reads older messages. Without ' +
+      "`post`, each request uploads the whole chat, and two tabs may run the same tool after a lost response.",
+  );
+}
+
+function isDevelopment(): boolean {
+  try {
+    // Read `process.env.NODE_ENV`, which bundlers replace with a constant. In a browser without a bundler, it throws.
+    return process.env.NODE_ENV !== "production";
+  } catch {
+    return false;
+  }
 }

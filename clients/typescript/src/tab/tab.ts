@@ -5,15 +5,14 @@
 // `loop.ts` polls the log, and completes that work. So one mechanism recovers from a failed request, a dead stream, a
 // visit to another chat and a reload.
 
-import type { Chat } from "@ai-sdk/react";
 import type { ChatInit, UIMessage } from "ai";
 
-import { StoredChat } from "./chat.js";
+import type { Chat, CreateChat } from "./chat.js";
 import { Context } from "./context.js";
 import { isShallowEqual } from "./ledger.js";
 import { Loop } from "./loop.js";
 import { without } from "./messages.js";
-import type { NewMessage, StoredChatOptions, TabState } from "./options.js";
+import { type NewMessage, type StoredChatOptions, type TabState, warnIfMissing } from "./options.js";
 import { pause } from "./poll-scheduler.js";
 import { cursorOf, Loaded, numbersOf } from "./protocol.js";
 import { enqueue, partsOf } from "./queue.js";
@@ -29,11 +28,27 @@ import { Transport } from "./transport.js";
  */
 type Presence = "new" | "shown" | "left";
 
-/** The state that React renders. `failure` is an error that did not come through the SDK, such as a rejected poll. */
+/** The state that a tab adds to the SDK's. `failure` is an error that did not come through the SDK, such as a rejected poll. */
 type State<Message> = TabState<Message> & { failure?: Error; isReplyRunning: boolean };
 
+/** Combines the state of the SDK's chat with the tab's own, into what the page renders. */
+export function viewOf<Message extends UIMessage>(
+  { messages, status, error }: Pick<Chat<Message>, "messages" | "status" | "error">,
+  { failure, isReplyRunning, ...state }: State<Message>,
+): Pick<Chat<Message>, "messages" | "status" | "error"> & TabState<Message> {
+  // Choose the status to report while a reply is running on the server but this tab has no stream. The AI SDK itself
+  // would report `ready` in that case.
+  const busyStatus = messages.at(-1)?.role === "assistant" ? "streaming" : "submitted";
+  return {
+    ...state,
+    messages,
+    status: isReplyRunning && status === "ready" ? busyStatus : status,
+    error: error ?? failure,
+  };
+}
+
 export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
-  readonly chat: StoredChat<Message>;
+  readonly chat: Chat<Message>;
   private readonly context: Context<Message>;
   private readonly tools: Tools<Message>;
   private readonly stop: Stop<Message>;
@@ -43,13 +58,16 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   private state: State<Message>;
   private presence: Presence = "new";
 
-  constructor(public options: StoredChatOptions<Message, Stored>) {
+  constructor(
+    public options: StoredChatOptions<Message, Stored>,
+    createChat: CreateChat<Message>,
+  ) {
     const context = (this.context = new Context<Message>(this));
     const tools = (this.tools = new Tools(context));
     this.stop = new Stop(context);
     this.loop = new Loop(context, tools, this.stop, (error) => this.onPoll(error));
     this.transport = new Transport(context, tools, this.stop, () => this.closeStreamsIfLeft());
-    this.chat = new StoredChat(this.chatInit(), () => this.transport.isResumed);
+    this.chat = createChat(this.chatInit(), () => this.transport.isResumed);
     const { queued, stored } = context.log;
     const hasOlder = cursorOf(stored) !== undefined;
     this.state = { queued, unsent: [], pending: undefined, hasCaughtUp: false, hasOlder, isReplyRunning: false };
@@ -69,6 +87,7 @@ export class Tab<Message extends UIMessage, Stored extends Loaded<Message>> {
   open(): () => void {
     const { ledger } = this.context;
     const closed = new AbortController();
+    warnIfMissing(this.options.post);
     if (this.presence === "new") showPendingWork(this.context);
     this.presence = "shown";
     ledger.holder = this;
