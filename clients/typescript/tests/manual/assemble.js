@@ -13,10 +13,10 @@ const FRAME = /^```frame\n(.*?)^```/ms;
 const IMPORT = /^import (?:type )?(?:\{([^}]*)\}|(\w+)) from "(.*)";\n/gm;
 const MARKER = "// The page's examples.\n";
 
-/** One statement for each name, since several examples may import the same. Next.js runs only in its own server. */
+/** One statement for each name, since several examples may import the same. Next.js and Nuxt run only in their own servers. */
 function imports(code) {
   const statements = [...code.matchAll(IMPORT)]
-    .filter(([, , , from]) => !from.startsWith("next/"))
+    .filter(([, , , from]) => !from.startsWith("next/") && from !== "h3")
     .flatMap(([, names, whole, from]) =>
       (whole ? [whole] : names.split(",").map((name) => `{ ${name.trim()} }`)).map(
         (what) => `import ${what} from "${from}";\n`,
