@@ -104,6 +104,14 @@ def test_settings_that_have_no_effect_are_reported_once(fastpaca, caplog):
     assert ["another token_budget than" in message for message in caplog.messages] == [True]
 
 
+def test_a_chat_that_was_created_without_a_context_size_is_reported(fastpaca, caplog):
+    caplog.set_level(logging.WARNING, "fastpaca")
+    for id, settings in (("right", {"context_tokens": 8_000}), ("wrong", {})):
+        fastpaca.conversation(id, **settings).update(metadata={"title": "New chat"}, create=True)
+        fastpaca.conversation(id, context_tokens=8_000).append(user("a"))
+    assert ["'wrong' exists with another policy" in message for message in caplog.messages] == [True]
+
+
 def test_defaults_of_own_models_and_broken_characters_are_stored(fastpaca):
     class Rating(BaseModel):
         source: str = "web"

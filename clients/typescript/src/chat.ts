@@ -234,7 +234,7 @@ export class Chat {
 
   private async checked<Written extends { created?: boolean }>(write: Promise<Written>): Promise<Written> {
     const written = await write;
-    warnOfIgnored(this.client, this.id, this.settings, written.created);
+    warnOfIgnored(this.client, this.id, this.settings, this.create, written.created);
     return written;
   }
 
@@ -467,7 +467,7 @@ export class Chat {
     const [given, query] = splitRoom(options);
     this.room = this.roomWith(given);
     const window = await send({ ...query, ...this.room });
-    warnOfIgnored(this.client, this.id, this.settings);
+    warnOfIgnored(this.client, this.id, this.settings, this.create);
     if (window.compaction_due && !this.client.jobs.has(`summary ${this.id}`)) void this.summariseOrWarn();
     return window;
   }

@@ -16,6 +16,8 @@ const CHECKED_MAX = 10_000;
  * retries must not keep the process alive during an outage.
  */
 const ONCE: RetryBudget = { totalMs: 0, attemptMs: 5_000 };
+/** The policy of a conversation that was created without one. */
+const SERVERS_POLICY = { strategy: "last_n", config: { limit: 400 } };
 
 /**
  * Returns a new conversation's settings. With `context_tokens`, the budget defaults to that size, and the policy to
@@ -55,17 +57,42 @@ export function missingMetadata({ metadata = {} }: Settings, conversation: Conve
 }
 
 /**
+ * Warns if `withDefaults` has chosen the policy `auto`, but the conversation was created without it, and so has the
+ * server's default. Any other policy was set on purpose.
+ */
+export function warnOfDefaultPolicy(client: Endpoints, { policy }: Conversation): void {
+  if (!has(SERVERS_POLICY, policy)) return;
+  client.http.warnOnce(
+    "a conversation was created without `context_tokens`, so it has the policy `last_n` instead of `auto`. It misses the " +
+      "prompt cache, and forgets its first message once it is long. Create conversations with the settings of their " +
+      'turns, and change existing ones with update({ policy: "auto" }). Pass `policy` if you want `last_n`.',
+  );
+}
+
+/**
  * Warns if a handle's settings have no effect, because the conversation already exists with other settings. The check
  * runs in the background, and is skipped if `client.checked` shows that these settings were already compared.
+ *
+ * @param create The handle's `settings` with the defaults of `withDefaults`.
  */
-export function warnOfIgnored(client: Endpoints, id: string, settings: Settings, isNew = false): void {
-  const key = encode([id, settings]);
-  if (Object.keys(settings).length === 0 || client.checked.has(key)) return;
+export function warnOfIgnored(
+  client: Endpoints,
+  id: string,
+  settings: Settings,
+  create: Settings,
+  isNew = false,
+): void {
+  const expectsAuto = create.policy !== settings.policy;
+  const key = encode([id, settings, expectsAuto]);
+  if ((Object.keys(settings).length === 0 && !expectsAuto) || client.checked.has(key)) return;
   if (client.checked.size === CHECKED_MAX) client.checked.clear();
   client.checked.add(key);
   if (isNew) return;
   const compared = client.http.json<Conversation>("GET", path(id), undefined, { patience: ONCE }).then(
-    (conversation) => warnOfDifferences(client, settings, conversation),
+    (conversation) => {
+      warnOfDifferences(client, settings, conversation);
+      if (expectsAuto) warnOfDefaultPolicy(client, conversation);
+    },
     () => client.checked.delete(key),
   );
   client.track(`settings ${key}`, compared);

@@ -3,9 +3,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { Fastpaca } from "fastpaca";
 import { history, resume, turn } from "fastpaca/ai-sdk";
 
-import { all, assistant, fp, user } from "./support.js";
+import { all, assistant, fp, KEY, user, warnings } from "./support.js";
 
 /** As the server of these tests counts a text. */
 const tokensOf = (value) => JSON.stringify(value).length / 4;
@@ -127,4 +128,39 @@ test("a turn fits the steps of its run, and stores a bill that no page sees or s
     (await history(fp, "run")).messages.map(({ metadata }) => metadata),
     [{ window: { width: 80 } }, undefined],
   );
+});
+
+test("a chat that was created without a context size, and so keeps the server's policy, is reported once", async (t) => {
+  const logged = warnings(t);
+  const context_tokens = 8_000;
+  const message = { id: "m", role: "user", parts: [{ type: "text", text: "Hello" }] };
+  const uses = {
+    turn: async (client, id, options) => {
+      const { save, done } = await turn(client, { id, message }, options);
+      await Promise.all([all(save(ReadableStream.from([]))), done]);
+    },
+    handle: (client, id, options) => client.conversation(id, options).append(user("Hello")),
+  };
+  for (const [name, use] of Object.entries(uses)) {
+    for (const [created, options, count] of [
+      [{}, { context_tokens }, 1],
+      [{}, {}, 0],
+      [{}, { context_tokens, policy: "last_n" }, 0],
+      [{ context_tokens }, { context_tokens }, 0],
+      [{ policy: { strategy: "last_n", config: { limit: 20 } } }, { context_tokens }, 0],
+    ]) {
+      const client = new Fastpaca(fp.url, KEY);
+      const before = logged().length;
+      for (const id of [crypto.randomUUID(), crypto.randomUUID()]) {
+        await fp.conversation(id, created).update({ metadata: { title: "New chat" }, create: true });
+        await use(client, id, options);
+      }
+      await client.close();
+      const found =
+        logged()
+          .slice(before)
+          .match(/instead of `auto`/g) ?? [];
+      assert.equal(found.length, count, JSON.stringify([name, created, options]));
+    }
+  }
 });

@@ -8,7 +8,7 @@ import { Owner, withoutOwner } from "../http/owner.js";
 import { isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
 import { Others } from "../recall/other-chats.js";
-import { differences, missingMetadata, withDefaults } from "../settings.js";
+import { differences, missingMetadata, warnOfDefaultPolicy, withDefaults } from "../settings.js";
 import type { Conversation, Instructions, Metadata, RequestOptions, Room, Settings } from "../types.js";
 import { Excerpts } from "./excerpts.js";
 import { ConvertDataPart, invalid } from "./message.js";
@@ -230,6 +230,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   const store = async (): Promise<Stored> => {
     const { end } = client.recent.get(chat.id);
     const conversation = await withSettings(chat, settings);
+    if (conversation && create.policy !== settings.policy) warnOfDefaultPolicy(client, conversation);
     const wasOvertaken = end !== undefined && end.version !== conversation?.version;
     client.recent.update(chat.id, { end: undefined, wasOvertaken, calls: undefined });
     return new Store(client, body, conversation, storing).run();
