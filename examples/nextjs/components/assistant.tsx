@@ -35,7 +35,7 @@ export function Assistant({
   chats: Listed[];
 }): ReactNode {
   const router = useRouter();
-  const chats = useLiveChats(rendered);
+  const chats = useLiveChats(user, rendered);
   const [loaded] = useState(stored);
   const chat = useStoredChat({
     id,

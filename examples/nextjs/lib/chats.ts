@@ -1,6 +1,6 @@
 // Each chat has its user in its metadata. `owned_by` checks that key, and the list of chats filters by it.
 
-import { type ConversationPage, Fastpaca, Refused } from "fastpaca";
+import { Fastpaca, type ListedConversation, Refused } from "fastpaca";
 import { cookies } from "next/headers";
 
 export const fp = new Fastpaca();
@@ -32,16 +32,24 @@ export async function asUser(route: (owned_by: Owner) => Promise<Response>): Pro
   return response.status === 403 ? new Response("not_found", { status: 404 }) : response;
 }
 
-/** The user's newest chats. With `FASTPACA_INDEXED_METADATA=user`, the server reads no others. */
+/**
+ * The user's newest chats. Without `FASTPACA_INDEXED_METADATA=user`, the server reads other users' chats too, and a page
+ * may be empty although more follow.
+ */
 export async function listChats(owner: Owner): Promise<Listed[]> {
-  return chatsIn(await fp.conversationPage({ metadata: owner, order: "updated", limit: LISTED_MAX }));
+  const chats: Listed[] = [];
+  for await (const chat of fp.conversations({ metadata: owner, order: "updated" })) {
+    if (chats.push(asListed(chat)) === LISTED_MAX) break;
+  }
+  return chats;
 }
 
 /** Yields the user's newest chats, and again after each change. This requires the index. */
 export async function* watchChats(owner: Owner, signal: AbortSignal): AsyncGenerator<Listed[]> {
-  for await (const page of fp.watchConversations({ metadata: owner, limit: LISTED_MAX, signal })) yield chatsIn(page);
+  for await (const page of fp.watchConversations({ metadata: owner, limit: LISTED_MAX, signal }))
+    yield page.conversations.map(asListed);
 }
 
-function chatsIn({ conversations }: ConversationPage): Listed[] {
-  return conversations.map(({ id, metadata, replying }) => ({ id, title: metadata.title, replying }));
+function asListed({ id, metadata, replying }: ListedConversation): Listed {
+  return { id, title: metadata.title, replying };
 }

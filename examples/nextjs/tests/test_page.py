@@ -134,6 +134,24 @@ def test_two_tabs_list_each_others_chats_titles_and_running_replies(page, server
         expect(tab.locator(".chat")).to_have_text(["Count", "Bears"])
 
 
+def test_three_windows_on_one_reply_leave_a_connection_free_and_outlive_each_other(page, server):
+    send(page, "Count")
+    others = [page.context.new_page() for _ in range(2)]
+    for window in others:
+        window.goto(page.url)
+        expect(window.locator(".assistant .text")).to_contain_text("1, 2, 3")
+        expect(window.get_by_label("Replying")).to_have_count(1)
+    assert page.evaluate("fetch('/', { signal: AbortSignal.timeout(20_000) }).then((response) => response.ok)")
+
+    # The first window holds the stream of the list.
+    chat = server.conversation(page.url.rpartition("/")[2])
+    page.close()
+    chat.stop()
+    chat.update(metadata={"title": "Numbers"})
+    for window in others:
+        expect(window.locator(".chat")).to_have_text(["Numbers"])
+
+
 def test_edits_and_regenerates_are_branches_and_any_of_them_continues(page):
     send(page, "A day in Kyoto")
     shows(page, "Kyoto", "Kyoto")
