@@ -1061,7 +1061,6 @@ timed("an edit whose request could not be built does not rewind the reply with t
 });
 
 const FAILURE = [{ type: "error", error: "down" }];
-const clear = ({ client, id }) => client.erase(id).then(() => client.put(id));
 
 /** The states in which a page shows "Secret" as stored. Each is the model's reply, and whether a poll has loaded it. */
 const BEFORE_A_CLEAR = Object.entries({
@@ -1080,7 +1079,7 @@ async function clearBehindTheTab(reply, isLoaded, post) {
   await tab.chat.sendMessage({ text: "Secret" });
   await sleep(1_000);
   failPolls();
-  await clear(site);
+  await site.chat.clear();
   return [site, tab];
 }
 
@@ -1110,16 +1109,18 @@ for (const [state, [reply, isLoaded]] of BEFORE_A_CLEAR) {
   });
 }
 
-timed("a clear during a reply empties every page", async () => {
+timed("a clear during a reply empties every page, and is no error", async () => {
   const site = new Site([slowReply(30)]);
-  const tabs = [await site.open(), await site.open()];
+  const errors = [];
+  const open = () => site.open("tab", { onError: ({ message }) => errors.push(message) });
+  const tabs = [await open(), await open()];
   void tabs[0].chat.sendMessage({ text: "Secret" });
   await soon(() => tabs[1].chat.status === "streaming");
   await tabs[1].chat.queueMessage({ text: "Secret too" });
-  await clear(site);
+  await site.chat.clear();
   for (const tab of tabs) {
     await shows(tab, [], 10_000);
-    assert.deepEqual([tab.chat.queued, tab.chat.unsent, tab.chat.error], [[], [], undefined]);
+    assert.deepEqual([tab.chat.queued, tab.chat.unsent, tab.chat.error, errors], [[], [], undefined, []]);
   }
 });
 
@@ -1130,7 +1131,7 @@ timed("an approval that was given offline does not reach a cleared chat", async 
   await sleep(1_000);
   tab.goOffline();
   await tab.chat.addToolApprovalResponse({ id: approvalOf(tab).id, approved: true });
-  await clear(site);
+  await site.chat.clear();
   tab.isOffline = false;
   await shows(tab, []);
   assert.deepEqual([site.ran, await site.stored(), tab.chat.pending], [[], [], undefined]);

@@ -11,7 +11,7 @@ import { isConverted, UIMessage, withoutWindow } from "./message.js";
 import { forPage, withRequester } from "./metadata.js";
 import { withoutModelOutput } from "./outputs.js";
 import type { Chunk } from "./sdk.js";
-import { followed, forInstalledVersion, withoutAutoSend } from "./stream.js";
+import { followed, forInstalledVersion, untilErased, withoutAutoSend } from "./stream.js";
 
 /**
  * How many of the newest events `resume` searches for the page's last message. One event is not enough, because hidden
@@ -255,7 +255,7 @@ export async function resumeFor(
   namesRequester: boolean,
 ): Promise<Response> {
   const connection = new AbortController();
-  const stored = followed(client.http, id, afterVersion ?? undefined, connection.signal);
+  const stored = untilErased(followed(client.http, id, afterVersion ?? undefined, connection.signal));
   const chunks = withoutAutoSend(forInstalledVersion(forPage(namesRequester ? withRequester(stored) : stored)));
   // Wait for the first chunk before responding. `useChat` stays `ready` until the response begins, so an empty reply
   // whose route has crashed cannot block the page.

@@ -1,7 +1,7 @@
 // Transforms the UI message stream: from the model to the stored reply, and from the stored reply to a page.
 
 import { serverSentEvents } from "../http/sse.js";
-import { Http, isFinal, path, randomId, segment, sleep } from "../http/transport.js";
+import { Http, isFinal, isRefused, path, randomId, segment, sleep } from "../http/transport.js";
 import type { Reply } from "../reply.js";
 import { Chunk, isAccepted } from "./sdk.js";
 
@@ -89,6 +89,24 @@ export async function* followed(
       if (isFinal(error) || failures === RECONNECTS_MAX) throw error;
       await sleep(http.failOver(node, failures, error), signal);
     }
+  }
+}
+
+/**
+ * Ends a reply's stream with `abort` if its chat is erased meanwhile. A stream that failed instead would show the user an
+ * error, and some web servers would leave its response open.
+ */
+export async function* untilErased(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
+  let hasBegun = false;
+  try {
+    for await (const chunk of chunks) {
+      hasBegun = true;
+      yield chunk;
+    }
+  } catch (error) {
+    // Before the first chunk, `not_found` may be the route's own error.
+    if (!hasBegun || !isRefused(error, "not_found")) throw error;
+    yield { type: "abort" };
   }
 }
 

@@ -11,7 +11,7 @@ import { MessageReceipt } from "./receipt.js";
 import { StepRecord } from "./record.js";
 import { Chunk, isKnownChunk } from "./sdk.js";
 import type { Calls } from "./steps.js";
-import { drain, framed, withoutAutoSend, written } from "./stream.js";
+import { drain, framed, untilErased, withoutAutoSend, written } from "./stream.js";
 
 /** How long the reply waits for the route to call `save`, before it ends as failed. */
 const SAVE_MAX_MS = 120_000;
@@ -93,7 +93,7 @@ export class Writer {
 
   save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {
     this.provide(stream);
-    const chunks = forPage(this.pace.smoothed(written(reply), reply.settled));
+    const chunks = forPage(this.pace.smoothed(untilErased(written(reply)), reply.settled));
     return readable(withoutAutoSend(chunks, this.continued ? this.messageId : undefined)) as ReadableStream<C>;
   }
 
