@@ -90,7 +90,9 @@ function printOptions(signatures) {
   const entries = new Map();
   for (const parameter of signatures.flatMap((signature) => signature.getParameters())) {
     const type = checker.getNonNullableType(checker.getTypeOfSymbol(parameter));
-    const hasSection = exportedNames.has(type.getSymbol()?.name);
+    // Vue's options are a union of an interface, and of the refs and getters that return it.
+    const own = type.isUnionType() ? type.getTypes().filter((each) => optionsOf(each).length > 0) : [];
+    const hasSection = exportedNames.has((own.length === 1 ? own[0] : type).getSymbol()?.name);
     for (const option of optionsOf(type)) {
       const comment = commentOfOption(option);
       if (!comment) undescribed.add(`${placeOf(option)}: ${option.name}`);

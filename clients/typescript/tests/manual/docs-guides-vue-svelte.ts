@@ -39,4 +39,4 @@ for (const handler of [post, serve, load, clear])
 
 await call(clear, "42");
 assert.deepEqual([(await read(load)).stored.messages, await read(list)], [[], [{ id, title: "New chat" }]]);
-assert.equal((await fp.get(id)).policy.strategy, "auto");
+assert.equal((await fp.get(id)).policy?.strategy, "auto");
