@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import subprocess
+import threading
 from pathlib import Path
 
 import pytest
@@ -135,21 +136,33 @@ def test_two_tabs_list_each_others_chats_titles_and_running_replies(page, server
 
 
 def test_three_windows_on_one_reply_leave_a_connection_free_and_outlive_each_other(page, server):
-    send(page, "Count")
+    def thinking():
+        yield {"type": "start", "messageId": "reply"}
+        yield {"type": "text-start", "id": "0"}
+        yield {"type": "text-delta", "id": "0", "delta": "Thinking"}
+        is_over.wait(120)
+
+    send(page, "A day in Bern")
+    shows(page, "Bern", "Evening")
+    is_over = threading.Event()
+    chat = server.conversation(page.url.rpartition("/")[2], "ai-sdk")
+    chat.append({"id": "next", "role": "user", "parts": [{"type": "text", "text": "And then?"}]})
+    reply = chat.reply(thinking)
     others = [page.context.new_page() for _ in range(2)]
     for window in others:
         window.goto(page.url)
-        expect(window.locator(".assistant .text")).to_contain_text("1, 2, 3")
+    for window in (page, *others):
+        expect(window.locator(".assistant .text").last).to_have_text("Thinking")
         expect(window.get_by_label("Replying")).to_have_count(1)
     assert page.evaluate("fetch('/', { signal: AbortSignal.timeout(20_000) }).then((response) => response.ok)")
+    is_over.set()
+    reply.wait()
 
     # The first window holds the stream of the list.
-    chat = server.conversation(page.url.rpartition("/")[2])
     page.close()
-    chat.stop()
-    chat.update(metadata={"title": "Numbers"})
+    chat.update(metadata={"title": "Bears"})
     for window in others:
-        expect(window.locator(".chat")).to_have_text(["Numbers"])
+        expect(window.locator(".chat")).to_have_text(["Bears"])
 
 
 def test_edits_and_regenerates_are_branches_and_any_of_them_continues(page):
