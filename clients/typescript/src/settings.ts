@@ -63,9 +63,9 @@ export function missingMetadata({ metadata = {} }: Settings, conversation: Conve
 export function warnOfDefaultPolicy(client: Endpoints, { policy }: Conversation): void {
   if (!has(SERVERS_POLICY, policy)) return;
   client.http.warnOnce(
-    "a conversation was created without `context_tokens`, so it has the policy `last_n` instead of `auto`. It misses the " +
-      "prompt cache, and forgets its first message once it is long. Create conversations with the settings of their " +
-      'turns, and change existing ones with update({ policy: "auto" }). Pass `policy` if you want `last_n`.',
+    "a conversation was created without `context_tokens`, so it has the policy `last_n` instead of `auto`. It " +
+      "misses the prompt cache, and forgets its first message once it is long. Create conversations with the " +
+      'settings of their turns, and change existing ones with update({ policy: "auto" }). Pass `policy` to keep it.',
   );
 }
 

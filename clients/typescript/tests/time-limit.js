@@ -1,5 +1,6 @@
-// Limits the time of each test. `run` preloads this file, because Node 22 applies `--test-timeout` to a whole file, which
-// a long file exceeds on a busy machine. The limit also ends a process that hangs before its first test or after its last.
+// Limits the time of each test. `run` preloads this file, because Node 22 applies `--test-timeout` to a whole file,
+// which a long file exceeds on a busy machine. The limit also ends a process that hangs before its first test or after
+// its last.
 
 import { beforeEach } from "node:test";
 

@@ -33,8 +33,8 @@ export async function asUser(route: (owned_by: Owner) => Promise<Response>): Pro
 }
 
 /**
- * The user's newest chats. Without `FASTPACA_INDEXED_METADATA=user`, the server reads other users' chats too, and a page
- * may be empty although more follow.
+ * The user's newest chats. Without `FASTPACA_INDEXED_METADATA=user`, the server reads other users' chats too, and a
+ * page may be empty although more follow.
  */
 export async function listChats(owner: Owner): Promise<Listed[]> {
   const chats: Listed[] = [];

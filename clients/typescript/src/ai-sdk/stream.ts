@@ -93,8 +93,8 @@ export async function* followed(
 }
 
 /**
- * Ends a reply's stream with `abort` if its chat is erased meanwhile. A stream that failed instead would show the user an
- * error, and some web servers would leave its response open.
+ * Ends a reply's stream with `abort` if its chat is erased meanwhile. A stream that failed instead would show the user
+ * an error, and some web servers would leave its response open.
  */
 export async function* untilErased(chunks: AsyncIterable<Chunk>): AsyncGenerator<Chunk> {
   let hasBegun = false;

@@ -13,7 +13,7 @@ export type CreateChat<Message extends UIMessage> = (
   isResumed: () => boolean,
 ) => Chat<Message>;
 
-/** A chat for any framework. It never changes a list or a message in place, so that a renderer can compare identities. */
+/** A chat for any framework. It never changes a list or a message in place, so a renderer can compare identities. */
 export class PlainChat<Message extends UIMessage> extends AbstractChat<Message> {
   /** @param onChange Called with the name of each field of the state that the SDK has set, such as `messages`. */
   constructor({ messages = [], ...init }: ChatInit<Message>, onChange: (field: PropertyKey) => void) {

@@ -68,7 +68,7 @@ export class Context<Message extends UIMessage> {
     return this.takenLedger.successor ?? this.takenLedger;
   }
 
-  /** The IDs of the messages that the page shows as stored: those that it has loaded, or that the route has accepted. */
+  /** The IDs of the messages that the page shows as stored: those that are loaded, or that the route accepted. */
   get storedIds(): Set<string> {
     return new Set([...idsOf(this.log.allMessages), ...this.acceptedIds]);
   }
@@ -122,9 +122,9 @@ export class Context<Message extends UIMessage> {
   }
 
   /**
-   * Undoes a failed request before the next one is sent. Moves its `messages` to `unsent`, and shows the stored messages
-   * that they had replaced again, which the next request would otherwise rewind. An edit replaces messages under the
-   * original's ID, or under a new ID after the page has dropped the original, as in assistant-ui.
+   * Undoes a failed request before the next one is sent. Moves its `messages` to `unsent`, and shows the stored
+   * messages that they had replaced again, which the next request would otherwise rewind. An edit replaces messages
+   * under the original's ID, or under a new ID after the page has dropped the original, as in assistant-ui.
    */
   withhold(messages: Message[]): void {
     if (messages.length === 0) return;
@@ -136,8 +136,8 @@ export class Context<Message extends UIMessage> {
   }
 
   /**
-   * Moves an unstored message from the page's `messages` to the hook's `unsent` list, and shows `restored` in its place.
-   * By default, an edit is replaced by the stored original and the messages after the original.
+   * Moves an unstored message from the page's `messages` to the hook's `unsent` list, and shows `restored` in its
+   * place. By default, an edit is replaced by the stored original and the messages after the original.
    */
   moveToUnsent(message: Message, restored = this.originalOf(message) ?? []): void {
     const { chat } = this.tab;

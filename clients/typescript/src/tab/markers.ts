@@ -10,9 +10,9 @@ export const STORED_PART = "data-fastpaca-stored";
 export const REQUESTER_CHUNK = "data-fastpaca-requester";
 
 /**
- * Returns the entry of a body's `seen` which says that the page knows a user message to be stored. If the log lacks that
- * message, the chat was erased, and `turn` must not store the message again. This is not a field of the body, because a
- * route's schema would drop or reject a field that it does not know.
+ * Returns the entry of a body's `seen` which says that the page knows a user message to be stored. If the log lacks
+ * that message, the chat was erased, and `turn` must not store the message again. This is not a field of the body,
+ * because a route's schema would drop or reject a field that it does not know.
  */
 export function seenAsStored(messageId: string): string {
   return `fastpaca-stored:${messageId}`;

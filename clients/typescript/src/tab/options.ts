@@ -111,8 +111,9 @@ export interface TabActions<Message extends UIMessage> {
 type SdkAction = "sendMessage" | "regenerate" | "addToolOutput" | "addToolApprovalResponse" | "clearError";
 
 /**
- * The state and the actions of a stored chat outside React. It also has these members of the SDK's `useChat`: `messages`,
- * `status`, `error`, `sendMessage`, `regenerate`, `addToolOutput`, `addToolApprovalResponse` and `clearError`.
+ * The state and the actions of a stored chat outside React. It also has these members of the SDK's `useChat`:
+ * `messages`, `status`, `error`, `sendMessage`, `regenerate`, `addToolOutput`, `addToolApprovalResponse` and
+ * `clearError`.
  */
 export interface StoredChatState<Message extends UIMessage = UIMessage>
   extends

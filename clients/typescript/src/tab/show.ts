@@ -82,8 +82,8 @@ function erasedIds<Message extends UIMessage>(context: Context<Message>, result:
 }
 
 /**
- * Stops counting the page's last messages as stored if the poll has not found them. A route may accept a request without
- * calling `turn`, for example to stream a fixed refusal.
+ * Stops counting the page's last messages as stored if the poll has not found them. A route may accept a request
+ * without calling `turn`, for example to stream a fixed refusal.
  */
 function forgetUnstored<Message extends UIMessage>(
   { log, acceptedIds, tab }: Context<Message>,

@@ -38,8 +38,8 @@ export class Store<Message extends UIMessage, Stored extends Loaded<Message>> {
   };
 
   /**
-   * Publishes a change of the messages, at the pace of the option `throttle` during a stream. A resumed stream begins by
-   * replaying all earlier chunks, so its chunks that arrive together are published once.
+   * Publishes a change of the messages, at the pace of the option `throttle` during a stream. A resumed stream begins
+   * by replaying all earlier chunks, so its chunks that arrive together are published once.
    */
   private onMessages(isResumed: boolean): void {
     const { experimental_throttle, throttle = experimental_throttle } = this.tab.options;
