@@ -14,6 +14,8 @@
 //! ```text
 //! main
 //! cli
+//! backup
+//! client
 //! server, advise
 //! api, archive, cluster
 //! shards
@@ -25,7 +27,7 @@
 //! formats, tokens
 //! conversation
 //! files, guarded_bytes, listener, testing, tls, workers
-//! clock, platform, text, version
+//! clock, platform, progress, text, version
 //! ```
 
 pub use fastpaca_conversation as conversation;
@@ -34,7 +36,9 @@ pub use fastpaca_formats::{self as formats, tokens};
 pub mod advise;
 pub mod api;
 pub mod archive;
+mod backup;
 pub mod cli;
+mod client;
 mod clock;
 pub mod cluster;
 pub mod config;
@@ -46,6 +50,7 @@ mod logging;
 pub mod metrics;
 pub mod peer;
 mod platform;
+mod progress;
 pub mod raft;
 pub mod server;
 pub mod shards;

@@ -1,4 +1,5 @@
-//! Decodes text files as people save them: UTF-8 or UTF-16, with or without a byte-order mark.
+//! Text from and for people. Decodes files as people save them, in UTF-8 or UTF-16, with or without a
+//! byte-order mark, and quotes text in messages.
 //!
 //! Code pages are not guessed, because a wrong guess would silently give wrong letters. Such a file is
 //! rejected, and the error names the line.
@@ -93,6 +94,19 @@ fn decode_utf16(bytes: &[u8], big_endian: bool, line: &mut u64) -> Result<String
         text.push(letter);
     }
     if rest.is_empty() { Ok(text) } else { Err(NotText::Utf16 { line: *line }) }
+}
+
+/// Makes the text of others safe to share a line: replaces control characters, line breaks, and characters
+/// that change the direction of text.
+pub(crate) fn on_one_line(text: &str) -> String {
+    let is_odd = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.chars().map(|c| if is_odd(c) { '\u{fffd}' } else { c }).collect()
+}
+
+/// A text as an argument that people can copy into a shell.
+pub(crate) fn argument(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "._:@+/-".contains(c);
+    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

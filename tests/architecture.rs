@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 const LAYERS: &[&[&str]] = &[
     &["main"],
     &["cli"],
+    &["backup"],
+    &["client"],
     &["server", "advise"],
     &["api", "archive", "cluster"],
     &["shards"],
@@ -25,7 +27,7 @@ const LAYERS: &[&[&str]] = &[
     &["conversation"],
     // `testing` is for unit tests.
     &["files", "guarded_bytes", "listener", "testing", "tls", "workers"],
-    &["clock", "platform", "text", "version"],
+    &["clock", "platform", "progress", "text", "version"],
 ];
 
 /// Modules that are crates of their own, so that their manifests say what they may use.
@@ -44,7 +46,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["raft"]),
     ("sled", &["store"]),
     ("sqlx", &["archive"]),
-    ("object_store", &["cli"]),
+    ("object_store", &["backup"]),
     ("axum", &["api"]),
     ("utoipa", &["api"]),
     ("clap", &["cli", "main"]),

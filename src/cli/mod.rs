@@ -10,17 +10,10 @@ mod conversations;
 mod input;
 mod listing;
 mod missing;
-mod node_url;
 mod operator;
-mod progress;
-mod quorum;
 mod reference;
-mod rescue;
-mod responses;
 mod show;
 mod spool;
-#[cfg(test)]
-mod testing;
 
 use std::env;
 use std::io::{self, IsTerminal, Write};
@@ -39,8 +32,11 @@ use self::conversations::{
 use self::operator::token::{self, TokenArgs};
 use self::operator::{archive, backup, cluster, disks, health, run_as, welcome};
 use self::reference::{CompletionsArgs, ManArgs};
+#[cfg(test)]
+use crate::client::testing;
+use crate::client::{quorum, rescue, responses};
 use crate::config::{self, ConfigError, LoadedConfig, LogFormat, Origin, ProcessEnvironment};
-use crate::{logging, server, trace, version};
+use crate::{logging, progress, server, trace, version};
 
 /// A wrong option or setting. The same code that clap uses.
 const EXIT_USAGE: u8 = 2;

@@ -11,6 +11,7 @@ use super::responses::{
 };
 use crate::formats::date::date;
 use crate::formats::json::{get_field, string};
+pub(super) use crate::text::{argument, on_one_line};
 
 /// Writes to standard output and flushes. If the reader has closed the pipe (`fastpaca events ID | head`),
 /// the program exits with success.
@@ -168,19 +169,6 @@ pub(super) fn number(value: &Value) -> u64 {
 /// Replaces control characters, so that text of others cannot control the terminal.
 pub(super) fn clean(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c }).collect()
-}
-
-/// Like [`clean`], for text that shares its line with other text: it also replaces line breaks, and
-/// characters that change the direction of text.
-pub(super) fn on_one_line(text: &str) -> String {
-    let is_odd = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.chars().map(|c| if is_odd(c) { '\u{fffd}' } else { c }).collect()
-}
-
-/// A text as an argument that people can copy into a shell.
-pub(super) fn argument(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "._:@+/-".contains(c);
-    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

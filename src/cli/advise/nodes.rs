@@ -59,6 +59,7 @@ impl Nodes {
 
 fn client(option: &str, url: Option<&str>, ca: Option<&Path>, config: &Config) -> Result<Client, Failed> {
     Client::new(url, ca, config)
+        .map(|client| client.reporting_to(crate::cli::remark))
         .map_err(|error| Failed { why: format!("{option}: {error}"), code: EXIT_USAGE })
 }
 

@@ -15,7 +15,7 @@ use super::event_name::EventName;
 use crate::cli::arguments::{pair, time};
 use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::Listing;
-use crate::cli::operator::backup::erased;
+use crate::cli::operator::backup::erasures;
 use crate::cli::responses::parse;
 use crate::cli::{Failed, remark, show};
 use crate::config::Config;
@@ -213,7 +213,7 @@ fn told(client: &Client, id: &str, erasure: Option<u64>) -> Result<u64, String> 
 pub(crate) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let Some(number) = args.number else {
-        erased::list::print(&client, args.since.unwrap_or_default()).await?;
+        erasures::print(&client, args.since.unwrap_or_default()).await?;
         return Ok(String::new());
     };
     if args.wait {

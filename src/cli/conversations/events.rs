@@ -141,7 +141,7 @@ async fn print_found(
         for event in &page.events {
             print_event(show::line(event.get().as_bytes()).trim_end().as_bytes(), &path, args.json)?;
         }
-        unsearched.warn(page.trimmed, page.damaged);
+        unsearched.warn(client, page.trimmed, page.damaged);
         let Some(cursor) = page.next_cursor.filter(|_| page.has_more) else { return Ok(()) };
         from = format!("cursor={cursor}");
     }

@@ -6,11 +6,12 @@ use clap::{Args, Subcommand};
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use http::Method;
 
-use super::backup::erased::{self, Erased};
 use super::digests;
 use super::restoring;
-use super::restoring::{Expiries, Omitted};
+use super::restoring::Omitted;
 use crate::archive::{self, ArchivedErasure, Log, RestoreError, Restored, Target};
+use crate::backup::erased::{self, Erased};
+use crate::backup::expiries::Expiries;
 use crate::cli::client::{Client, NodeArgs};
 use crate::cli::listing::Listing;
 use crate::cli::{Failed, progress, quorum, remark};
@@ -100,6 +101,7 @@ pub(crate) async fn restore(
     expiries: Expiries,
     config: &Config,
 ) -> Result<String, String> {
+    erased.warnings().for_each(|warning| remark(&warning));
     let bar = progress::counting("restoring", None);
     let mut progress = |restored: &Restored| bar.set_position(restored.versions);
     let mut target = Filled { node: Node(client), erased, expiries, omitted: Omitted::default() };

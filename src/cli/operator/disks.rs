@@ -10,8 +10,9 @@ use clap::{ArgGroup, Args};
 use http::Method;
 use serde_json::Value;
 
-use super::backup::Link;
 use super::cluster::disk_state;
+use crate::backup::chain::Link;
+use crate::backup::repair::offer_piece;
 use crate::cli::client::{Client, NodeArgs, encoded};
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::show::{number, on_one_line};
@@ -119,12 +120,6 @@ async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
         bar.finish_and_clear();
     }
     Ok(show::put(format!("messages taken from the backup: {taken}\n").as_bytes())?)
-}
-
-/// Offers the nodes the messages in a command of a backup. Returns how many they lacked.
-pub(super) async fn offer_piece(client: &Client, command: Bytes) -> Result<u64, Failed> {
-    let reports = delegate(client, Method::POST, "/internal/repair", command).await?;
-    Ok(reports.values().map(|report| report.repaired).max().unwrap_or(0))
 }
 
 /// Continues after a conversation that fails. The last failure is the command's.

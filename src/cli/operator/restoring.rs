@@ -8,42 +8,20 @@ use http::Method;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::backup::erased::Verdict;
 use crate::archive::RestoreError;
+use crate::backup::RESTORE_PATH;
+use crate::backup::erased::Verdict;
+use crate::backup::expiries::Expiries;
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
 use crate::cli::remark;
 use crate::cli::responses::parse;
 use crate::cli::show::on_one_line;
-use crate::clock::now_ms;
-use crate::conversation::{ConversationId, Expiry};
-
-pub(super) const PATH: &str = "/internal/restore";
+use crate::conversation::ConversationId;
 
 /// The server cannot tell such a token or base from one that was made after the restore.
 const VERSIONS_RECUR: &str = "note: lost versions will be given to new messages, also in conversations that were erased \
     or are missing. A share token without `fingerprint` may then show those messages: withdraw such links. A sync \
     without `base_fingerprint` may skip them: discard such bases.";
-
-/// What becomes of conversations that expire.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Expiries {
-    /// Whether the restore counts as a write, from which `expires_in_seconds` starts again.
-    pub(crate) restart: bool,
-}
-
-impl Expiries {
-    /// The expiry that a conversation is restored with.
-    pub(crate) fn renew(self, expiry: Expiry) -> Expiry {
-        if self.restart { expiry.renewed(now_ms()) } else { expiry }
-    }
-
-    /// Whether the cluster would erase the conversation immediately. It is then left out: the cluster would
-    /// remember the erasure, and no later restore could bring the conversation back.
-    pub(crate) fn is_over(self, expiry: Expiry) -> bool {
-        let now_ms = now_ms();
-        self.renew(expiry).due_ms <= now_ms
-    }
-}
 
 /// The conversations that a restore has not restored.
 #[derive(Debug, Default)]
@@ -118,14 +96,14 @@ pub(crate) async fn send_piece(
 ) -> Result<u64, ClientError> {
     let mut attempts = 1;
     loop {
-        match client.exchange(Method::POST, PATH, command.clone()).await {
+        match client.exchange(Method::POST, RESTORE_PATH, command.clone()).await {
             Err(error) if attempts < ATTEMPTS_MAX && client.is_transient(&error) => {}
             Err(ClientError::Rejected { status: 409, current_version: Some(version), .. })
                 if attempts > 1 || may_be_there =>
             {
                 return Ok(version);
             }
-            response => return parse::<Restored>(&response?, PATH).map(|restored| restored.version),
+            response => return parse::<Restored>(&response?, RESTORE_PATH).map(|restored| restored.version),
         }
         attempts += 1;
         sleep(ATTEMPTS_APART).await;

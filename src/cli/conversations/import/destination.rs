@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::report::Stopped;
+use crate::backup::erased::Erased;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::put::SettingsArgs;
-use crate::cli::operator::backup::erased::Erased;
 use crate::cli::remark;
 use crate::conversation::ConversationId;
 use crate::formats::json::{fields_of, get_field};
@@ -85,6 +85,7 @@ pub(super) struct Destination<'a> {
 impl<'a> Destination<'a> {
     pub(super) fn new(client: &'a Client, options: &'a Options) -> Result<Destination<'a>, String> {
         let erased = Erased::of_files(&options.erasures)?;
+        erased.warnings().for_each(|warning| remark(&warning));
         Ok(Destination { client, options, erased, asks_for_erasures: !options.include_erased })
     }
 

@@ -1,38 +1,28 @@
 //! `fastpaca backup` and `fastpaca restore`: writes everything a cluster holds to one file, and fills a
 //! cluster from it.
 //!
-//! Reading order: `file` is the format on disk, `walk` checks that the contents are complete and in order,
-//! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased.
-//! An incremental backup compares an `inventory` with the previous one, and is read as part of a `chain`.
-//! `local` writes a backup of a cluster that has lost its quorum, with the help of an `earlier` one.
-//! `salvage` writes one from the files of a node that cannot start.
-//! `continuous` is `fastpaca backups`, which takes backups on a schedule and manages their files.
+//! The library is [`crate::backup`]. `save` writes a file, `restore` fills a cluster, and `salvage` writes a
+//! backup from the files of a node that cannot start. `continuous` is `fastpaca backups`.
 
-mod chain;
 pub(crate) mod continuous;
-mod earlier;
-pub(crate) mod erased;
-mod file;
-mod inventory;
-mod local;
+pub(crate) mod erasures;
 mod restore;
 pub(crate) mod salvage;
-mod survey;
-mod take;
-mod walk;
+mod save;
 
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
-use self::chain::Chain;
-pub(super) use self::chain::Link;
-use self::continuous::{At, Destination, ScratchArgs};
-use self::erased::Erased;
-use self::survey::Survey;
-use self::walk::{Sum, Walk};
-use super::restoring::Expiries;
+use self::continuous::ScratchArgs;
+use crate::backup::chain::Chain;
+use crate::backup::continuous::erasures::add_erasures;
+use crate::backup::continuous::select::At;
+use crate::backup::erased::Erased;
+use crate::backup::expiries::Expiries;
+use crate::backup::survey::Survey;
+use crate::backup::walk::{Sum, Walk};
 use crate::cli::client::NodeArgs;
 use crate::cli::show::on_one_line;
 use crate::cli::{Failed, progress, remark, show};
@@ -120,9 +110,9 @@ pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
                 return Err(format!("{}: exists already, and is left as it is", path.display()).into());
             }
             if args.local {
-                local::run(&client, path, &args.fill_from, args.json).await?;
+                save::run_local(&client, path, &args.fill_from, args.json).await?;
             } else {
-                take::run(&client, path, args.since.as_deref(), args.json).await?;
+                save::run(&client, path, args.since.as_deref(), args.json).await?;
             }
         }
     }
@@ -134,7 +124,7 @@ pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<Strin
     let client = args.node.client(config)?;
     let mut erased = Erased::of_files(&args.erasures)?;
     for destination in &args.erasures_from {
-        continuous::add_erasures(&Destination::open(destination)?, &mut erased).await?;
+        add_erasures(&continuous::open(destination)?, &mut erased).await?;
     }
     let expiries = Expiries { restart: args.restart_expiry };
     if let Some(from) = &args.from {

@@ -13,20 +13,21 @@ use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
 use tokio::task::{JoinError, JoinSet};
 
-use super::chain::Chain;
-use super::erased::{Erased, Restored, Verdict};
-use super::file::Reader;
-use super::local::Gaps;
-use super::survey::{Survey, edited};
-use super::walk::Sum;
 use crate::archive::{self, RestoreError};
+use crate::backup::chain::Chain;
+use crate::backup::erased::{Erased, Restored, Verdict};
+use crate::backup::expiries::Expiries;
+use crate::backup::file::Reader;
+use crate::backup::local::Gaps;
+use crate::backup::survey::{Survey, edited};
+use crate::backup::walk::Sum;
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
 use crate::cli::missing::Missing;
 use crate::cli::operator::archive::cluster_id;
 use crate::cli::operator::digests;
 use crate::cli::operator::restoring;
-use crate::cli::operator::restoring::{Expiries, Omitted};
+use crate::cli::operator::restoring::Omitted;
 use crate::cli::responses::Described;
 use crate::cli::{progress, remark};
 use crate::config::Config;
@@ -72,6 +73,7 @@ pub(super) async fn run(
     expiries: Expiries,
     config: &Config,
 ) -> Result<String, String> {
+    erased.warnings().for_each(|warning| remark(&warning));
     let client = Arc::new(client);
     let chain = Chain::open(paths)?;
     chain.header().doubts.iter().for_each(|doubt| remark(&format!("warning: {doubt}")));

@@ -8,12 +8,12 @@ use std::sync::atomic::AtomicU64;
 
 use clap::Args;
 
-use super::erased::{Erased, Erasure};
-use super::file::{End, Header, Writer};
-use super::walk::Walk;
+use crate::backup::erased::{Erased, Erasure};
+use crate::backup::file::{End, Header, Writer};
+use crate::backup::walk::Walk;
 use crate::cli::missing::Missing;
 use crate::cli::show::on_one_line;
-use crate::cli::{EXIT_INCOMPLETE, Failed, progress, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, progress, remark, show};
 use crate::cluster::DurableFile;
 use crate::config::Config;
 use crate::conversation::{ConversationId, IdDigest, Saved};
@@ -38,6 +38,7 @@ pub(crate) struct SalvageArgs {
 pub(crate) async fn run(args: &SalvageArgs, config: &Config) -> Result<String, Failed> {
     let SalvageArgs { data_dir, path, erasures } = args;
     let listed = Erased::of_files(erasures)?;
+    listed.warnings().for_each(|warning| remark(&warning));
     let parent = check_paths(data_dir, path)?;
     let scratch = tempfile::Builder::new().prefix("fastpaca-salvage-").tempdir_in(parent);
     let scratch = scratch.map_err(|error| format!("{}: {error}", parent.display()))?;

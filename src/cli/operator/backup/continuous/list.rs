@@ -4,9 +4,9 @@ use indicatif::DecimalBytes;
 use jiff::Timestamp;
 use serde_json::json;
 
-use super::catalog::Catalog;
-use super::destination::Destination;
-use super::name::Name;
+use crate::backup::continuous::catalog::Catalog;
+use crate::backup::continuous::destination::Destination;
+use crate::backup::continuous::name::Name;
 use crate::shards::rounded;
 
 /// Returns the text to print.

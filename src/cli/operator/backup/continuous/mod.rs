@@ -1,25 +1,9 @@
-//! `fastpaca backups` and `fastpaca restore --from`: backups that are taken on a schedule, verified, stored
-//! in a *destination* and pruned there. The files are ordinary backups and lists of erasures.
-//!
-//! The names of the files are the only state. A file appears atomically and is never overwritten, so a runner
-//! may be killed at any moment, and two runners need no lock.
-//!
-//! Reading order: `name` is what a file's name says, and `catalog` what all names say together. `prune`
-//! decides what to delete. `round` takes and stores one backup, with its `erasures`. `schedule` repeats it,
-//! and `monitor` reports on it. `destination` and `scratch` hold the files. The other files are commands.
+//! `fastpaca backups` and `fastpaca restore --from`: the commands over a destination of
+//! [continuous backups](crate::backup::continuous). `schedule` repeats and logs the rounds of a runner.
 
-mod adopt;
-mod catalog;
-mod destination;
-mod erasures;
 mod list;
-mod lock;
-mod monitor;
-mod name;
-mod prune;
 mod reapply;
 mod restore;
-mod round;
 mod schedule;
 mod scratch;
 
@@ -30,14 +14,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::catalog::DAY;
-pub(super) use self::destination::Destination;
-pub(super) use self::erasures::add_erasures;
-pub(super) use self::restore::{At, restore};
-use self::round::{Mode, Runner};
+pub(super) use self::restore::restore;
 pub(super) use self::scratch::ScratchArgs;
+use crate::backup::continuous::adopt;
+use crate::backup::continuous::catalog::DAY;
+use crate::backup::continuous::destination::Destination;
+use crate::backup::continuous::round::{Mode, Runner, Stored};
 use crate::cli::client::NodeArgs;
-use crate::cli::{Failed, arguments};
+use crate::cli::{EXIT_INCOMPLETE, EXIT_USAGE, Failed, arguments, show};
 use crate::config::{Config, spelling};
 
 #[derive(Debug, Args)]
@@ -108,24 +92,43 @@ pub(crate) async fn run(args: &BackupsArgs, config: &Config) -> Result<String, F
     match &args.command {
         BackupsCommand::Run(run) => {
             let client = client()?;
-            let mut runner = Runner::new(Destination::open(&run.destination)?, run.scratch.create(config)?);
+            let mut runner = Runner::new(open(&run.destination)?, run.scratch.create(config)?);
             if run.once {
                 unless_stopped(runner.round(&client, Mode::Regular { keep: run.keep })).await?.print()
             } else {
                 Ok(schedule::run(runner, &client, run, config).await.map(|()| String::new())?)
             }
         }
-        BackupsCommand::List { destination, json } => {
-            Ok(list::run(&Destination::open(destination)?, *json).await?)
-        }
+        BackupsCommand::List { destination, json } => Ok(list::run(&open(destination)?, *json).await?),
         BackupsCommand::Adopt { destination, force, scratch } => {
-            let destination = Destination::open(destination)?;
+            let destination = open(destination)?;
             unless_stopped(adopt::run(&client()?, destination, scratch.create(config)?, *force))
                 .await?
                 .print()
         }
         BackupsCommand::ReapplyErasures { destination, erasures } => {
             reapply::run(&client()?, destination.as_deref(), erasures).await
+        }
+    }
+}
+
+/// Opens a destination. A wrong form or setting is a usage error.
+pub(super) fn open(destination: &str) -> Result<Destination, Failed> {
+    Destination::open(destination).map_err(|why| Failed { why, code: EXIT_USAGE })
+}
+
+impl Stored {
+    /// Prints the result of a single round. Fails afterwards if something needs attention.
+    fn print(self) -> Result<String, Failed> {
+        let Stored { name, bytes, mut problems, lost_erasures, .. } = self;
+        show::put_line(
+            format!("stored backup {} ({}, {bytes} bytes)", name.number, name.kind.as_str()).as_bytes(),
+        )?;
+        problems.extend(lost_erasures);
+        if problems.is_empty() {
+            Ok(String::new())
+        } else {
+            Err(Failed { why: problems.join("; "), code: EXIT_INCOMPLETE })
         }
     }
 }

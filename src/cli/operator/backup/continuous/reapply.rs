@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use http::Method;
 
-use super::super::erased::Erased;
-use super::super::erased::lost::{self, Finding, Presence};
-use super::destination::Destination;
-use super::erasures::add_erasures;
+use super::open;
+use crate::backup::continuous::erasures::add_erasures;
+use crate::backup::erased::Erased;
+use crate::backup::erased::lost::{self, Finding, Presence};
 use crate::cli::client::{Client, path_of};
 use crate::cli::missing::Missing;
 use crate::cli::rescue::Rescue;
@@ -24,8 +24,9 @@ pub(super) async fn run(
 ) -> Result<String, Failed> {
     let mut erased = Erased::of_files(lists)?;
     if let Some(destination) = destination {
-        add_erasures(&Destination::open(destination)?, &mut erased).await?;
+        add_erasures(&open(destination)?, &mut erased).await?;
     }
+    erased.warnings().for_each(|warning| remark(&warning));
     let rescue = Rescue::begin(client).await?;
     let findings = lost::find(&rescue, &erased.into_set()).await?;
 

@@ -2,32 +2,21 @@
 //!
 //! It never writes to the destination, so a drill is safe. It uses an older backup only on request.
 
-use std::path::PathBuf;
 use std::str::FromStr;
 
-use jiff::Timestamp;
-
 use super::super::RestoreArgs;
-use super::super::erased::Erased;
-use super::catalog::Catalog;
-use super::destination::Destination;
-use super::erasures::add_erasures;
-use super::name::{Kind, Name};
-use super::scratch::Scratch;
-use super::unless_stopped;
+use super::{open, unless_stopped};
+use crate::backup::continuous::catalog::Catalog;
+use crate::backup::continuous::erasures::add_erasures;
+use crate::backup::continuous::name::{Kind, Name};
+use crate::backup::continuous::select::{At, select};
+use crate::backup::erased::Erased;
+use crate::backup::expiries::Expiries;
 use crate::cli::client::Client;
-use crate::cli::operator::restoring::Expiries;
-use crate::cli::{Failed, arguments, progress, quorum, remark, show};
+use crate::cli::{Failed, arguments, quorum, remark, show};
 use crate::config::Config;
 
 const SEE_LIST: &str = "Choose a backup from `fastpaca backups list`, and pass its number to --at";
-
-/// Selects a backup.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::cli) enum At {
-    Number(u64),
-    Time(Timestamp),
-}
 
 impl FromStr for At {
     type Err = &'static str;
@@ -49,7 +38,7 @@ pub(in crate::cli) async fn restore(
     expiries: Expiries,
     config: &Config,
 ) -> Result<String, Failed> {
-    let destination = Destination::open(from)?;
+    let destination = open(from)?;
     let restoring = async {
         let catalog = destination.list_used().await?;
         let backup =
@@ -64,7 +53,7 @@ pub(in crate::cli) async fn restore(
         // A wrong URL or key should not cost a whole download.
         quorum::cluster_id(&client).await?;
         let scratch = args.scratch.create(config)?;
-        let paths = download(&destination, &catalog, &chain, &scratch).await?;
+        let paths = destination.download_chain(&catalog, &chain, &scratch).await?;
         add_erasures(&destination, &mut erased).await?;
         super::super::restore::run(client, &paths, erased, expiries, config).await
     };
@@ -74,26 +63,6 @@ pub(in crate::cli) async fn restore(
         show::argument(from)
     ));
     Ok(text)
-}
-
-/// The error says what was looked for.
-fn select(catalog: &Catalog, at: Option<At>) -> Result<Name, String> {
-    match at {
-        None => catalog.complete_of_owner().next_back().ok_or_else(|| "complete backup".to_owned()),
-        Some(At::Number(number)) => {
-            // Two runners may have used the number. Of equal keys, the last one wins, as it does by default.
-            let numbered = catalog.backups().filter(|name| name.number == number);
-            let best = numbered
-                .max_by_key(|name| (name.is_complete_backup(), Some(name.cluster) == catalog.owner()));
-            best.ok_or_else(|| format!("backup {number}"))
-        }
-        Some(At::Time(time)) => {
-            let earlier = catalog.backups().filter(|name| name.is_complete_backup() && name.time <= time);
-            earlier
-                .max_by_key(|name| name.time)
-                .ok_or_else(|| format!("complete backup that began by {time}"))
-        }
-    }
 }
 
 fn announce(catalog: &Catalog, backup: &Name) {
@@ -107,27 +76,4 @@ fn announce(catalog: &Catalog, backup: &Name) {
             "note: backup {number}, begun at {time}, is newer but incomplete. --at {number} selects it"
         ));
     }
-}
-
-/// Copies a chain to scratch space, and returns the paths of the copies.
-pub(super) async fn download(
-    destination: &Destination,
-    catalog: &Catalog,
-    chain: &[Name],
-    scratch: &Scratch,
-) -> Result<Vec<PathBuf>, String> {
-    let bar = progress::bytes("downloading", chain.iter().map(|name| catalog.size(name)).sum());
-    let mut paths = Vec::new();
-    // The last link comes first, because a runner prunes it soonest.
-    for name in chain.iter().rev() {
-        let path = scratch.path_of(name);
-        destination
-            .download(name, catalog.size(name), &path)
-            .await
-            .map_err(|error| scratch.explain(error))?;
-        bar.inc(catalog.size(name));
-        paths.push(path);
-    }
-    bar.finish_and_clear();
-    Ok(paths)
 }

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use super::catalog::HOUR;
-use super::name::Kind;
-use super::round::{Mode, Runner, Stored};
 use super::{RunArgs, stop_signal};
+use crate::backup::continuous::catalog::HOUR;
+use crate::backup::continuous::name::Kind;
+use crate::backup::continuous::round::{Mode, Runner, Stored};
 use crate::cli::client::Client;
 use crate::config::Config;
 use crate::logging;

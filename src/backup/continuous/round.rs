@@ -1,0 +1,313 @@
+//! One round of a runner: writes a backup to scratch space, verifies it, stores the new erasures, stores the
+//! backup, and prunes. Each step runs only if all earlier ones have succeeded.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use serde::Deserialize;
+use tokio::task::coop::consume_budget;
+
+use super::super::chain::Link;
+use super::super::erased::{ErasureSet, list};
+use super::super::file::{Header, Reader};
+use super::super::inventory::Inventory;
+use super::super::survey::Survey;
+use super::super::take::{self, Taken};
+use super::catalog::{Catalog, HOUR, Increment};
+use super::destination::Destination;
+use super::erasures::{Ledger, set_of};
+use super::monitor::Monitor;
+use super::name::{Kind, Name, random_id};
+use super::prune;
+use super::scratch::Scratch;
+use crate::backup::expiries::Expiries;
+use crate::client::missing::Missing;
+use crate::client::rescue::Rescue;
+use crate::client::{Client, quorum};
+use crate::peer::PROTOCOLS;
+use crate::text;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Backs up the destination's owner, and prunes.
+    Regular { keep: Duration },
+    /// Takes a full backup of any cluster, which thereby becomes the owner. Deletes nothing.
+    Adopt,
+}
+
+pub(crate) struct Runner {
+    destination: Destination,
+    scratch: Scratch,
+    ledger: Ledger,
+    pub(crate) monitor: Monitor,
+    /// The parent of the next backup, whose copy stays in scratch space.
+    cached: Option<Name>,
+    /// When a full backup began that was not stored. For an hour, incremental backups continue instead.
+    full_failed_at: Option<Instant>,
+}
+
+/// A verified backup in scratch space.
+struct Draft {
+    name: Name,
+    path: PathBuf,
+    bytes: u64,
+    missing: Missing,
+    read_for: Duration,
+}
+
+/// The result of a round that has stored a backup.
+pub(crate) struct Stored {
+    pub(crate) name: Name,
+    pub(crate) bytes: u64,
+    /// How long it took to read the cluster.
+    pub(crate) read_for: Duration,
+    /// What has gone wrong nevertheless.
+    pub(crate) problems: Vec<String>,
+    /// A warning, if the cluster has lost erasures.
+    pub(crate) lost_erasures: Option<String>,
+}
+
+impl Runner {
+    pub(crate) fn new(destination: Destination, scratch: Scratch) -> Runner {
+        let ledger = Ledger::default();
+        Runner { destination, scratch, ledger, monitor: Monitor::new(), cached: None, full_failed_at: None }
+    }
+
+    pub(crate) async fn round(&mut self, client: &Client, mode: Mode) -> Result<Stored, String> {
+        let stored = self.run_steps(client, mode).await.map_err(|error| self.scratch.explain(error));
+        // The next round clears it again, and reports a failure.
+        let _ = self.scratch.clear_except(self.cached);
+        stored
+    }
+
+    async fn run_steps(&mut self, client: &Client, mode: Mode) -> Result<Stored, String> {
+        let catalog = self.destination.list().await?;
+        self.monitor.observe(&catalog);
+        let cluster = identify(client).await?;
+        self.check_owner(&catalog, cluster, mode)?;
+        let rescue = Rescue::begin(client).await?;
+        let draft = self.take(&rescue, &catalog, cluster, mode).await?;
+        // Requests are retried, so an empty cluster at the same address may have served the later ones.
+        if identify(client).await? != cluster {
+            return Err("the cluster was replaced during the backup, which is discarded".to_owned());
+        }
+        self.store(&rescue, &draft, mode).await
+    }
+
+    fn check_owner(&self, catalog: &Catalog, cluster: u128, mode: Mode) -> Result<(), String> {
+        match catalog.owner() {
+            Some(owner) if owner != cluster && mode != Mode::Adopt => Err(format!(
+                "{0} belongs to cluster {owner:032x}, so cluster {cluster:032x} is not backed up. If it replaces \
+                 that cluster, finish `fastpaca restore --from {0}`, and then run `fastpaca backups adopt {0}`. \
+                 Otherwise give it a destination of its own",
+                text::argument(&self.destination.to_string())
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the backup that is due, and verifies it.
+    async fn take(
+        &mut self,
+        rescue: &Rescue<'_>,
+        catalog: &Catalog,
+        cluster: u128,
+        mode: Mode,
+    ) -> Result<Draft, String> {
+        let mut header = Header::new(&format!("{cluster:032x}"));
+        let time: Timestamp = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
+        let may_try_full = self.full_failed_at.is_none_or(|at| at.elapsed() >= HOUR);
+        let wants_full = mode == Mode::Adopt || (may_try_full && catalog.is_full_due(time));
+        let increment = if wants_full { None } else { catalog.next_increment(time) };
+        self.cached = increment.map(|increment| increment.parent);
+        self.scratch.clear_except(self.cached)?;
+
+        let number = catalog.next_number();
+        let mut name = Name { number, time, cluster, kind: Kind::Full, id: random_id(), parent: None };
+        let mut previous = None;
+        if let Some(Increment { kind, parent }) = increment
+            && let Some(inventory) =
+                self.follow(rescue.client, &parent, catalog.size(&parent), &mut header).await?
+        {
+            name = Name { kind, parent: Some(parent.id), ..name };
+            previous = Some(inventory);
+        } else {
+            self.full_failed_at = Some(Instant::now());
+        }
+
+        let path = self.scratch.path_of(&name);
+        let begun = Instant::now();
+        let Taken { walk, bytes, .. } = take::take(rescue, header, previous, &path).await?;
+        let read_for = begun.elapsed();
+        let mut missing = verify(&path).await?;
+        missing.extend(walk.missing().clone());
+        if !missing.is_empty() {
+            name.kind = Kind::Incomplete;
+        }
+        Ok(Draft { name, path, bytes, missing, read_for })
+    }
+
+    /// Makes `header` follow a stored backup, and returns that backup's inventory. `None` if it is damaged.
+    async fn follow(
+        &self,
+        client: &Client,
+        parent: &Name,
+        size: u64,
+        header: &mut Header,
+    ) -> Result<Option<Inventory>, String> {
+        let path = self.scratch.path_of(parent);
+        if !fs::metadata(&path).is_ok_and(|copy| copy.len() == size) {
+            self.destination.download(parent, size, &path).await?;
+        }
+        let mut following = header.clone();
+        match take::follow(&path, &mut following) {
+            Ok(inventory) => {
+                *header = following;
+                Ok(Some(inventory))
+            }
+            Err(why) => {
+                client.report(&format!(
+                    "warning: taking a full backup, because backup {} is damaged: {why}",
+                    parent.number
+                ));
+                Ok(None)
+            }
+        }
+    }
+
+    /// Uploads the backup's erasures and then the backup, and prunes.
+    async fn store(&mut self, rescue: &Rescue<'_>, draft: &Draft, mode: Mode) -> Result<Stored, String> {
+        let Draft { name, bytes, read_for, .. } = *draft;
+        // Another runner may have written meanwhile.
+        let mut catalog = self.destination.list().await?;
+        self.check_owner(&catalog, name.cluster, mode)?;
+        let mut problems = self.ledger.refresh(&self.destination, &catalog).await?;
+        let number = catalog.next_number().max(name.number);
+        let list = Name { number, kind: Kind::Erasures, id: random_id(), parent: None, ..name };
+        catalog.insert(name, bytes);
+        let mut obsolete = match mode {
+            Mode::Regular { keep } => prune::obsolete(&catalog, &name, keep),
+            Mode::Adopt => Vec::new(),
+        };
+        if !problems.is_empty() {
+            // A damaged list may be the only record of a lost erasure.
+            obsolete.retain(|name| name.kind != Kind::Erasures);
+        }
+
+        let lost = self.store_erasures(rescue, draft, list, &mut catalog, &obsolete).await?;
+        self.monitor.metrics.lost_erasures.set(lost as f64);
+        let mut file =
+            File::open(&draft.path).map_err(|error| format!("{}: {error}", draft.path.display()))?;
+        self.destination.upload(&name, &mut file, bytes).await?;
+        if name.parent.is_none() {
+            self.full_failed_at = None;
+        }
+        if matches!(name.kind, Kind::Full | Kind::Hourly) {
+            self.cached = Some(name);
+        }
+
+        problems.extend(draft.incompleteness());
+        problems.extend(self.delete(&obsolete, &mut catalog).await.err());
+        self.monitor.observe(&catalog);
+        let lost_erasures = (lost > 0).then(|| {
+            format!(
+                "the cluster has lost {lost} erasures, so erased data is readable again: run `fastpaca backups \
+                 reapply-erasures {}`",
+                text::argument(&self.destination.to_string())
+            )
+        });
+        Ok(Stored { name, bytes, read_for, problems, lost_erasures })
+    }
+
+    /// Uploads a list with this name, unless it would be empty. Returns the number of lost erasures.
+    async fn store_erasures(
+        &mut self,
+        rescue: &Rescue<'_>,
+        draft: &Draft,
+        name: Name,
+        catalog: &mut Catalog,
+        obsolete: &[Name],
+    ) -> Result<usize, String> {
+        let chain = catalog.chain(&draft.name).ok_or("a file of the chain was deleted during the backup")?;
+        let mut reader = Reader::open(&draft.path)?;
+        let inventory = reader.inventory()?;
+        let mut remembered = ErasureSet::new();
+        while let Some(block) = reader.next_erased()? {
+            remembered.extend(set_of(&block)?);
+        }
+        let lost = self.ledger.find_lost(rescue, &remembered, &inventory).await?;
+
+        let last_deleted = obsolete.iter().filter(|name| name.kind == Kind::Erasures).max();
+        let first_kept = last_deleted.map_or(0, |list| list.number + 1);
+        let mut erasures = Vec::from_iter(self.ledger.unlisted(&remembered, first_kept));
+        erasures.extend(self.ledger.unlisted(&lost.possible, chain[0].number));
+        if !erasures.is_empty() {
+            let header = reader.header().clone();
+            let forgotten_ms =
+                reader.end()?.forgotten_ms.unwrap_or(name.time.as_millisecond().unsigned_abs());
+            let text = list::text_for_backup(&erasures, &header, &draft.missing, forgotten_ms);
+            self.destination.upload(&name, &mut text.as_bytes(), text.len() as u64).await?;
+            catalog.insert(name, text.len() as u64);
+        }
+        Ok(lost.found)
+    }
+
+    /// Stops at the first failure, because the file that stays may need the following ones.
+    async fn delete(&self, obsolete: &[Name], catalog: &mut Catalog) -> Result<(), String> {
+        for name in obsolete {
+            self.destination.delete(name).await?;
+            catalog.remove(name);
+        }
+        Ok(())
+    }
+}
+
+impl Draft {
+    /// Says how much the backup lacks, with the first reason.
+    fn incompleteness(&self) -> Option<String> {
+        let Draft { name, missing, .. } = self;
+        let groups = missing.groups.iter().map(|(group, why)| format!("group {group}: {why}"));
+        let conversations = missing.conversations.iter().map(|(id, why)| format!("{id}: {why}"));
+        let first = groups.chain(conversations).next()?;
+        Some(text::on_one_line(&format!("backup {} is incomplete: {missing}, such as {first}", name.number)))
+    }
+}
+
+/// Returns the ID of the cluster. Fails if a node is newer than this program, which would silently drop the
+/// fields that it does not know.
+async fn identify(client: &Client) -> Result<u128, String> {
+    #[derive(Deserialize)]
+    struct Status {
+        cluster_id: Option<String>,
+        nodes: Vec<Node>,
+    }
+    #[derive(Deserialize)]
+    struct Node {
+        name: String,
+        protocol: (u16, u16),
+    }
+
+    let status: Status = client.read(quorum::STATUS_PATH).await?;
+    if let Some(node) = status.nodes.iter().find(|node| node.protocol.1 > PROTOCOLS.1) {
+        return Err(format!(
+            "node {} runs a newer release than this command: upgrade the command",
+            node.name
+        ));
+    }
+    let cluster = status.cluster_id.ok_or("the node belongs to no cluster yet")?;
+    uuid::Uuid::parse_str(&cluster).map(|id| id.as_u128()).map_err(|error| error.to_string())
+}
+
+/// Checks one file, and restores its conversations in memory. Returns those that a cluster would reject.
+async fn verify(path: &Path) -> Result<Missing, String> {
+    let mut link = Link::open(path)?;
+    let mut survey = Survey::new(Expiries { restart: false });
+    while let Some(excerpt) = link.next()? {
+        survey.take(&excerpt);
+        // Lets the caller notice a signal.
+        consume_budget().await;
+    }
+    Ok(Missing { conversations: survey.rejected, ..Missing::default() })
+}

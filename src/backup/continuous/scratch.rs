@@ -1,0 +1,90 @@
+//! Local space for the backups that are being written or restored: a private subdirectory, which is removed
+//! when the command ends. If the command is killed, the next one removes it.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
+use tempfile::TempDir;
+
+use super::lock;
+use super::name::Name;
+
+const PREFIX: &str = "fastpaca-scratch-";
+const LOCK: &str = "fastpaca.lock";
+
+pub(crate) struct Scratch {
+    parent: PathBuf,
+    /// Declared before `dir`, so that it is closed first: NFS cannot remove an open file.
+    _lock: File,
+    dir: TempDir,
+}
+
+impl Scratch {
+    pub(crate) fn create(parent: &Path) -> Result<Scratch, String> {
+        Scratch::try_create(parent).map_err(|error| {
+            format!(
+                "the scratch directory {} cannot be used: {error}. Name another with --scratch",
+                parent.display()
+            )
+        })
+    }
+
+    fn try_create(parent: &Path) -> io::Result<Scratch> {
+        fs::create_dir_all(parent)?;
+        for entry in fs::read_dir(parent)?.flatten() {
+            if entry.file_name().to_string_lossy().starts_with(PREFIX)
+                && lock::is_abandoned(&entry.path().join(LOCK))
+            {
+                // Another command may be removing it too.
+                let _ = fs::remove_dir_all(entry.path());
+            }
+        }
+        let dir = tempfile::Builder::new()
+            .prefix(PREFIX)
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)?;
+        let mut lock = lock::create(&dir.path().join(LOCK))?;
+        writeln!(lock, "{}", std::process::id())?;
+        Ok(Scratch { parent: parent.to_owned(), _lock: lock, dir })
+    }
+
+    pub(crate) fn path_of(&self, name: &Name) -> PathBuf {
+        self.dir.path().join(name.to_string())
+    }
+
+    /// Removes all files but the copy of one backup.
+    pub(crate) fn clear_except(&mut self, kept: Option<Name>) -> Result<(), String> {
+        let lock = self.dir.path().join(LOCK);
+        // The system removes old temporary files, even while the runner is running.
+        if !lock.exists() {
+            *self = Scratch::create(&self.parent)?;
+            return Ok(());
+        }
+        let kept = kept.map(|name| self.path_of(&name));
+        let failed = |error: io::Error| format!("{}: {error}", self.dir.path().display());
+        for entry in fs::read_dir(self.dir.path()).map_err(failed)? {
+            let path = entry.map_err(failed)?.path();
+            if path != lock && Some(&path) != kept.as_ref() {
+                fs::remove_file(path).map_err(failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the error of a write that found no space here by its cause and remedy.
+    pub(crate) fn explain(&self, error: String) -> String {
+        let is_here = error.starts_with(&*self.dir.path().to_string_lossy());
+        let is_full = [Errno::NOSPC, Errno::DQUOT].iter().any(|errno| error.ends_with(&errno.to_string()));
+        if !(is_here && is_full) {
+            return error;
+        }
+        format!(
+            "the scratch directory {} is full. It must hold two full backups, or the chain to restore: \
+             make room, or name another with --scratch",
+            self.parent.display()
+        )
+    }
+}

@@ -1,0 +1,33 @@
+//! Selects the backup that an operator asks for.
+
+use jiff::Timestamp;
+
+use super::catalog::Catalog;
+use super::name::Name;
+
+/// Selects a backup.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum At {
+    Number(u64),
+    Time(Timestamp),
+}
+
+/// The error says what was looked for.
+pub(crate) fn select(catalog: &Catalog, at: Option<At>) -> Result<Name, String> {
+    match at {
+        None => catalog.complete_of_owner().next_back().ok_or_else(|| "complete backup".to_owned()),
+        Some(At::Number(number)) => {
+            // Two runners may have used the number. Of equal keys, the last one wins, as it does by default.
+            let numbered = catalog.backups().filter(|name| name.number == number);
+            let best = numbered
+                .max_by_key(|name| (name.is_complete_backup(), Some(name.cluster) == catalog.owner()));
+            best.ok_or_else(|| format!("backup {number}"))
+        }
+        Some(At::Time(time)) => {
+            let earlier = catalog.backups().filter(|name| name.is_complete_backup() && name.time <= time);
+            earlier
+                .max_by_key(|name| name.time)
+                .ok_or_else(|| format!("complete backup that began by {time}"))
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! `fastpaca backup --local --fill-from`: takes groups from an earlier backup, if it is their best source.
+//! It also supplies the messages that a surviving replica has lost.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::chain::Chain;
+use super::erased::{Applied, Erasure};
+use super::file::Reader;
+use crate::client::missing::Missing;
+use crate::client::rescue::group;
+use crate::shards::Excerpt;
+
+/// The conversations of some groups in an earlier backup, in the order of their ids.
+pub(crate) struct Earlier {
+    chain: Chain,
+    /// The groups to take from it. Set before the first excerpt is read.
+    pub(crate) groups: BTreeSet<u16>,
+    /// How far the groups were applied when it ended.
+    pub(crate) applied: Applied,
+    /// The erasures that it ends with. A restore must still leave it out.
+    pub(crate) erasures: Vec<Erasure>,
+    waiting: Option<Excerpt>,
+}
+
+impl Earlier {
+    pub(crate) fn open(paths: &[PathBuf], cluster: &str) -> Result<Earlier, String> {
+        let chain = Chain::open(paths)?;
+        let path = chain.path();
+        let mut trailer = Reader::open(path)?;
+        let mut erasures = Vec::new();
+        trailer.check_cluster(cluster)?;
+        let failed = |why| format!("{}: {why}", path.display());
+        while let Some(more) = trailer.next_erased().map_err(failed)? {
+            erasures.extend(more);
+        }
+        let applied = trailer.end().map_err(failed)?.applied;
+        Ok(Earlier { chain, groups: BTreeSet::new(), applied, erasures, waiting: None })
+    }
+
+    pub(crate) fn begun_at(&self) -> &str {
+        &self.chain.header().begun_at
+    }
+
+    fn has(&self, id: &str) -> bool {
+        group(id).is_some_and(|group| self.groups.contains(&group))
+    }
+
+    /// What that backup lacked itself, once it is read to its end.
+    pub(crate) fn missing(&self) -> Missing {
+        let mut missing = self.chain.walk().missing().clone();
+        missing.conversations.retain(|id, _| self.has(id));
+        missing.groups.retain(|group, _| self.groups.contains(group));
+        missing
+    }
+
+    /// The next excerpt of its groups, unless it belongs to `before` or a later id.
+    pub(crate) fn next_before(&mut self, before: Option<&str>) -> Result<Option<Excerpt>, String> {
+        while let Some(excerpt) = self.next_if(|id| before.is_none_or(|before| id < before))? {
+            if self.has(&excerpt.id) {
+                return Ok(Some(excerpt));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next excerpt of any group, if its id is `wanted`.
+    pub(crate) fn next_if(&mut self, wanted: impl Fn(&str) -> bool) -> Result<Option<Excerpt>, String> {
+        if self.waiting.is_none() {
+            self.waiting = self.chain.next()?;
+        }
+        Ok(self.waiting.take_if(|next| wanted(&next.id)))
+    }
+}

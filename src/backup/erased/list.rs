@@ -1,0 +1,151 @@
+//! A list of erasures: the file that `fastpaca erasures --since` and `fastpaca backups run` write.
+//!
+//! It has a line for each erasure, and a last line that describes the list. Without that line, a file that
+//! was cut off would bring people back.
+//!
+//! ```text
+//! {"erasures":1,"cluster_id":"5f0c...","taken_at":"2026-11-21T08:05:00Z","forgotten_ms":0}
+//! ```
+
+use std::fs;
+use std::path::Path;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::super::file::Header;
+use super::{Erasure, Remembered, forgotten_after, lines, parse, remembered};
+use crate::client::missing::Missing;
+use crate::client::rescue::Rescue;
+use crate::client::{Client, quorum};
+use crate::text;
+
+pub(crate) struct List {
+    pub(crate) erasures: Vec<Erasure>,
+    pub(crate) end: End,
+}
+
+/// The last line of a list.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct End {
+    erasures: usize,
+    /// The groups that could not be read.
+    #[serde(default, skip_serializing_if = "Missing::is_empty")]
+    pub(crate) missing: Missing,
+    /// Set if the list does not reach back to `--since`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) forgotten_until: Option<String>,
+    /// Lists of release 0.6.0 and earlier lack this field and the following ones.
+    #[serde(default)]
+    pub(super) cluster_id: String,
+    #[serde(default)]
+    taken_at: String,
+    /// What was erased up to this time may be missing.
+    #[serde(default)]
+    pub(super) forgotten_ms: u64,
+}
+
+impl End {
+    /// When the first group was read.
+    pub(super) fn taken_at(&self) -> Option<Timestamp> {
+        self.taken_at.parse().ok()
+    }
+
+    /// Says what the list with this name lacks.
+    pub(super) fn warnings(&self, name: &str) -> impl Iterator<Item = String> + use<> {
+        let missing =
+            (!self.missing.is_empty()).then(|| format!("warning: {name} is incomplete: {}", self.missing));
+        let forgotten = self.forgotten_until.as_ref();
+        missing
+            .into_iter()
+            .chain(forgotten.map(|until| format!("warning: {name} may lack what was erased until {until}")))
+    }
+}
+
+/// Returns the list of a cluster. Its end says if it may lack something that was erased since then.
+pub(crate) async fn of_cluster(client: &Client, since: Timestamp) -> Result<List, String> {
+    let rescue = Rescue::begin(client).await?;
+    let cluster_id = quorum::cluster_id(client).await?;
+    let taken_at = format!("{:.0}", Timestamp::now());
+    let Remembered { erasures, forgotten_ms, .. } = remembered(&rescue).await?;
+    let missing = Missing::of_groups(rescue.lost(|_| true));
+    let forgotten_until = forgotten_after(forgotten_ms, since);
+    let end = End { erasures: erasures.len(), missing, forgotten_until, cluster_id, taken_at, forgotten_ms };
+    Ok(List { erasures, end })
+}
+
+fn text_of(erasures: &[Erasure], end: &End) -> String {
+    format!("{}{}\n", lines(erasures), serde_json::to_string(end).expect("plain values become JSON"))
+}
+
+/// Returns the text of a list that is stored together with the backup that has this header.
+pub(crate) fn text_for_backup(
+    erasures: &[Erasure],
+    header: &Header,
+    missing: &Missing,
+    forgotten_ms: u64,
+) -> String {
+    let end = End {
+        erasures: erasures.len(),
+        missing: Missing::of_groups(missing.groups.clone()),
+        forgotten_until: None,
+        cluster_id: header.cluster_id.clone(),
+        taken_at: header.begun_at.clone(),
+        forgotten_ms,
+    };
+    text_of(erasures, &end)
+}
+
+impl List {
+    pub(super) fn read(path: &Path) -> Result<List, String> {
+        List::parse(fs::read(path).map_err(|error| error.to_string())?)
+    }
+
+    pub(crate) fn parse(bytes: Vec<u8>) -> Result<List, String> {
+        let text = text::with_line_feeds(&text::decode(bytes).map_err(|error| error.to_string())?);
+        let lines = text.trim_end();
+        let (lines, last) = lines.rsplit_once('\n').unwrap_or(("", lines));
+        let end: End = serde_json::from_str(last)
+            .map_err(|_| "it is cut off, or was not written by `fastpaca erasures --since`".to_owned())?;
+        let erasures = parse(lines)?;
+        if erasures.len() != end.erasures {
+            return Err(format!("it has {} erasures, but should have {}", erasures.len(), end.erasures));
+        }
+        Ok(List { erasures, end })
+    }
+
+    pub(crate) fn text(&self) -> String {
+        text_of(&self.erasures, &self.end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As release 0.6.0 writes it.
+    const LIST: &str = r#"{"digest":"ba7816bf8f01cfea414140de5dae2223","below_version":85,"erased_at":"then"}
+{"digest":"3e23e8160039594a33894f6564e1b134","seq":7,"below_version":9,"erased_at":"then","group":3}
+{"erasures":2}
+"#;
+
+    #[test]
+    fn files_that_are_cut_off_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("erasures");
+        let read = |bytes: &[u8]| {
+            fs::write(&path, bytes).unwrap();
+            List::read(&path).map(|list| list.erasures)
+        };
+        let erasures = read(LIST.as_bytes()).unwrap();
+        assert_eq!(lines(&erasures), LIST.replace("{\"erasures\":2}\n", ""));
+        let from_windows = format!("\u{feff}{}", LIST.replace('\n', "\r\n"));
+        let from_windows = Vec::from_iter(from_windows.encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(read(&from_windows), Ok(erasures));
+        assert_eq!(read(text_of(&[], &End::default()).as_bytes()), Ok(Vec::new()));
+        let (first, rest) = LIST.split_once('\n').unwrap();
+        for wrong in ["", "[]", first, rest, &LIST[..LIST.len() - 3]] {
+            assert!(read(wrong.as_bytes()).is_err(), "{wrong}");
+        }
+    }
+}
