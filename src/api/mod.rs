@@ -33,6 +33,7 @@ mod wire;
 
 pub(crate) use self::access::{check_claims, sign_token};
 pub use self::app::App;
+pub(crate) use self::error::{LOST_MESSAGE, SAFE_TO_RETRY};
 pub use self::routes::route_names;
 pub use self::serve::serve;
 pub use self::transport::peer_upgrades::{PeerAcceptor, PeerIo, Unproven};

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use super::file::{Header, Previous, Reader};
 use super::inventory::Inventory;
 use super::walk::{Sum, Walk};
+use crate::backup::BackupError;
 use crate::shards::Excerpt;
 
 /// The excerpts of a chain, in the order of their IDs. Holds one block of each link in memory.
@@ -45,7 +46,7 @@ impl Chain {
     ///
     /// # Errors
     /// Unless they are exactly one chain.
-    pub(crate) fn open(paths: &[PathBuf]) -> Result<Chain, String> {
+    pub(crate) fn open(paths: &[PathBuf]) -> Result<Chain, BackupError> {
         let readers = paths.iter().map(|path| Reader::open(path)).collect::<Result<_, _>>()?;
         let mut earlier: Vec<Link> = in_order(readers)?.into_iter().map(Link::new).collect();
         let mut last = earlier.pop().ok_or("no backup is named")?;
@@ -90,7 +91,7 @@ impl Chain {
     }
 
     /// `None` once all links are read and checked to their ends.
-    pub(crate) fn next(&mut self) -> Result<Option<Excerpt>, String> {
+    pub(crate) fn next(&mut self) -> Result<Option<Excerpt>, BackupError> {
         let Chain { earlier, last, inventory, sources } = self;
         for (number, link) in (0..).zip(earlier.iter_mut()) {
             link.refill(|id| inventory.position(id).is_some_and(|at| sources[at] == number))?;
@@ -103,7 +104,7 @@ impl Chain {
         }
     }
 
-    fn check_all_found(&self) -> Result<(), String> {
+    fn check_all_found(&self) -> Result<(), BackupError> {
         let mut expected = vec![0_u64; self.earlier.len() + 1];
         self.sources.iter().for_each(|source| expected[*source as usize] += 1);
         for (link, expected) in self.earlier.iter().zip(expected) {
@@ -111,7 +112,7 @@ impl Chain {
             if lacking > 0 {
                 let path = link.reader.path().display();
                 let last = self.path().display();
-                return Err(format!("{path}: it lacks {lacking} conversations that {last} needs"));
+                return Err(format!("{path}: it lacks {lacking} conversations that {last} needs").into());
             }
         }
         Ok(())
@@ -125,7 +126,7 @@ impl Link {
     }
 
     /// Opens a file by itself, whatever chain it belongs to.
-    pub(crate) fn open(path: &Path) -> Result<Link, String> {
+    pub(crate) fn open(path: &Path) -> Result<Link, BackupError> {
         Reader::open(path).map(Link::new)
     }
 
@@ -139,13 +140,13 @@ impl Link {
     }
 
     /// Returns each excerpt of the file in turn.
-    pub(crate) fn next(&mut self) -> Result<Option<Excerpt>, String> {
+    pub(crate) fn next(&mut self) -> Result<Option<Excerpt>, BackupError> {
         self.refill(|_| true)?;
         Ok(self.waiting.pop_front())
     }
 
     /// Reads blocks until an excerpt waits whose conversation `counts`, or the file ends.
-    fn refill(&mut self, counts: impl Fn(&str) -> bool) -> Result<(), String> {
+    fn refill(&mut self, counts: impl Fn(&str) -> bool) -> Result<(), BackupError> {
         while self.waiting.is_empty() && !self.has_ended {
             let block = self.reader.next(&mut self.walk)?;
             self.has_ended = block.is_none();
@@ -159,16 +160,16 @@ impl Link {
 }
 
 /// Sorts the links, the full backup first.
-fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, String> {
+fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, BackupError> {
     for (at, reader) in left.iter().enumerate() {
         for other in &left[..at] {
             let one = other.path().display();
             let another = reader.path().display();
             if other.header().cluster_id != reader.header().cluster_id {
-                return Err(format!("{one} and {another} are backups of different clusters"));
+                return Err(format!("{one} and {another} are backups of different clusters").into());
             }
             if other.header().id == reader.header().id {
-                return Err(format!("{one} and {another} are the same backup: name it only once"));
+                return Err(format!("{one} and {another} are the same backup: name it only once").into());
             }
         }
     }
@@ -180,7 +181,8 @@ fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, String> {
                 "{} is incremental, and the backup before it is missing: it was named {name}, and begun at \
                  {begun_at}. Name every file of the chain, back to its full backup",
                 reader.path().display()
-            ));
+            )
+            .into());
         }
     }
     let mut chain: Vec<Reader> = Vec::new();
@@ -195,7 +197,7 @@ fn in_order(mut left: Vec<Reader>) -> Result<Vec<Reader>, String> {
                 Some(before) => format!("follow {}", before.path().display()),
                 None => "are full backups".to_owned(),
             };
-            return Err(format!("{one} and {other} both {both}: name only one of them"));
+            return Err(format!("{one} and {other} both {both}: name only one of them").into());
         }
         chain.push(next.pop().ok_or("the chain has no full backup")?);
     }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use super::chain::Chain;
 use super::erased::{Applied, Erasure};
 use super::file::Reader;
+use crate::backup::BackupError;
 use crate::client::missing::Missing;
 use crate::client::rescue::group;
 use crate::shards::Excerpt;
@@ -24,7 +25,7 @@ pub(crate) struct Earlier {
 }
 
 impl Earlier {
-    pub(crate) fn open(paths: &[PathBuf], cluster: &str) -> Result<Earlier, String> {
+    pub(crate) fn open(paths: &[PathBuf], cluster: &str) -> Result<Earlier, BackupError> {
         let chain = Chain::open(paths)?;
         let path = chain.path();
         let mut trailer = Reader::open(path)?;
@@ -55,7 +56,7 @@ impl Earlier {
     }
 
     /// The next excerpt of its groups, unless it belongs to `before` or a later id.
-    pub(crate) fn next_before(&mut self, before: Option<&str>) -> Result<Option<Excerpt>, String> {
+    pub(crate) fn next_before(&mut self, before: Option<&str>) -> Result<Option<Excerpt>, BackupError> {
         while let Some(excerpt) = self.next_if(|id| before.is_none_or(|before| id < before))? {
             if self.has(&excerpt.id) {
                 return Ok(Some(excerpt));
@@ -65,7 +66,7 @@ impl Earlier {
     }
 
     /// The next excerpt of any group, if its id is `wanted`.
-    pub(crate) fn next_if(&mut self, wanted: impl Fn(&str) -> bool) -> Result<Option<Excerpt>, String> {
+    pub(crate) fn next_if(&mut self, wanted: impl Fn(&str) -> bool) -> Result<Option<Excerpt>, BackupError> {
         if self.waiting.is_none() {
             self.waiting = self.chain.next()?;
         }

@@ -24,6 +24,7 @@ use super::file::Header;
 use super::inventory::Inventory;
 use super::take::Backup;
 use super::walk::Walk;
+use crate::backup::BackupError;
 use crate::client::missing::Missing;
 use crate::client::quorum::STATUS_PATH;
 use crate::client::rescue::Rescue;
@@ -135,7 +136,7 @@ struct Replica {
 type Replicas = BTreeMap<u16, Replica>;
 
 /// Returns the id of the cluster, and finds out which of its groups can be read, and where.
-async fn survey(client: &Client) -> Result<(String, Rescue<'_>, Replicas), String> {
+async fn survey(client: &Client) -> Result<(String, Rescue<'_>, Replicas), BackupError> {
     let status: Status = client.read(STATUS_PATH).await?;
     let cluster =
         status.cluster_id.ok_or("the node belongs to no cluster: ask one that still has its data")?;
@@ -192,7 +193,7 @@ pub(crate) async fn take(
     client: &Client,
     path: &Path,
     fill_from: &[PathBuf],
-) -> Result<(Walk, u64, Gaps), String> {
+) -> Result<(Walk, u64, Gaps), BackupError> {
     let (cluster, rescue, replicas) = survey(client).await?;
     let mut earlier = if fill_from.is_empty() { None } else { Some(Earlier::open(fill_from, &cluster)?) };
     let mut uncompared_groups = Vec::new();
@@ -209,7 +210,7 @@ pub(crate) async fn take(
 
     // A name of its own, so that an ordinary backup never resumes this one.
     let partial = PathBuf::from(format!("{}.local.partial", path.display()));
-    files::remove(&partial).map_err(|error| format!("{}: {error}", partial.display()))?;
+    files::remove(&partial).map_err(|error| BackupError::file(&partial, error))?;
     let header = Header { local: Some(gaps.clone()), ..Header::new(&cluster) };
     let (walk, bytes) =
         Backup::open(&rescue, partial, &header, Inventory::default(), earlier)?.write(path, None).await?;

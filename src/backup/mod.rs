@@ -12,6 +12,7 @@ pub(crate) mod chain;
 pub(crate) mod continuous;
 mod earlier;
 pub(crate) mod erased;
+mod error;
 pub(crate) mod expiries;
 pub(crate) mod file;
 mod inventory;
@@ -20,6 +21,8 @@ pub(crate) mod repair;
 pub(crate) mod survey;
 pub(crate) mod take;
 pub(crate) mod walk;
+
+pub(crate) use self::error::{BackupError, StorageError, StorageFault};
 
 /// The route that receives the pieces of restored conversations, and their erasures.
 pub(crate) const RESTORE_PATH: &str = "/internal/restore";

@@ -16,6 +16,7 @@ use super::file::{End, Header, Reader, Writer};
 use super::inventory::Inventory;
 use super::repair::offer_piece;
 use super::walk::Walk;
+use crate::backup::BackupError;
 use crate::client::listing::{Amount, Listing};
 use crate::client::missing::Missing;
 use crate::client::rescue::Rescue;
@@ -42,7 +43,7 @@ pub(crate) async fn take(
     mut header: Header,
     previous: Option<Inventory>,
     path: &Path,
-) -> Result<Taken, String> {
+) -> Result<Taken, BackupError> {
     let is_incremental = previous.is_some();
     let (inventory, changed) = Inventory::take(rescue, previous).await?;
     header.inventory = Some(inventory.0.len());
@@ -58,7 +59,7 @@ pub(crate) fn partial_path(path: &Path) -> PathBuf {
 }
 
 /// Makes `header` that of a backup that follows the one at `path`. Returns the inventory of that one.
-pub(crate) fn follow(path: &Path, header: &mut Header) -> Result<Inventory, String> {
+pub(crate) fn follow(path: &Path, header: &mut Header) -> Result<Inventory, BackupError> {
     let mut previous = Reader::open(path)?;
     header.follow(&previous);
     previous.check_cluster(&header.cluster_id)?;
@@ -85,7 +86,7 @@ impl<'a> Backup<'a> {
         header: &Header,
         inventory: Inventory,
         earlier: Option<Earlier>,
-    ) -> Result<Backup<'a>, String> {
+    ) -> Result<Backup<'a>, BackupError> {
         let mut walk = Walk::default();
         let writer = Writer::open(&partial, header, &inventory.0, &mut walk)?;
         Ok(Backup { rescue, partial, walk, writer, earlier })
@@ -97,13 +98,13 @@ impl<'a> Backup<'a> {
         mut self,
         path: &Path,
         only: Option<Vec<String>>,
-    ) -> Result<(Walk, u64), String> {
+    ) -> Result<(Walk, u64), BackupError> {
         self.fetch(only).await?;
         let begun_at = self.writer.begun_at().parse().map_err(|error: jiff::Error| error.to_string())?;
         // After all else was read, so that the backup has nothing beyond `applied`.
         let remembered = erased::remembered(self.rescue).await?;
         if let Some(until) = erased::forgotten_after(remembered.forgotten_ms, begun_at) {
-            return Err(erased::why_forgotten(&until));
+            return Err(erased::why_forgotten(&until).into());
         }
         let Remembered { mut erasures, applied, forgotten_ms } = remembered;
         // An excerpt may have a message that was redacted before a later excerpt was read.
@@ -128,11 +129,11 @@ impl<'a> Backup<'a> {
         writer.add_erased(&erasures)?;
         walk.check_end(walk.sum())?;
         let bytes = writer.finish(End { sum: walk.sum(), applied, forgotten_ms })?;
-        files::rename(&partial, path).map_err(|error| format!("{}: {error}", path.display()))?;
+        files::rename(&partial, path).map_err(|error| BackupError::file(path, error))?;
         Ok((walk, bytes))
     }
 
-    async fn fetch(&mut self, only: Option<Vec<String>>) -> Result<(), String> {
+    async fn fetch(&mut self, only: Option<Vec<String>>) -> Result<(), BackupError> {
         let rescue = self.rescue;
         let listing = || Listing::of_readable(rescue);
         let total = if progress::is_seen() && only.is_none() {
@@ -178,7 +179,7 @@ impl<'a> Backup<'a> {
     }
 
     /// Fetches the remaining excerpts of a conversation.
-    async fn fetch_rest(&mut self, id: &str, mut next: Option<Cursor>) -> Result<(), String> {
+    async fn fetch_rest(&mut self, id: &str, mut next: Option<Cursor>) -> Result<(), BackupError> {
         while let Some(from) = next {
             // If it was erased meanwhile, a new conversation may have begun under the same id.
             let goes_on = |excerpt: &Excerpt| excerpt.commands.iter().all(|command| command.after.is_some());
@@ -199,7 +200,7 @@ impl<'a> Backup<'a> {
     }
 
     /// If an excerpt was unreadable, offers the nodes the earlier backup's messages, and fetches it again.
-    async fn repaired(&mut self, id: &str, from: Cursor, fetched: Fetched) -> Result<Fetched, String> {
+    async fn repaired(&mut self, id: &str, from: Cursor, fetched: Fetched) -> Result<Fetched, BackupError> {
         let (Fetched::Unreadable(why), Some(earlier)) = (&fetched, &mut self.earlier) else {
             return Ok(fetched);
         };
@@ -216,7 +217,7 @@ impl<'a> Backup<'a> {
     }
 
     /// Copies the conversations of the earlier backup that sort before this id, or all that remain.
-    fn fill(&mut self, before: Option<&str>) -> Result<(), String> {
+    fn fill(&mut self, before: Option<&str>) -> Result<(), BackupError> {
         while let Some(earlier) = &mut self.earlier
             && let Some(excerpt) = earlier.next_before(before)?
         {
@@ -225,24 +226,24 @@ impl<'a> Backup<'a> {
         Ok(())
     }
 
-    fn keep(&mut self, excerpt: &Excerpt) -> Result<(), String> {
+    fn keep(&mut self, excerpt: &Excerpt) -> Result<(), BackupError> {
         self.walk.take(excerpt)?;
         self.writer.add(&excerpt.encode())
     }
 
-    fn leave_out(&mut self, id: String, why: String) -> Result<(), String> {
+    fn leave_out(&mut self, id: String, why: String) -> Result<(), BackupError> {
         self.note_missing(Missing { conversations: [(id, why)].into(), ..Missing::default() })
     }
 
     /// Notes the groups that were given up since the last call, unless the earlier backup stands in for them.
-    fn note_lost_groups(&mut self) -> Result<(), String> {
+    fn note_lost_groups(&mut self) -> Result<(), BackupError> {
         let is_filled = |group| self.earlier.as_ref().is_some_and(|earlier| earlier.groups.contains(&group));
         let groups =
             self.rescue.lost(|group| !is_filled(group) && !self.walk.missing().groups.contains_key(&group));
         self.note_missing(Missing::of_groups(groups))
     }
 
-    fn note_missing(&mut self, missing: Missing) -> Result<(), String> {
+    fn note_missing(&mut self, missing: Missing) -> Result<(), BackupError> {
         self.walk.take_missing(missing.clone());
         self.writer.add_missing(missing)
     }

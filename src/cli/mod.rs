@@ -32,6 +32,7 @@ use self::conversations::{
 use self::operator::token::{self, TokenArgs};
 use self::operator::{archive, backup, cluster, disks, health, run_as, welcome};
 use self::reference::{CompletionsArgs, ManArgs};
+use crate::backup::BackupError;
 #[cfg(test)]
 use crate::client::testing;
 use crate::client::{quorum, rescue, responses};
@@ -220,6 +221,12 @@ impl From<String> for Failed {
 
 impl From<ClientError> for Failed {
     fn from(error: ClientError) -> Failed {
+        error.to_string().into()
+    }
+}
+
+impl From<BackupError> for Failed {
+    fn from(error: BackupError) -> Failed {
         error.to_string().into()
     }
 }

@@ -56,7 +56,8 @@ pub(crate) const ATTEMPTS_MAX: usize = 30;
 pub(crate) const ATTEMPTS_APART: Duration = Duration::from_secs(1);
 /// The error code of a request that had no effect and may be retried.
 pub(crate) const UNAVAILABLE: &str = "unavailable";
-/// In the message of that error if the group needs an operator, so that a retry is useless.
+/// In the message of that error if the group needs an operator, so that a retry is useless. Released servers
+/// send no field for that.
 const HALTED: &str = " is halted, ";
 /// A request that has been failing for this long is reported. An ordinary election ends sooner.
 pub(crate) const QUIET_MAX: Duration = Duration::from_secs(4);
@@ -540,6 +541,7 @@ mod tests {
 
     use super::*;
     use crate::client::testing::node_with;
+    use crate::shards::Unavailable;
 
     #[tokio::test]
     async fn a_wrong_scheme_is_named_with_the_right_url() {
@@ -586,6 +588,16 @@ mod tests {
             );
         }
         append().await.expect("confirmed");
+    }
+
+    #[tokio::test]
+    async fn a_halted_group_is_not_retried() {
+        let (client, _) = node_with(&[]);
+        let is_retried = |why: Unavailable| {
+            let (code, said) = (UNAVAILABLE.to_owned(), why.to_string());
+            client.is_transient(&ClientError::Rejected { status: 503, code, current_version: None, said })
+        };
+        assert!(is_retried(Unavailable::NoLeader) && !is_retried(Unavailable::Halted { group: 7 }));
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::listing;
 use super::quorum::{self, Availability};
 use super::responses::{Page, parse};
 use super::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, QUIET_MAX, UNAVAILABLE};
+use crate::api::{LOST_MESSAGE, SAFE_TO_RETRY};
 use crate::conversation::ConversationId;
 use crate::shards::placement::{GROUPS, group_of};
 
@@ -114,8 +115,7 @@ impl<'a> Rescue<'a> {
             self.lose_without_quorum(&status)?;
         }
         // Of the internal errors, only that of a lost message says what to do.
-        if matches!(&error, ClientError::Rejected { status: 500, said, .. } if !said.contains("fastpaca scrub"))
-        {
+        if matches!(&error, ClientError::Rejected { status: 500, said, .. } if !said.contains(LOST_MESSAGE)) {
             return Ok("the node cannot read it: see its log, and try another node".to_owned());
         }
         Ok(cause_of(&error))
@@ -252,7 +252,7 @@ fn is_about_data(error: &ClientError) -> bool {
 
 /// The server's message, without the advice to retry.
 fn cause_of(error: &ClientError) -> String {
-    error.to_string().trim_start_matches("Not applied, safe to retry: ").to_owned()
+    error.to_string().trim_start_matches(SAFE_TO_RETRY).to_owned()
 }
 
 pub(crate) fn group(id: &str) -> Option<u16> {

@@ -26,6 +26,11 @@ pub(crate) const BODY_SETTING: &str = "FASTPACA_BODY_MAX_BYTES";
 pub(crate) const BATCH_SETTING: &str =
     "FASTPACA_BATCH_BODY_MAX_BYTES; for one message also FASTPACA_BODY_MAX_BYTES";
 
+/// The commands recognise these two texts, also in the responses of released servers.
+pub(crate) const LOST_MESSAGE: &str =
+    "A message is damaged, and no replica in reach has it: an operator must run `fastpaca scrub`";
+pub(crate) const SAFE_TO_RETRY: &str = "Not applied, safe to retry: ";
+
 /// Why a request was not served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ApiError {
@@ -387,12 +392,9 @@ impl ApiError {
                  bytes: compact the source into fewer or shorter summaries, or fork at a lower at_seq"
             ),
             ApiError::RateLimited { message, .. } => (*message).into(),
-            ApiError::Lost(_) => {
-                "A message is damaged, and no replica in reach has it: an operator must run `fastpaca scrub`"
-                    .into()
-            }
+            ApiError::Lost(_) => LOST_MESSAGE.into(),
             ApiError::Internal(_) => "Internal error; the log has the details under this request_id".into(),
-            ApiError::Unavailable(why) => format!("Not applied, safe to retry: {why}"),
+            ApiError::Unavailable(why) => format!("{SAFE_TO_RETRY}{why}"),
             ApiError::ArchiveUnavailable(why) => {
                 let events = dialect.events();
                 format!("Some of these {events} are only in the archive, which cannot be read now: {why}")

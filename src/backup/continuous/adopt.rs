@@ -13,6 +13,7 @@ use super::super::survey::Survey;
 use super::destination::Destination;
 use super::round::{Mode, Runner, Stored};
 use super::scratch::Scratch;
+use crate::backup::BackupError;
 use crate::backup::expiries::Expiries;
 use crate::client::Client;
 use crate::client::listing::Listing;
@@ -24,7 +25,7 @@ pub(crate) async fn run(
     destination: Destination,
     scratch: Scratch,
     force: bool,
-) -> Result<Stored, String> {
+) -> Result<Stored, BackupError> {
     if !force {
         check_restored(client, &destination, &scratch).await?;
     }
@@ -33,15 +34,18 @@ pub(crate) async fn run(
 
 /// Fails if the cluster lacks a conversation of the newest backup, or some of its versions. Erased and
 /// expired conversations do not count.
-async fn check_restored(client: &Client, destination: &Destination, scratch: &Scratch) -> Result<(), String> {
+async fn check_restored(
+    client: &Client,
+    destination: &Destination,
+    scratch: &Scratch,
+) -> Result<(), BackupError> {
     let unreadable =
-        |why: String| format!("{why}. Add --force to skip the comparison with the newest backup");
+        |why: BackupError| format!("{why}. Add --force to skip the comparison with the newest backup");
     let catalog = destination.list_used().await?;
     let Some(newest) = catalog.newest_restorable().or_else(|| catalog.backups().next_back()) else {
         return Ok(());
     };
-    let files =
-        catalog.chain(&newest).ok_or_else(|| unreadable("a file of the chain is missing".to_owned()))?;
+    let files = catalog.chain(&newest).ok_or_else(|| unreadable("a file of the chain is missing".into()))?;
     let versions = versions(client).await?;
     let mut erased = Erased::default();
     // These include the destination's erasures, which a restore passes on.
@@ -68,11 +72,12 @@ async fn check_restored(client: &Client, destination: &Destination, scratch: &Sc
         lacking.len(),
         newest.number,
         on_one_line(example)
-    ))
+    )
+    .into())
 }
 
 /// Returns the version of each conversation in the cluster, by its ID.
-async fn versions(client: &Client) -> Result<HashMap<String, u64>, String> {
+async fn versions(client: &Client) -> Result<HashMap<String, u64>, BackupError> {
     let mut versions = HashMap::new();
     let mut listing = Listing::of(client);
     while let Some(page) = listing.next().await? {

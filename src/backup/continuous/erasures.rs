@@ -18,6 +18,7 @@ use super::super::inventory::{Entry, Inventory};
 use super::catalog::Catalog;
 use super::destination::Destination;
 use super::name::{Kind, Name};
+use crate::backup::BackupError;
 use crate::client::rescue::Rescue;
 use crate::conversation::RestoredErasure;
 
@@ -25,12 +26,12 @@ use crate::conversation::RestoredErasure;
 const CONCURRENCY: usize = 8;
 
 /// Adds all erasures of a destination.
-pub(crate) async fn add_erasures(destination: &Destination, erased: &mut Erased) -> Result<(), String> {
+pub(crate) async fn add_erasures(destination: &Destination, erased: &mut Erased) -> Result<(), BackupError> {
     let catalog = destination.list_used().await?;
     let mut lists = pin!(download(destination, &catalog, catalog.of_kind(Kind::Erasures).collect()));
     while let Some((name, bytes)) = lists.try_next().await? {
         let added = List::parse(bytes).and_then(|list| erased.add_list(name.to_string(), list));
-        added.map_err(|why| damaged(&name, &why))?;
+        added.map_err(|why| damaged(&name, why))?;
     }
     Ok(())
 }
@@ -39,13 +40,13 @@ fn download(
     destination: &Destination,
     catalog: &Catalog,
     lists: Vec<Name>,
-) -> impl Stream<Item = Result<(Name, Vec<u8>), String>> {
+) -> impl Stream<Item = Result<(Name, Vec<u8>), BackupError>> {
     let read = move |name| async move { Ok((name, destination.read(&name, catalog.size(&name)).await?)) };
     stream::iter(lists).map(read).buffered(CONCURRENCY)
 }
 
-fn damaged(list: &Name, why: &str) -> String {
-    format!("the list {list} is damaged: {why}. Move it out of the destination to continue without it")
+fn damaged(list: &Name, why: String) -> BackupError {
+    BackupError::DamagedList { list: list.to_string(), why }
 }
 
 /// What a runner knows of the stored lists. It is only a cache, so that a round need not read them all.
@@ -72,12 +73,12 @@ pub(super) struct Lost {
 }
 
 impl Ledger {
-    /// Reads the lists that are new. Returns a message for each damaged one, which must not stop the backups.
+    /// Reads the lists that are new. Returns an error for each damaged one, which must not stop the backups.
     pub(super) async fn refresh(
         &mut self,
         destination: &Destination,
         catalog: &Catalog,
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Vec<BackupError>, BackupError> {
         if !self.lists.iter().all(|list| catalog.contains(list)) {
             *self = Ledger::default();
         }
@@ -86,7 +87,7 @@ impl Ledger {
         let mut problems = Vec::new();
         while let Some((name, bytes)) = lists.try_next().await? {
             if let Err(why) = self.add(name, bytes) {
-                problems.push(damaged(&name, &why));
+                problems.push(damaged(&name, why));
             }
         }
         Ok(problems)
@@ -115,7 +116,7 @@ impl Ledger {
         rescue: &Rescue<'_>,
         remembered: &ErasureSet,
         inventory: &Inventory,
-    ) -> Result<Lost, String> {
+    ) -> Result<Lost, BackupError> {
         self.cleared.retain(|(_, entry)| inventory.has(entry));
         let mut possible = ErasureSet::new();
         for (erasure, listed) in &self.erasures {

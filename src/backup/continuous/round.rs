@@ -22,6 +22,7 @@ use super::monitor::Monitor;
 use super::name::{Kind, Name, random_id};
 use super::prune;
 use super::scratch::Scratch;
+use crate::backup::BackupError;
 use crate::backup::expiries::Expiries;
 use crate::client::missing::Missing;
 use crate::client::rescue::Rescue;
@@ -64,7 +65,7 @@ pub(crate) struct Stored {
     /// How long it took to read the cluster.
     pub(crate) read_for: Duration,
     /// What has gone wrong nevertheless.
-    pub(crate) problems: Vec<String>,
+    pub(crate) problems: Vec<BackupError>,
     /// A warning, if the cluster has lost erasures.
     pub(crate) lost_erasures: Option<String>,
 }
@@ -75,14 +76,14 @@ impl Runner {
         Runner { destination, scratch, ledger, monitor: Monitor::new(), cached: None, full_failed_at: None }
     }
 
-    pub(crate) async fn round(&mut self, client: &Client, mode: Mode) -> Result<Stored, String> {
+    pub(crate) async fn round(&mut self, client: &Client, mode: Mode) -> Result<Stored, BackupError> {
         let stored = self.run_steps(client, mode).await.map_err(|error| self.scratch.explain(error));
         // The next round clears it again, and reports a failure.
         let _ = self.scratch.clear_except(self.cached);
         stored
     }
 
-    async fn run_steps(&mut self, client: &Client, mode: Mode) -> Result<Stored, String> {
+    async fn run_steps(&mut self, client: &Client, mode: Mode) -> Result<Stored, BackupError> {
         let catalog = self.destination.list().await?;
         self.monitor.observe(&catalog);
         let cluster = identify(client).await?;
@@ -91,19 +92,18 @@ impl Runner {
         let draft = self.take(&rescue, &catalog, cluster, mode).await?;
         // Requests are retried, so an empty cluster at the same address may have served the later ones.
         if identify(client).await? != cluster {
-            return Err("the cluster was replaced during the backup, which is discarded".to_owned());
+            return Err("the cluster was replaced during the backup, which is discarded".into());
         }
         self.store(&rescue, &draft, mode).await
     }
 
-    fn check_owner(&self, catalog: &Catalog, cluster: u128, mode: Mode) -> Result<(), String> {
+    fn check_owner(&self, catalog: &Catalog, cluster: u128, mode: Mode) -> Result<(), BackupError> {
         match catalog.owner() {
-            Some(owner) if owner != cluster && mode != Mode::Adopt => Err(format!(
-                "{0} belongs to cluster {owner:032x}, so cluster {cluster:032x} is not backed up. If it replaces \
-                 that cluster, finish `fastpaca restore --from {0}`, and then run `fastpaca backups adopt {0}`. \
-                 Otherwise give it a destination of its own",
-                text::argument(&self.destination.to_string())
-            )),
+            Some(owner) if owner != cluster && mode != Mode::Adopt => Err(BackupError::OtherOwner {
+                destination: text::argument(&self.destination.to_string()),
+                owner,
+                cluster,
+            }),
             _ => Ok(()),
         }
     }
@@ -115,7 +115,7 @@ impl Runner {
         catalog: &Catalog,
         cluster: u128,
         mode: Mode,
-    ) -> Result<Draft, String> {
+    ) -> Result<Draft, BackupError> {
         let mut header = Header::new(&format!("{cluster:032x}"));
         let time: Timestamp = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
         let may_try_full = self.full_failed_at.is_none_or(|at| at.elapsed() >= HOUR);
@@ -156,7 +156,7 @@ impl Runner {
         parent: &Name,
         size: u64,
         header: &mut Header,
-    ) -> Result<Option<Inventory>, String> {
+    ) -> Result<Option<Inventory>, BackupError> {
         let path = self.scratch.path_of(parent);
         if !fs::metadata(&path).is_ok_and(|copy| copy.len() == size) {
             self.destination.download(parent, size, &path).await?;
@@ -178,7 +178,7 @@ impl Runner {
     }
 
     /// Uploads the backup's erasures and then the backup, and prunes.
-    async fn store(&mut self, rescue: &Rescue<'_>, draft: &Draft, mode: Mode) -> Result<Stored, String> {
+    async fn store(&mut self, rescue: &Rescue<'_>, draft: &Draft, mode: Mode) -> Result<Stored, BackupError> {
         let Draft { name, bytes, read_for, .. } = *draft;
         // Another runner may have written meanwhile.
         let mut catalog = self.destination.list().await?;
@@ -198,8 +198,7 @@ impl Runner {
 
         let lost = self.store_erasures(rescue, draft, list, &mut catalog, &obsolete).await?;
         self.monitor.metrics.lost_erasures.set(lost as f64);
-        let mut file =
-            File::open(&draft.path).map_err(|error| format!("{}: {error}", draft.path.display()))?;
+        let mut file = File::open(&draft.path).map_err(|error| BackupError::file(&draft.path, error))?;
         self.destination.upload(&name, &mut file, bytes).await?;
         if name.parent.is_none() {
             self.full_failed_at = None;
@@ -229,7 +228,7 @@ impl Runner {
         name: Name,
         catalog: &mut Catalog,
         obsolete: &[Name],
-    ) -> Result<usize, String> {
+    ) -> Result<usize, BackupError> {
         let chain = catalog.chain(&draft.name).ok_or("a file of the chain was deleted during the backup")?;
         let mut reader = Reader::open(&draft.path)?;
         let inventory = reader.inventory()?;
@@ -255,7 +254,7 @@ impl Runner {
     }
 
     /// Stops at the first failure, because the file that stays may need the following ones.
-    async fn delete(&self, obsolete: &[Name], catalog: &mut Catalog) -> Result<(), String> {
+    async fn delete(&self, obsolete: &[Name], catalog: &mut Catalog) -> Result<(), BackupError> {
         for name in obsolete {
             self.destination.delete(name).await?;
             catalog.remove(name);
@@ -266,18 +265,21 @@ impl Runner {
 
 impl Draft {
     /// Says how much the backup lacks, with the first reason.
-    fn incompleteness(&self) -> Option<String> {
+    fn incompleteness(&self) -> Option<BackupError> {
         let Draft { name, missing, .. } = self;
         let groups = missing.groups.iter().map(|(group, why)| format!("group {group}: {why}"));
         let conversations = missing.conversations.iter().map(|(id, why)| format!("{id}: {why}"));
         let first = groups.chain(conversations).next()?;
-        Some(text::on_one_line(&format!("backup {} is incomplete: {missing}, such as {first}", name.number)))
+        Some(BackupError::Incomplete {
+            number: name.number,
+            lack: text::on_one_line(&format!("{missing}, such as {first}")),
+        })
     }
 }
 
 /// Returns the ID of the cluster. Fails if a node is newer than this program, which would silently drop the
 /// fields that it does not know.
-async fn identify(client: &Client) -> Result<u128, String> {
+async fn identify(client: &Client) -> Result<u128, BackupError> {
     #[derive(Deserialize)]
     struct Status {
         cluster_id: Option<String>,
@@ -291,17 +293,14 @@ async fn identify(client: &Client) -> Result<u128, String> {
 
     let status: Status = client.read(quorum::STATUS_PATH).await?;
     if let Some(node) = status.nodes.iter().find(|node| node.protocol.1 > PROTOCOLS.1) {
-        return Err(format!(
-            "node {} runs a newer release than this command: upgrade the command",
-            node.name
-        ));
+        return Err(BackupError::NewerRelease { node: node.name.clone() });
     }
     let cluster = status.cluster_id.ok_or("the node belongs to no cluster yet")?;
-    uuid::Uuid::parse_str(&cluster).map(|id| id.as_u128()).map_err(|error| error.to_string())
+    Ok(uuid::Uuid::parse_str(&cluster).map_err(|error| error.to_string())?.as_u128())
 }
 
 /// Checks one file, and restores its conversations in memory. Returns those that a cluster would reject.
-async fn verify(path: &Path) -> Result<Missing, String> {
+async fn verify(path: &Path) -> Result<Missing, BackupError> {
     let mut link = Link::open(path)?;
     let mut survey = Survey::new(Expiries { restart: false });
     while let Some(excerpt) = link.next()? {

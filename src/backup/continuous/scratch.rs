@@ -2,15 +2,15 @@
 //! when the command ends. If the command is killed, the next one removes it.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::io::Errno;
 use tempfile::TempDir;
 
 use super::lock;
 use super::name::Name;
+use crate::backup::BackupError;
 
 const PREFIX: &str = "fastpaca-scratch-";
 const LOCK: &str = "fastpaca.lock";
@@ -23,12 +23,13 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    pub(crate) fn create(parent: &Path) -> Result<Scratch, String> {
+    pub(crate) fn create(parent: &Path) -> Result<Scratch, BackupError> {
         Scratch::try_create(parent).map_err(|error| {
             format!(
                 "the scratch directory {} cannot be used: {error}. Name another with --scratch",
                 parent.display()
             )
+            .into()
         })
     }
 
@@ -56,7 +57,7 @@ impl Scratch {
     }
 
     /// Removes all files but the copy of one backup.
-    pub(crate) fn clear_except(&mut self, kept: Option<Name>) -> Result<(), String> {
+    pub(crate) fn clear_except(&mut self, kept: Option<Name>) -> Result<(), BackupError> {
         let lock = self.dir.path().join(LOCK);
         // The system removes old temporary files, even while the runner is running.
         if !lock.exists() {
@@ -64,7 +65,7 @@ impl Scratch {
             return Ok(());
         }
         let kept = kept.map(|name| self.path_of(&name));
-        let failed = |error: io::Error| format!("{}: {error}", self.dir.path().display());
+        let failed = |error| BackupError::file(self.dir.path(), error);
         for entry in fs::read_dir(self.dir.path()).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
             if path != lock && Some(&path) != kept.as_ref() {
@@ -75,16 +76,16 @@ impl Scratch {
     }
 
     /// Replaces the error of a write that found no space here by its cause and remedy.
-    pub(crate) fn explain(&self, error: String) -> String {
-        let is_here = error.starts_with(&*self.dir.path().to_string_lossy());
-        let is_full = [Errno::NOSPC, Errno::DQUOT].iter().any(|errno| error.ends_with(&errno.to_string()));
-        if !(is_here && is_full) {
-            return error;
+    pub(crate) fn explain(&self, error: BackupError) -> BackupError {
+        match error {
+            BackupError::File { path, error } if path.starts_with(self.dir.path()) && is_full(&error) => {
+                BackupError::ScratchFull(self.parent.clone())
+            }
+            error => error,
         }
-        format!(
-            "the scratch directory {} is full. It must hold two full backups, or the chain to restore: \
-             make room, or name another with --scratch",
-            self.parent.display()
-        )
     }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }

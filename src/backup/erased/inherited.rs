@@ -9,14 +9,18 @@ use http::Method;
 use super::CONCURRENCY;
 use super::reach::{Erased, Source};
 use super::redactions::identifies_event;
+use crate::backup::BackupError;
 use crate::backup::RESTORE_PATH;
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
 use crate::conversation::{ConversationId, MAX_RESTORED_ERASURES, RestoredErasure, RestoredErasures};
 
 /// A backup fails if its cluster lacks erasures from after its beginning. It may be taken on a machine whose
 /// clock is behind by so much.
 const CLOCKS_DIFFER_MS: u64 = 3_600_000;
+
+/// In the message with which an older server rejects an entry. Such a server sends no field for that.
+const UNKNOWN_FORMAT: &str = "unknown format version";
 
 impl Erased {
     /// Notes that what was erased up to this time may be missing.
@@ -36,17 +40,17 @@ impl Erased {
     }
 
     /// Sends the erasures that the cluster lacks. Call it once all conversations are judged.
-    pub(crate) async fn restore_erasures(&self, client: &Client) -> Result<(), String> {
+    pub(crate) async fn restore_erasures(&self, client: &Client) -> Result<(), BackupError> {
         let sent = stream::iter(self.inherited())
             .map(async |entry| client.patiently(Method::POST, RESTORE_PATH, entry.encode()).await.map(drop));
         let result = sent.buffer_unordered(CONCURRENCY).try_collect::<()>().await;
-        result.map_err(String::from).map_err(|error| {
-            if error.contains("unknown format version") {
-                format!("the server is older than this program, so use its own `fastpaca restore`: {error}")
-            } else {
-                error
-            }
-        })
+        match result {
+            Err(ClientError::Rejected { said, .. }) if said.contains(UNKNOWN_FORMAT) => Err(format!(
+                "the server is older than this program, so use its own `fastpaca restore`: {said}"
+            )
+            .into()),
+            result => Ok(result?),
+        }
     }
 
     /// The entries for the logs of the groups.
@@ -94,7 +98,13 @@ impl Erased {
 mod tests {
     use super::super::reach::Entry;
     use super::*;
-    use crate::conversation::Identity;
+    use crate::conversation::{CodecError, Identity};
+
+    #[test]
+    fn the_message_of_an_older_server_is_recognised() {
+        let error = CodecError::UnknownVersion(9);
+        assert!(error.to_string().contains(UNKNOWN_FORMAT), "{error}");
+    }
 
     #[test]
     fn a_redaction_is_not_inherited_if_the_next_message_may_get_its_time() {

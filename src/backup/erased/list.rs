@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::file::Header;
 use super::{Erasure, Remembered, forgotten_after, lines, parse, remembered};
+use crate::backup::BackupError;
 use crate::client::missing::Missing;
 use crate::client::rescue::Rescue;
 use crate::client::{Client, quorum};
@@ -63,7 +64,7 @@ impl End {
 }
 
 /// Returns the list of a cluster. Its end says if it may lack something that was erased since then.
-pub(crate) async fn of_cluster(client: &Client, since: Timestamp) -> Result<List, String> {
+pub(crate) async fn of_cluster(client: &Client, since: Timestamp) -> Result<List, BackupError> {
     let rescue = Rescue::begin(client).await?;
     let cluster_id = quorum::cluster_id(client).await?;
     let taken_at = format!("{:.0}", Timestamp::now());

@@ -11,6 +11,7 @@ use super::super::take::{Fetched, excerpt};
 use super::ErasureSet;
 use super::reach::NOBODY;
 use super::redactions::identifies_event;
+use crate::backup::BackupError;
 use crate::client::ClientError;
 use crate::client::rescue::Rescue;
 use crate::conversation::{
@@ -39,7 +40,7 @@ pub(crate) struct Finding {
 }
 
 /// Returns a finding for each of these erasures whose ID is in use. Groups that cannot be read are given up.
-pub(crate) async fn find(rescue: &Rescue<'_>, erasures: &ErasureSet) -> Result<Vec<Finding>, String> {
+pub(crate) async fn find(rescue: &Rescue<'_>, erasures: &ErasureSet) -> Result<Vec<Finding>, BackupError> {
     let groups: Option<BTreeSet<u16>> = erasures.values().copied().collect();
     let mut findings = Vec::new();
     for group in groups.unwrap_or_else(|| (0..GROUPS).collect()) {

@@ -31,6 +31,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::reach::{Erased, Verdict};
 pub(crate) use self::undone::Restored;
+use crate::backup::BackupError;
 use crate::client::ClientError;
 use crate::client::rescue::Rescue;
 use crate::client::responses;
@@ -159,7 +160,7 @@ pub(crate) fn why_forgotten(until: &str) -> String {
 }
 
 /// Returns all erasures that the cluster remembers. Groups that cannot be read are given up.
-pub(crate) async fn remembered(rescue: &Rescue<'_>) -> Result<Remembered, String> {
+pub(crate) async fn remembered(rescue: &Rescue<'_>) -> Result<Remembered, BackupError> {
     let groups = rescue.groups().0;
     let pages = stream::iter(groups.clone()).map(async |group| {
         match of_group(async |path| rescue.get(path).await, group, 0).await {

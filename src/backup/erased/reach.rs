@@ -18,6 +18,7 @@ use http::Method;
 use super::list::{End, List};
 use super::{Applied, CONCURRENCY, Erasure, ErasureSet, milliseconds, of_group};
 use crate::archive::ArchivedErasure;
+use crate::backup::BackupError;
 use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
 use crate::conversation::{ConversationId, ERASURES_KEPT_MS, Identity, Likeness, RestoredErasure, Saved};
@@ -115,7 +116,7 @@ impl Source {
 
 impl Erased {
     /// Collects the erasures in these lists.
-    pub(crate) fn of_files(files: &[impl AsRef<Path>]) -> Result<Erased, String> {
+    pub(crate) fn of_files(files: &[impl AsRef<Path>]) -> Result<Erased, BackupError> {
         let mut erased = Erased::default();
         for file in files.iter().map(AsRef::as_ref) {
             let name = file.display().to_string();
@@ -147,7 +148,7 @@ impl Erased {
     }
 
     /// Adds all erasures of the cluster that is being filled.
-    pub(crate) async fn add_target(&mut self, client: &Client) -> Result<(), String> {
+    pub(crate) async fn add_target(&mut self, client: &Client) -> Result<(), BackupError> {
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
         let mut groups = stream::iter(0..GROUPS).map(|group| of_group(&get, group, 0)).buffered(CONCURRENCY);
         while let Some(page) = groups.try_next().await? {

@@ -33,6 +33,7 @@ use super::erased::{self, Applied, Erased, Erasure};
 use super::inventory::{Entry, Inventory};
 use super::local::Gaps;
 use super::walk::{Sum, Walk};
+use crate::backup::BackupError;
 use crate::client::missing::Missing;
 use crate::files;
 use crate::shards::Excerpt;
@@ -159,14 +160,14 @@ impl Writer {
         header: &Header,
         inventory: &[Entry],
         walk: &mut Walk,
-    ) -> Result<Writer, String> {
-        let failed = |error: io::Error| format!("{}: {error}", path.display());
+    ) -> Result<Writer, BackupError> {
+        let failed = |error| BackupError::file(path, error);
         let file = files::private().read(true).truncate(false).open(path);
         let file = file.map_err(failed)?;
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(format!("{}: another backup is writing it", path.display()));
+                return Err(format!("{}: another backup is writing it", path.display()).into());
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
@@ -193,7 +194,7 @@ impl Writer {
     }
 
     /// Adds an encoded excerpt.
-    pub(crate) fn add(&mut self, excerpt: &[u8]) -> Result<(), String> {
+    pub(crate) fn add(&mut self, excerpt: &[u8]) -> Result<(), BackupError> {
         let len = u32::try_from(excerpt.len()).map_err(|_| "an excerpt is too long".to_owned())?;
         self.waiting.extend_from_slice(&len.to_le_bytes());
         self.waiting.extend_from_slice(excerpt);
@@ -201,7 +202,7 @@ impl Writer {
     }
 
     /// Notes what could not be read.
-    pub(crate) fn add_missing(&mut self, missing: Missing) -> Result<(), String> {
+    pub(crate) fn add_missing(&mut self, missing: Missing) -> Result<(), BackupError> {
         self.missing.extend(missing);
         if self.missing.len() >= MISSING_PER_BLOCK { self.flush() } else { Ok(()) }
     }
@@ -211,21 +212,21 @@ impl Writer {
     }
 
     /// Adds what was erased, before the backup began or since.
-    pub(crate) fn add_erased(&mut self, erasures: &[Erasure]) -> Result<(), String> {
+    pub(crate) fn add_erased(&mut self, erasures: &[Erasure]) -> Result<(), BackupError> {
         self.flush()?;
         let mut blocks = erasures.chunks(ERASURES_PER_BLOCK);
         blocks.try_for_each(|erasures| self.block(ERASED, erased::lines(erasures).as_bytes()))
     }
 
     /// Ends the backup and syncs it to disk. Returns its size in bytes.
-    pub(crate) fn finish(mut self, end: End) -> Result<u64, String> {
+    pub(crate) fn finish(mut self, end: End) -> Result<u64, BackupError> {
         self.flush()?;
         self.block(END, &serde_json::to_vec(&end).expect("plain values become JSON"))?;
-        self.file.sync_all().map_err(|error| self.failed(&error))?;
+        self.file.sync_all().map_err(|error| self.failed(error))?;
         Ok(self.offset)
     }
 
-    fn flush(&mut self) -> Result<(), String> {
+    fn flush(&mut self) -> Result<(), BackupError> {
         if !self.missing.is_empty() {
             let missing = std::mem::take(&mut self.missing);
             self.block(MISSING, &serde_json::to_vec(&missing).expect("plain values become JSON"))?;
@@ -237,12 +238,12 @@ impl Writer {
         self.block(DATA, &raw)
     }
 
-    fn block(&mut self, kind: u8, raw: &[u8]) -> Result<(), String> {
-        let payload = zstd::bulk::compress(raw, LEVEL).map_err(|error| self.failed(&error))?;
+    fn block(&mut self, kind: u8, raw: &[u8]) -> Result<(), BackupError> {
+        let payload = zstd::bulk::compress(raw, LEVEL).map_err(|error| self.failed(error))?;
         self.stored_block(kind, &payload, raw.len())
     }
 
-    fn stored_block(&mut self, kind: u8, payload: &[u8], raw_len: usize) -> Result<(), String> {
+    fn stored_block(&mut self, kind: u8, payload: &[u8], raw_len: usize) -> Result<(), BackupError> {
         let mut head = [0; HEAD_BYTES];
         head[0] = kind;
         let [stored, raw_len] = [payload.len(), raw_len].map(|len| u32::try_from(len).map(u32::to_le_bytes));
@@ -255,14 +256,14 @@ impl Writer {
         self.write(payload)
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.file.write_all(bytes).map_err(|error| self.failed(&error))?;
+    fn write(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
+        self.file.write_all(bytes).map_err(|error| self.failed(error))?;
         self.offset += bytes.len() as u64;
         Ok(())
     }
 
-    fn failed(&self, error: &io::Error) -> String {
-        format!("{}: {error}", self.path.display())
+    fn failed(&self, error: io::Error) -> BackupError {
+        BackupError::file(&self.path, error)
     }
 }
 
@@ -277,21 +278,23 @@ fn digest(id: u128, offset: u64, head: &[u8], payload: &[u8]) -> u128 {
 
 /// Reads an interrupted backup. Returns its id, when it was begun, and the offset where writing continues.
 /// `None` if it must begin again.
-fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, String, u64)>, String> {
+fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, String, u64)>, BackupError> {
     let begun = Reader::open(path);
     let mut reader = begun.map_err(|why| format!("{why}; it is left as it is: move it away"))?;
     let is_incremental = ours.previous.is_some();
     let theirs = &reader.header.cluster_id;
     let ours = &ours.cluster_id;
     if theirs != ours {
-        return Err(format!("{}: begun of cluster {theirs}, not of {ours}", path.display()));
+        return Err(format!("{}: begun of cluster {theirs}, not of {ours}", path.display()).into());
     }
     // An inventory has no IDs, so it does not tell what an incremental backup has left to read.
     if reader.header.previous.is_some() || reader.header.inventory.is_some() && reader.inventory().is_err() {
         return Ok(None);
     }
     if is_incremental {
-        return Err(format!("{}: a full backup was begun there: resume it, or move it away", path.display()));
+        return Err(
+            format!("{}: a full backup was begun there: resume it, or move it away", path.display()).into()
+        );
     }
     let mut offset = reader.offset;
     let mut reading = Walk::default();
@@ -323,8 +326,8 @@ pub(crate) struct Reader {
 
 impl Reader {
     /// Opens the file and reads the header.
-    pub(crate) fn open(path: &Path) -> Result<Reader, String> {
-        let failed = |error: io::Error| format!("{}: {error}", path.display());
+    pub(crate) fn open(path: &Path) -> Result<Reader, BackupError> {
+        let failed = |error| BackupError::file(path, error);
         let file = File::open(path).map_err(failed)?;
         let size = file.metadata().map_err(failed)?.len();
         let nothing = Header { id: uuid::Uuid::nil(), ..Header::new("") };
@@ -332,7 +335,7 @@ impl Reader {
         let mut reader = Reader { file, path: path.to_owned(), header: nothing, id: 0, offset: 0, size };
         let mut magic = [0; MAGIC.len()];
         if reader.file.read_exact(&mut magic).is_err() || &magic != MAGIC {
-            return Err(format!("{}: this is no backup", path.display()));
+            return Err(format!("{}: this is no backup", path.display()).into());
         }
         reader.offset = MAGIC.len() as u64;
         let (kind, raw) = reader.checked_block().map_err(|why| reader.damaged(MAGIC.len() as u64, &why))?;
@@ -348,7 +351,8 @@ impl Reader {
                 path.display(),
                 header.written_by,
                 header.format
-            )),
+            )
+            .into()),
             _ => Err(reader.damaged(MAGIC.len() as u64, "the header cannot be read")),
         }
     }
@@ -361,21 +365,23 @@ impl Reader {
         &self.path
     }
 
-    pub(crate) fn check_cluster(&self, cluster: &str) -> Result<(), String> {
+    pub(crate) fn check_cluster(&self, cluster: &str) -> Result<(), BackupError> {
         match &self.header.cluster_id {
             other if other == cluster => Ok(()),
-            other => Err(format!("{}: a backup of cluster {other}, not of {cluster}", self.path.display())),
+            other => {
+                Err(format!("{}: a backup of cluster {other}, not of {cluster}", self.path.display()).into())
+            }
         }
     }
 
     /// Reads the inventory, which follows the header.
-    pub(crate) fn inventory(&mut self) -> Result<Inventory, String> {
+    pub(crate) fn inventory(&mut self) -> Result<Inventory, BackupError> {
         let Some(count) = self.header.inventory else {
             let why = match self.header.local {
                 Some(_) => "it was taken with --local",
                 None => "an older version wrote it or ran on a node of the cluster, or it was salvaged",
             };
-            return Err(format!("{}: no backup can follow it, because {why}", self.path.display()));
+            return Err(format!("{}: no backup can follow it, because {why}", self.path.display()).into());
         };
         let mut entries = Vec::new();
         while entries.len() < count {
@@ -390,12 +396,12 @@ impl Reader {
     }
 
     /// Checks that the backup has ended and lacks nothing. Skips the data of a large one.
-    pub(crate) fn check_complete(mut self) -> Result<(), String> {
+    pub(crate) fn check_complete(mut self) -> Result<(), BackupError> {
         loop {
             let begin = self.offset;
             let kind = self.pass_block().map_err(|why| self.damaged(begin, &why))?;
             match kind {
-                MISSING => return Err(format!("{}: it is incomplete", self.path.display())),
+                MISSING => return Err(format!("{}: it is incomplete", self.path.display()).into()),
                 END if self.offset == self.size => return Ok(()),
                 END => return Err(self.damaged(begin, AFTER_THE_END)),
                 _ => {}
@@ -423,7 +429,7 @@ impl Reader {
     }
 
     /// Adds what was erased to `erased`, and returns the end block. Reads nothing else.
-    pub(crate) fn read_erased(mut self, erased: &mut Erased) -> Result<End, String> {
+    pub(crate) fn read_erased(mut self, erased: &mut Erased) -> Result<End, BackupError> {
         while let Some(erasures) = self.next_erased()? {
             erased.add_saved(&erasures)?;
         }
@@ -431,12 +437,12 @@ impl Reader {
     }
 
     /// Reads the end block, once [`Self::next_erased`] has returned `None`.
-    pub(crate) fn end(mut self) -> Result<End, String> {
-        serde_json::from_slice(&self.checked_block()?.1).map_err(|error| error.to_string())
+    pub(crate) fn end(mut self) -> Result<End, BackupError> {
+        Ok(serde_json::from_slice(&self.checked_block()?.1).map_err(|error| error.to_string())?)
     }
 
     /// Skips other blocks, and stops before the end block.
-    pub(crate) fn next_erased(&mut self) -> Result<Option<Vec<Erasure>>, String> {
+    pub(crate) fn next_erased(&mut self) -> Result<Option<Vec<Erasure>>, BackupError> {
         loop {
             let head = self.head()?;
             if ![END, ERASED].contains(&head[0]) {
@@ -444,7 +450,7 @@ impl Reader {
                 continue;
             }
             self.file.seek_relative(-(HEAD_BYTES as i64)).map_err(|error| error.to_string())?;
-            return if head[0] == END { Ok(None) } else { erasures(&self.checked_block()?.1).map(Some) };
+            return if head[0] == END { Ok(None) } else { Ok(Some(erasures(&self.checked_block()?.1)?)) };
         }
     }
 
@@ -455,7 +461,7 @@ impl Reader {
     /// The text names the file and the offset of the block that is damaged, missing or out of order.
     ///
     /// On an error and at the end, `offset` stays at the beginning of that block.
-    pub(crate) fn next(&mut self, walk: &mut Walk) -> Result<Option<Vec<Excerpt>>, String> {
+    pub(crate) fn next(&mut self, walk: &mut Walk) -> Result<Option<Vec<Excerpt>>, BackupError> {
         let begin = self.offset;
         let read = self.contents(walk);
         if !matches!(read, Ok(Some(_))) {
@@ -533,8 +539,8 @@ impl Reader {
         self.file.seek_relative(stored.into()).map_err(|error| error.to_string())
     }
 
-    fn damaged(&self, offset: u64, why: &str) -> String {
-        format!("{}: at offset {offset}: {why}", self.path.display())
+    fn damaged(&self, offset: u64, why: &str) -> BackupError {
+        BackupError::DamagedBackup { path: self.path.clone(), offset, why: why.to_owned() }
     }
 }
 

@@ -166,5 +166,7 @@ fn an_incomplete_backup_is_no_base() {
     let mut writer = Writer::open(&path, &Header::new("cluster"), &[], &mut Walk::default()).unwrap();
     writer.add_missing(Missing::of_groups([(7, "halted".to_owned())].into())).unwrap();
     writer.finish(End::default()).unwrap();
-    assert!(Reader::open(&path).unwrap().check_complete().unwrap_err().ends_with("it is incomplete"));
+    assert!(
+        Reader::open(&path).unwrap().check_complete().unwrap_err().to_string().ends_with("it is incomplete")
+    );
 }

@@ -172,7 +172,7 @@ impl Target for Filled {
 
     fn take_erasures(&mut self, erasures: Vec<ArchivedErasure>) -> LocalBoxFuture<'_, Result<(), String>> {
         self.erased.add_restored_archive(&erasures);
-        Box::pin(self.erased.add_target(&self.node.0))
+        Box::pin(async { Ok(self.erased.add_target(&self.node.0).await?) })
     }
 
     fn leaves_out(&mut self, id: &ConversationId, saved: &Saved) -> bool {

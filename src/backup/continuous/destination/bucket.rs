@@ -13,6 +13,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload, RetryError};
 
 use super::{Catalog, Name, PART_BYTES, next_part, parts};
+use crate::backup::{StorageError, StorageFault};
 
 /// Most parts of one upload, in both S3 and Google Cloud Storage.
 const PARTS_MAX: u64 = 10_000;
@@ -27,7 +28,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    pub(super) async fn list(&self) -> Result<Catalog, String> {
+    pub(super) async fn list(&self) -> Result<Catalog, StorageError> {
         // The delimiter leaves out longer prefixes, which may be the destinations of other clusters.
         let listed = self.store.list_with_delimiter(None).await.map_err(|error| self.describe(&error))?;
         let mut catalog = Catalog::default();
@@ -39,10 +40,18 @@ impl Bucket {
         Ok(catalog)
     }
 
-    pub(super) async fn write(&self, name: &Name, source: &mut dyn Read, size: u64) -> Result<(), String> {
+    pub(super) async fn write(
+        &self,
+        name: &Name,
+        source: &mut dyn Read,
+        size: u64,
+    ) -> Result<(), StorageError> {
         let failed = |error: object_store::Error| self.describe(&error);
-        let mut payload =
-            |part| next_part(source, part).map(PutPayload::from).map_err(|error| error.to_string());
+        let mut payload = |part| {
+            next_part(source, part)
+                .map(PutPayload::from)
+                .map_err(|error| StorageFault::Other.because(error.to_string()))
+        };
         if size <= PART_BYTES {
             return self.store.put(&path_of(name), payload(0..size)?).await.map(drop).map_err(failed);
         }
@@ -61,46 +70,55 @@ impl Bucket {
         uploaded
     }
 
-    pub(super) async fn read(&self, name: &Name, part: Range<u64>) -> Result<Bytes, String> {
+    pub(super) async fn read(&self, name: &Name, part: Range<u64>) -> Result<Bytes, StorageError> {
         self.store.get_range(&path_of(name), part).await.map_err(|error| self.describe(&error))
     }
 
-    pub(super) async fn delete(&self, name: &Name) -> Result<(), String> {
+    pub(super) async fn delete(&self, name: &Name) -> Result<(), StorageError> {
         match self.store.delete(&path_of(name)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.describe(&error)),
         }
     }
 
-    fn describe(&self, error: &object_store::Error) -> String {
+    fn describe(&self, error: &object_store::Error) -> StorageError {
         let request = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>());
-        let text = match request.map(|request| (request.status(), request.body())) {
+        let mut described = match request.map(|request| (request.status(), request.body())) {
             Some((Some(status), body)) => self.describe_response(status, body.and_then(error_code)),
-            Some((None, _)) => format!("the request to the storage failed: {}", root_cause(error)),
-            None => root_cause(error).to_string(),
+            Some((None, _)) => StorageFault::Unreachable
+                .because(format!("the request to the storage failed: {}", root_cause(error))),
+            None => StorageFault::Other.because(root_cause(error).to_string()),
         };
-        if self.has_credentials {
-            return text;
+        if !self.has_credentials {
+            described.text +=
+                &format!(". Without {}, the platform must provide credentials", self.credential_variables);
         }
-        format!("{text}. Without {}, the platform must provide credentials", self.credential_variables)
+        described
     }
 
-    fn describe_response(&self, status: StatusCode, code: Option<&str>) -> String {
-        let cause = match (status, code.unwrap_or_default()) {
-            (_, "NoSuchBucket") => "the bucket does not exist: create it, or correct its name",
-            (_, "NoSuchKey") => "it does not exist",
-            (_, "RequestTimeTooSkewed") => "this machine's clock differs too much from the storage's",
+    fn describe_response(&self, status: StatusCode, code: Option<&str>) -> StorageError {
+        use StorageFault::{Denied, NotFound, Other};
+
+        let wrong = format!("the credentials are wrong or have expired: check {}", self.credential_variables);
+        let (fault, cause) = match (status, code.unwrap_or_default()) {
+            (_, "NoSuchBucket") => (NotFound, "the bucket does not exist: create it, or correct its name"),
+            (_, "NoSuchKey") => (NotFound, "it does not exist"),
+            (_, "RequestTimeTooSkewed") => {
+                (Other, "this machine's clock differs too much from the storage's")
+            }
             (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException") => {
-                "the bucket is probably in another region: check AWS_REGION"
+                (Other, "the bucket is probably in another region: check AWS_REGION")
             }
             (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "ExpiredToken")
-            | (StatusCode::UNAUTHORIZED, _) => {
-                &format!("the credentials are wrong or have expired: check {}", self.credential_variables)
-            }
-            (StatusCode::FORBIDDEN, _) => "the credentials lack this permission",
-            _ => "the storage rejected the request",
+            | (StatusCode::UNAUTHORIZED, _) => (Denied, wrong.as_str()),
+            (StatusCode::FORBIDDEN, _) => (Denied, "the credentials lack this permission"),
+            _ => (Other, "the storage rejected the request"),
         };
-        format!("{cause} ({} {})", status.as_u16(), code.or(status.canonical_reason()).unwrap_or_default())
+        fault.because(format!(
+            "{cause} ({} {})",
+            status.as_u16(),
+            code.or(status.canonical_reason()).unwrap_or_default()
+        ))
     }
 }
 

@@ -11,6 +11,7 @@ use tokio::task::yield_now;
 
 use super::super::lock;
 use super::{Catalog, Name, PART_BYTES, next_part, parts};
+use crate::backup::{StorageError, StorageFault};
 use crate::files;
 
 /// Follows the name of a file until it is complete.
@@ -78,16 +79,14 @@ impl Directory {
     }
 }
 
-pub(super) fn describe(error: io::Error) -> String {
+pub(super) fn describe(error: io::Error) -> StorageError {
     match error.kind() {
-        ErrorKind::NotFound => "it does not exist".to_owned(),
-        ErrorKind::NotADirectory => {
-            "it is not a directory. A single file is restored with --from-backup".to_owned()
-        }
-        ErrorKind::PermissionDenied => {
-            format!("user {} has no permission", rustix::process::geteuid().as_raw())
-        }
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "its disk is full".to_owned(),
-        _ => error.to_string(),
+        ErrorKind::NotFound => StorageFault::NotFound.because("it does not exist"),
+        ErrorKind::NotADirectory => StorageFault::NotFound
+            .because("it is not a directory. A single file is restored with --from-backup"),
+        ErrorKind::PermissionDenied => StorageFault::Denied
+            .because(format!("user {} has no permission", rustix::process::geteuid().as_raw())),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StorageFault::Full.because("its disk is full"),
+        _ => StorageFault::Other.because(error.to_string()),
     }
 }

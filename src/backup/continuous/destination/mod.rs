@@ -19,6 +19,7 @@ use self::directory::Directory;
 use super::catalog::Catalog;
 use super::name::Name;
 use super::scratch::Scratch;
+use crate::backup::{BackupError, StorageError};
 use crate::{files, progress};
 
 /// Files are transferred in parts of this size, which bounds the memory and the duration of a request.
@@ -49,40 +50,46 @@ impl Destination {
     }
 
     /// Lists all files, or fails. It never returns a part of them.
-    pub(crate) async fn list(&self) -> Result<Catalog, String> {
+    pub(crate) async fn list(&self) -> Result<Catalog, BackupError> {
         let listed = match &self.storage {
             Storage::Directory(directory) => directory.list().map_err(directory::describe),
             Storage::Bucket(bucket) => bucket.list().await,
         };
-        listed.map_err(|why| format!("cannot list {self}: {why}"))
+        listed.map_err(|error| failed(format!("cannot list {self}"), error))
     }
 
     /// Like [`Self::list`], but fails if there is no file, since the destination was probably mistyped.
-    pub(crate) async fn list_used(&self) -> Result<Catalog, String> {
+    pub(crate) async fn list_used(&self) -> Result<Catalog, BackupError> {
         let catalog = self.list().await?;
         if catalog.files().next().is_none() {
             return Err(format!(
                 "{self} contains no file of `fastpaca backups run`: check its spelling. Files of `fastpaca \
                  backup` are restored with --from-backup"
-            ));
+            )
+            .into());
         }
         Ok(catalog)
     }
 
     /// Stores `size` bytes durably under a new name.
-    pub(crate) async fn upload(&self, name: &Name, source: &mut dyn Read, size: u64) -> Result<(), String> {
+    pub(crate) async fn upload(
+        &self,
+        name: &Name,
+        source: &mut dyn Read,
+        size: u64,
+    ) -> Result<(), BackupError> {
         let stored = match &self.storage {
             Storage::Directory(directory) => {
                 directory.write(name, source, size).await.map_err(directory::describe)
             }
             Storage::Bucket(bucket) => bucket.write(name, source, size).await,
         };
-        stored.map_err(|why| format!("cannot write to {self}: {why}"))
+        stored.map_err(|error| failed(format!("cannot write to {self}"), error))
     }
 
     /// Copies a file of this size to a local path.
-    pub(crate) async fn download(&self, name: &Name, size: u64, to: &Path) -> Result<(), String> {
-        let failed = |error| format!("{}: {error}", to.display());
+    pub(crate) async fn download(&self, name: &Name, size: u64, to: &Path) -> Result<(), BackupError> {
+        let failed = |error| BackupError::file(to, error);
         let mut file = files::private().truncate(true).open(to).map_err(failed)?;
         for part in parts(size, PART_BYTES) {
             file.write_all(&self.read_part(name, part).await?).map_err(failed)?;
@@ -98,7 +105,7 @@ impl Destination {
         catalog: &Catalog,
         chain: &[Name],
         scratch: &Scratch,
-    ) -> Result<Vec<PathBuf>, String> {
+    ) -> Result<Vec<PathBuf>, BackupError> {
         let bar = progress::bytes("downloading", chain.iter().map(|name| catalog.size(name)).sum());
         let mut paths = Vec::new();
         // The last link comes first, because a runner prunes it soonest.
@@ -113,7 +120,7 @@ impl Destination {
     }
 
     /// Reads a file of this size into memory.
-    pub(crate) async fn read(&self, name: &Name, size: u64) -> Result<Vec<u8>, String> {
+    pub(crate) async fn read(&self, name: &Name, size: u64) -> Result<Vec<u8>, BackupError> {
         let mut bytes = Vec::new();
         for part in parts(size, PART_BYTES) {
             bytes.extend_from_slice(&self.read_part(name, part).await?);
@@ -121,21 +128,21 @@ impl Destination {
         Ok(bytes)
     }
 
-    async fn read_part(&self, name: &Name, part: Range<u64>) -> Result<Bytes, String> {
+    async fn read_part(&self, name: &Name, part: Range<u64>) -> Result<Bytes, BackupError> {
         let read = match &self.storage {
             Storage::Directory(directory) => directory.read(name, part).map_err(directory::describe),
             Storage::Bucket(bucket) => bucket.read(name, part).await,
         };
-        read.map_err(|why| format!("cannot read {name} in {self}: {why}"))
+        read.map_err(|error| failed(format!("cannot read {name} in {self}"), error))
     }
 
     /// Deletes a file, unless another runner has done so.
-    pub(crate) async fn delete(&self, name: &Name) -> Result<(), String> {
+    pub(crate) async fn delete(&self, name: &Name) -> Result<(), BackupError> {
         let deleted = match &self.storage {
             Storage::Directory(directory) => directory.delete(name).map_err(directory::describe),
             Storage::Bucket(bucket) => bucket.delete(name).await,
         };
-        deleted.map_err(|why| format!("cannot delete {name} in {self}: {why}"))
+        deleted.map_err(|error| failed(format!("cannot delete {name} in {self}"), error))
     }
 }
 
@@ -143,6 +150,10 @@ impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         f.write_str(&self.text)
     }
+}
+
+fn failed(attempt: String, error: StorageError) -> BackupError {
+    BackupError::Storage { attempt, error }
 }
 
 /// Divides a file into consecutive ranges of bytes.

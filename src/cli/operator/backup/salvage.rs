@@ -253,7 +253,7 @@ impl Backup {
 
     fn keep(&mut self, excerpt: &Excerpt) -> Result<(), String> {
         self.walk.take(excerpt)?;
-        self.writer.add(&excerpt.encode())
+        Ok(self.writer.add(&excerpt.encode())?)
     }
 
     fn leave_out(&mut self, id: &ConversationId, why: &str) -> Result<(), String> {
@@ -264,7 +264,7 @@ impl Backup {
 
     fn note_missing(&mut self, missing: Missing) -> Result<(), String> {
         self.walk.take_missing(missing.clone());
-        self.writer.add_missing(missing)
+        Ok(self.writer.add_missing(missing)?)
     }
 
     /// Adds the erasures, which a restore repeats if necessary. Returns what the backup holds, and its size.

@@ -120,11 +120,11 @@ pub(super) fn open(destination: &str) -> Result<Destination, Failed> {
 impl Stored {
     /// Prints the result of a single round. Fails afterwards if something needs attention.
     fn print(self) -> Result<String, Failed> {
-        let Stored { name, bytes, mut problems, lost_erasures, .. } = self;
+        let Stored { name, bytes, problems, lost_erasures, .. } = self;
         show::put_line(
             format!("stored backup {} ({}, {bytes} bytes)", name.number, name.kind.as_str()).as_bytes(),
         )?;
-        problems.extend(lost_erasures);
+        let problems = Vec::from_iter(problems.iter().map(ToString::to_string).chain(lost_erasures));
         if problems.is_empty() {
             Ok(String::new())
         } else {
@@ -151,10 +151,10 @@ pub(super) fn stop_signal() -> impl Future<Output = Result<(), String>> {
 }
 
 /// Runs `work`, and fails if a signal arrives first.
-async fn unless_stopped<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn unless_stopped<T, E: From<String>>(work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     tokio::select! {
         biased;
-        stopped = stop_signal() => stopped.and(Err("interrupted".to_owned())),
+        stopped = stop_signal() => stopped.and(Err("interrupted".to_owned())).map_err(E::from),
         result = work => result,
     }
 }

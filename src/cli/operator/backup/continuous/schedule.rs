@@ -64,7 +64,12 @@ async fn repeat(mut runner: Runner, client: &Client, args: &RunArgs) -> ! {
         };
         runner.monitor.end_round(!problems.is_empty());
         for why in problems {
-            tracing::error!(event = "backup_failed", next_round_in_seconds = pause.as_secs(), "{why}");
+            tracing::error!(
+                event = "backup_failed",
+                cause = why.cause(),
+                next_round_in_seconds = pause.as_secs(),
+                "{why}"
+            );
         }
         sleep(pause).await;
     }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::backup::BackupError;
 use crate::backup::continuous::scratch::Scratch;
 use crate::config::{Config, Environment, ProcessEnvironment};
 
@@ -19,7 +20,7 @@ pub(in crate::cli) struct ScratchArgs {
 }
 
 impl ScratchArgs {
-    pub(in crate::cli) fn create(&self, config: &Config) -> Result<Scratch, String> {
+    pub(in crate::cli) fn create(&self, config: &Config) -> Result<Scratch, BackupError> {
         let tmpdir = ProcessEnvironment.variables().into_iter().find(|(name, _)| name == "TMPDIR");
         let mut usual = tmpdir.map(|(_, dir)| PathBuf::from(dir)).into_iter().chain([DEFAULT_PARENT.into()]);
         let parent = self.scratch.clone().or_else(|| usual.find(|dir| dir.is_dir()));

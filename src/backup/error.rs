@@ -1,0 +1,110 @@
+//! Why work on backups has failed. Callers decide by the variant, never by the message.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::client::ClientError;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BackupError {
+    /// `attempt` says what was tried, such as `cannot list s3://chats`.
+    #[error("{attempt}: {}", .error.text)]
+    Storage { attempt: String, error: StorageError },
+    #[error(
+        "the scratch directory {} is full. It must hold two full backups, or the chain to restore: make room, or \
+         name another with --scratch",
+        .0.display()
+    )]
+    ScratchFull(PathBuf),
+    /// `destination` is quoted for a shell.
+    #[error(
+        "{destination} belongs to cluster {owner:032x}, so cluster {cluster:032x} is not backed up. If it replaces \
+         that cluster, finish `fastpaca restore --from {destination}`, and then run `fastpaca backups adopt \
+         {destination}`. Otherwise give it a destination of its own"
+    )]
+    OtherOwner { destination: String, owner: u128, cluster: u128 },
+    #[error("node {node} runs a newer release than this command: upgrade the command")]
+    NewerRelease { node: String },
+    /// A backup was stored, but lacks what the cluster could not read.
+    #[error("backup {number} is incomplete: {lack}")]
+    Incomplete { number: u64, lack: String },
+    #[error("the list {list} is damaged: {why}. Move it out of the destination to continue without it")]
+    DamagedList { list: String, why: String },
+    #[error("{}: at offset {offset}: {why}", .path.display())]
+    DamagedBackup { path: PathBuf, offset: u64, why: String },
+    /// A local file cannot be read or written.
+    #[error("{}: {error}", .path.display())]
+    File { path: PathBuf, error: io::Error },
+    #[error(transparent)]
+    Cluster(#[from] ClientError),
+    /// A failure that no caller tells apart.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// Why a destination's directory or bucket has failed. The text contains no secret.
+#[derive(Debug)]
+pub(crate) struct StorageError {
+    pub(crate) fault: StorageFault,
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StorageFault {
+    /// The credentials are wrong, or lack a permission.
+    Denied,
+    NotFound,
+    Unreachable,
+    Full,
+    Other,
+}
+
+impl BackupError {
+    pub(crate) fn file(path: &Path, error: io::Error) -> BackupError {
+        BackupError::File { path: path.to_owned(), error }
+    }
+
+    /// The row of "When a round fails" in the manual, as the runner logs it.
+    pub(crate) fn cause(&self) -> &'static str {
+        match self {
+            BackupError::Storage { error, .. } => match error.fault {
+                StorageFault::Denied => "storage_denied",
+                StorageFault::NotFound => "storage_not_found",
+                StorageFault::Unreachable => "storage_unreachable",
+                StorageFault::Full => "storage_full",
+                StorageFault::Other => "storage_rejected",
+            },
+            BackupError::ScratchFull(_) => "scratch_full",
+            BackupError::OtherOwner { .. } => "other_owner",
+            BackupError::NewerRelease { .. } => "newer_release",
+            BackupError::Incomplete { .. } => "incomplete",
+            BackupError::DamagedList { .. } => "damaged_list",
+            BackupError::Cluster(_) => "cluster",
+            BackupError::DamagedBackup { .. } | BackupError::File { .. } | BackupError::Other(_) => "other",
+        }
+    }
+}
+
+impl StorageFault {
+    pub(crate) fn because(self, text: impl Into<String>) -> StorageError {
+        StorageError { fault: self, text: text.into() }
+    }
+}
+
+impl From<String> for BackupError {
+    fn from(why: String) -> BackupError {
+        BackupError::Other(why)
+    }
+}
+
+impl From<&str> for BackupError {
+    fn from(why: &str) -> BackupError {
+        BackupError::Other(why.to_owned())
+    }
+}
+
+impl From<BackupError> for String {
+    fn from(error: BackupError) -> String {
+        error.to_string()
+    }
+}
