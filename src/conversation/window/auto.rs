@@ -73,7 +73,7 @@ pub(super) struct AutoBounds {
     pub(super) budget: u64,
     /// Tokens of the system message and the pinned messages.
     pub(super) pinned: u64,
-    /// Earlier requests had other pinned messages.
+    /// The message before which requests had other pinned messages.
     pub(super) pins_changed_by: ChangedBy,
     pub(super) summaries: u64,
     /// Tokens of the instructions and tools, which are billed but are not part of the window.
@@ -153,7 +153,7 @@ struct Replay<'r, 'a> {
     bounds: &'r AutoBounds,
     shortener: Shortener,
     smaller_rooms: BTreeMap<u64, u64>,
-    /// Oldest first.
+    /// The rounds and user messages, oldest first.
     steps: Vec<Step>,
     window: Window,
     billed_inputs: BilledInputs,

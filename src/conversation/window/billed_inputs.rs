@@ -50,14 +50,14 @@ impl BilledInput {
 
 /// What a billed input does to the surplus of a window.
 pub(super) enum Verdict {
-    /// To the round before the reply, and to what every request has.
+    /// Adds surplus to the round before the reply, and to the base, which every request has.
     Add { to_round: u64, to_base: u64 },
-    /// At most this much. A billed input never lowers the stored counts.
+    /// Removes at most this much surplus. A billed input never lowers the stored counts.
     Reduce(u64),
-    /// Like [`Self::Reduce`], but the request had the replayed window. So the billed input also limits the
-    /// base.
+    /// Removes at most this much surplus, from the base too if necessary. The request had the replayed
+    /// window, so its billed input also limits the base.
     ReduceWithBase(u64),
-    /// The window is unknown, or the usage seems to be a sum.
+    /// Changes nothing, because the window is unknown, or the usage seems to be a sum of several requests.
     Ignore,
 }
 

@@ -138,7 +138,7 @@ pub struct WindowPlan {
     /// message, the leading system message, or the largest one of a round that the model has to continue.
     /// In a request also the reply that ends the log, since the model would be asked the same again.
     pub over_budget: Option<OverBudget>,
-    /// Only for requests, and for windows with signed reasoning.
+    /// Where the window was last cut. Only known for requests, and for windows with signed reasoning.
     pub cut: Option<Cut>,
     /// Whether the limit of an overflow was in force at the last cut.
     pub is_cut_by_overflow: bool,
@@ -153,7 +153,7 @@ pub struct WindowPlan {
     pub cleared: Vec<Shortened>,
     /// The seqs of the messages whose bodies must lose their unsigned reasoning, sorted.
     pub without_reasoning: Vec<u64>,
-    /// Only for a served window.
+    /// The recent calls whose billed input has hardly grown. Only known for a served window.
     pub stall: Option<Stall>,
     /// For requests: the seqs of the messages that were edited in place or lack parts, sorted.
     pub changed: Vec<u64>,
@@ -162,7 +162,7 @@ pub struct WindowPlan {
     /// The seqs of the pinned messages, sorted.
     pub pinned: Vec<u64>,
     pub learned: Learned,
-    /// `None` with `"pairing": "off"`.
+    /// What a reply records about this window. `None` with `"pairing": "off"`.
     pub receipt: Option<Receipt>,
     /// The policy's `cut_to`, for limits that are applied after planning.
     pub cut_to: Option<f64>,
@@ -199,7 +199,8 @@ impl Shortened {
 }
 
 impl WindowPlan {
-    /// See [`first_shown`]. If there is no such message, the seq after the last one.
+    /// The seq of the oldest message that the window shows, apart from summaries, pinned messages and the
+    /// leading system message. If there is none, the seq after the last message.
     fn first_shown(&self, conversation: &Conversation, system_seq: Option<u64>) -> u64 {
         let kept_apart = |seq: u64| Some(seq) == system_seq || self.pinned.binary_search(&seq).is_ok();
         let own = self.messages.iter().filter(|message| message.to_seq.is_none() && !kept_apart(message.seq));
@@ -343,7 +344,8 @@ pub enum Reason {
     // Version 0.1.0 has a reason of its own for tool results whose call was compacted away.
     #[serde(alias = "CallCompacted")]
     MessageSkipped,
-    /// Some parts are left out for one of these reasons. The others are in the window.
+    /// Some parts of the message are of skipped kinds, or are interrupted calls. The other parts are in the
+    /// window.
     PartsSkipped,
     /// A tool call whose result was compacted away.
     ResultCompacted,
@@ -395,7 +397,7 @@ pub fn plan_window(
     Ok(Planner::new(&view, *query, messages_max)?.window(false)?.0)
 }
 
-/// As [`plan_window`], with what the response says about summaries. If the caller changes the bodies of older
+/// Plans a window for a response, and reports on its summaries. If the caller changes the bodies of older
 /// messages as `changed_by` says, the cut and signed reasoning take that into account.
 pub fn plan_served_window(
     conversation: &Conversation,

@@ -65,9 +65,9 @@ pub(super) struct FirstBilledInput {
 /// The pinned messages of a window.
 #[derive(Default)]
 pub(super) struct Pinned {
-    /// By seq, as they are shown alone.
+    /// The pinned messages as they are shown without their rounds, sorted by seq.
     pub(super) messages: Vec<PlannedMessage>,
-    /// The stored count of each.
+    /// The stored token count of each message.
     stored: Vec<u32>,
     pub(super) tokens: u64,
     /// The texts of a task that is too large.
@@ -75,7 +75,7 @@ pub(super) struct Pinned {
     /// The message after that task, before which it was whole.
     pub(super) shortened_by: ChangedBy,
     pub(super) changed_by: ChangedBy,
-    /// Set if they do not fit the budget. The window then treats none as pinned.
+    /// Set if the pinned messages do not fit the budget. The window then treats no message as pinned.
     pub(super) over_budget: Option<OverBudget>,
 }
 
@@ -261,7 +261,7 @@ impl Pinned {
             && self.messages.binary_search_by_key(&seq, |message| message.seq).is_ok()
     }
 
-    /// The stored tokens of those within a range.
+    /// The stored tokens of the pinned messages within a range.
     pub(super) fn stored_tokens(&self, seqs: RangeInclusive<u64>) -> u64 {
         let all = self.messages.iter().zip(&self.stored);
         all.filter(|(message, _)| seqs.contains(&message.seq)).map(|(_, tokens)| u64::from(*tokens)).sum()

@@ -75,7 +75,7 @@ pub(super) struct Planned<'p> {
     pub(super) stable_cut: Option<StableCut>,
     /// See [`AutoCut::smaller_rooms`].
     pub(super) smaller_rooms: Vec<(u64, u64)>,
-    /// Only known for requests, and for windows with signed reasoning.
+    /// The last change of what is shown. Only known for requests, and for windows with signed reasoning.
     dropped: Option<Dropped>,
     is_cut_by_overflow: bool,
     learned: Learned,
@@ -86,7 +86,7 @@ pub(super) struct Planned<'p> {
 struct Dropped {
     version: u64,
     rebound: u64,
-    /// Of the whole window, if deciding about its reasoning has taken one.
+    /// The digest of the whole window, if the decision about its reasoning has computed one.
     digest: Option<Digest>,
 }
 

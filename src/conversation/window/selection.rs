@@ -32,7 +32,7 @@ impl Caps {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Choice {
-    /// Not decided. At the end, this means: older than the cut.
+    /// Not decided yet. Whatever is still undecided when the selection ends is older than the cut.
     Open,
     In,
     Out(Reason),
@@ -65,7 +65,7 @@ pub(super) struct Selection {
     pub(super) taken: Size,
     pub(super) system: Choice,
     pub(super) summaries: Vec<Choice>,
-    /// One for each line that was read.
+    /// The choice for each line that was read.
     pub(super) lines: Vec<Choice>,
     /// Why everything older is left out. `None` if the whole log was looked at.
     pub(super) cut: Option<Reason>,
@@ -73,7 +73,7 @@ pub(super) struct Selection {
     pub(super) beyond: Size,
     /// Position of its newest line. Every newer line was appended later.
     pub(super) beyond_at: usize,
-    /// How much was too large for any window.
+    /// How many rounds and turns were skipped as too large for any window.
     skipped: u32,
     /// Whether anything is left out because of the budget.
     pub(super) forced: bool,
@@ -89,7 +89,8 @@ pub(super) struct Selection {
     /// Positions of the lines that keep their signed reasoning, because the model has to continue them. Empty
     /// if it has nothing to continue.
     pub(super) open: Range<usize>,
-    /// Its replies with reasoning, newest first, if the model needs the turn to begin with one.
+    /// The seqs of the replies with reasoning in the open turn, newest first, if the model needs the turn to
+    /// begin with one.
     pub(super) needed_reasoning: Vec<u64>,
 }
 
@@ -97,7 +98,7 @@ pub(super) struct Selection {
 pub(super) enum Fit {
     Enough,
     TooLittle(Reason),
-    /// It would not even fit into an empty window.
+    /// The round or turn would not even fit into an empty window.
     Never(Reason),
 }
 

@@ -122,7 +122,7 @@ impl Round {
 /// What is known of the first round of a turn before it is read.
 pub(super) struct FirstRound {
     pub(super) last_seq: u64,
-    /// Before its edits.
+    /// The round's size before its edits.
     pub(super) size: Size,
     /// Whether it has signed reasoning.
     pub(super) is_signed: bool,

@@ -215,8 +215,8 @@ impl<'a> View<'a> {
         self.next_live(seq).0
     }
 
-    /// Like [`Self::live_at_or_below`], and also tells whether a summary with messages is between that
-    /// message and `seq`. Rewound messages do not count as a summary.
+    /// Returns the newest live seq at or below `seq`, and whether a summary with messages lies between the
+    /// two.
     pub(super) fn next_live(&self, mut seq: u64) -> (u64, bool) {
         let mut crossed_summary = false;
         while let Some(summary) = self.covering(seq) {
@@ -231,7 +231,8 @@ impl<'a> View<'a> {
         self.next_live_after(seq).and_then(|(next, crossed_summary)| (!crossed_summary).then_some(next))
     }
 
-    /// Like [`Self::next_live`], for the next newer message. `None` at the end of the log.
+    /// Returns the next newer live seq, and whether a summary with messages lies before it. `None` at the end
+    /// of the log.
     pub(super) fn next_live_after(&self, seq: u64) -> Option<(u64, bool)> {
         let mut next = seq + 1;
         let mut crossed_summary = false;

@@ -22,13 +22,16 @@ const OUTGROWN_FACTOR: u64 = 3;
 pub enum Limit {
     #[default]
     None,
-    /// It applies to this request alone. A client that does not probe has it recorded as an overflow.
+    /// The budget applies to this request alone. For a client that does not probe, it is recorded as an
+    /// overflow.
     Once(u32),
-    /// It applies to later windows too.
+    /// The budget applies to this request and to later windows.
     Held(u32),
-    /// An agent's window keeps the last cut, and grows beyond the budget. A rejection brings that back.
+    /// An agent's window keeps the last cut, and grows beyond the budget. After a rejection, the budget
+    /// applies again.
     Lifted(u32),
-    /// As `Lifted`, but the provider has accepted more than it had rejected, so the size was not the cause.
+    /// An agent's window keeps the last cut, and the budget no longer applies. The provider has accepted a
+    /// larger request than the one it rejected, so the size was not the cause.
     Outgrown,
 }
 
@@ -45,9 +48,9 @@ impl Limit {
 /// The steps that apply to every request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PassedOn {
-    /// [`Step::Strict`].
+    /// Whether [`Step::Strict`] applies.
     pub keeps_roles: bool,
-    /// [`Step::Uncached`].
+    /// Whether [`Step::Uncached`] applies.
     pub is_uncached: bool,
     pub limit: Limit,
 }
@@ -55,9 +58,10 @@ pub struct PassedOn {
 /// The reply from which a step is in force.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
-    /// The seq of the reply that has recorded it.
+    /// The seq of the reply that recorded the step.
     Recorded(u64),
-    /// The seq of the oldest reply that passes it on. The one that has recorded it has left the window.
+    /// The seq of the oldest reply that passes the step on. The reply that recorded the step has left the
+    /// window.
     Inherited(u64),
 }
 

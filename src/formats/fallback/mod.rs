@@ -59,7 +59,8 @@ pub struct Fallback {
     recipe: Recipe,
     probe: Probe,
     steps: InForce,
-    /// Whether the receipt has the limit. Only a client that probes passes it on, since only it can end it.
+    /// Whether the receipt records the limit. Only a client that probes passes the limit on, since only a
+    /// probe can end it.
     records_limit: bool,
     kept_cut: Option<KeptCut>,
 }
@@ -73,7 +74,8 @@ impl Fallback {
         }
     }
 
-    /// As [`Self::in_force`], in the window with these messages. Within a turn, that may lift the limit.
+    /// The request with all steps in force, for the window with these messages. Within a turn, the limit may
+    /// be lifted.
     pub fn growing(recorded: &Recorded, messages: &[Shown<'_>], probing: Probing) -> Fallback {
         let fallback = Fallback::in_force(recorded, probing);
         let turn = OpenTurn::of(messages).filter(|_| probing == Probing::WithinTurns);
@@ -127,7 +129,7 @@ impl Fallback {
         self
     }
 
-    /// The same with a lifted limit held again, as every step after `same` has it.
+    /// Makes a lifted limit apply again, as every step after `same` requires.
     #[must_use]
     pub fn held(self) -> Fallback {
         match self.steps.passed_on.limit {
@@ -195,7 +197,7 @@ impl Fallback {
         self.kept_cut
     }
 
-    /// For a window that has a later cut of its own.
+    /// Discards the cut that `half` has kept, because the window has a later cut of its own.
     pub fn forget_cut(&mut self) {
         self.kept_cut = None;
     }

@@ -18,9 +18,9 @@ use crate::request::media::{Body, Kind, Media};
 use crate::request::read::{Content, Reader, Speaker};
 use crate::stored::Stored;
 
-/// A message with one of these marks what a guardrail must check, so it is never rewritten.
+/// Fields that mark what a guardrail must check. A message with such a field is never rewritten.
 const GUARDED: [&str; 2] = ["\"guardContent\"", "\"guard_content\""];
-/// In the user's decision on a call, as a `UIMessage` and as a `ModelMessage` has it.
+/// Strings that identify the user's decision on a call, in a `UIMessage` and in a `ModelMessage`.
 const DECIDED: [&str; 2] = ["\"approval-responded\"", "\"tool-approval-response\""];
 /// Most calls of one round whose results are looked for, which keeps the cost linear.
 const WAITING_MAX: usize = 1_024;
@@ -30,7 +30,7 @@ const NO_OUTPUT: &str = "(no output)";
 /// What becomes of a message.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Rewrite {
-    /// Whether it loses all that is particular to its provider.
+    /// Whether the message loses everything that is particular to its provider.
     pub(super) is_cleaned: bool,
     pub(super) files_as_text: bool,
     pub(super) rounds_as_text: bool,
@@ -41,7 +41,7 @@ pub(super) struct Rewrite {
 pub struct Plain {
     /// The position of the message that it comes from.
     pub at: usize,
-    /// `None` if that message stays as it is.
+    /// The rewritten message. `None` if the original message stays as it is.
     pub body: Option<String>,
     /// Whether a placeholder has replaced one of that message's files.
     pub lacks_files: bool,
@@ -113,7 +113,7 @@ fn is_outside_rounds(shown: &Shown<'_>) -> bool {
     })
 }
 
-/// `None` for a summary or a marker.
+/// Returns the speaker and the parts of a message. `None` for a summary or a marker.
 pub(super) fn parts_of<'a>(shown: &Shown<'a>) -> Option<(Speaker, Vec<MessagePart<'a>>)> {
     read(&mut reader(), *shown).filter(|_| shown.to_seq.is_none())
 }
@@ -395,7 +395,7 @@ fn input_object(input: &Input<'_>) -> String {
     }
 }
 
-/// As a JSON string.
+/// The media type of a file, as a JSON string.
 fn media_type(media: &Media<'_>) -> String {
     literal(match media.kind {
         _ if !media.mime.is_empty() => &media.mime,

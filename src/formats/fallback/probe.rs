@@ -33,12 +33,14 @@ pub enum Probe {
 /// When a client may get a probe.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Probing {
-    /// It does not retry a rejected call.
+    /// The client does not retry a rejected call, so it gets no probe.
     #[default]
     Never,
-    /// On the first call of a turn. It may not report an outage, so a probe may cost it that turn.
+    /// The client may get a probe on the first call of a turn. It may not report an outage, so a probe may
+    /// cost it that turn.
     BetweenTurns,
-    /// It reports every error, so a probe cannot end an [agent's](super::agent) run.
+    /// The client may get a probe on any call. It reports every error, so a probe cannot end an
+    /// [agent's](super::agent) run.
     WithinTurns,
 }
 

@@ -6,7 +6,7 @@ pub enum Step {
     /// The request as it was planned.
     #[default]
     First,
-    /// That request again, since some rejections are transient.
+    /// The unchanged request once more, since some rejections are transient.
     Same,
     /// One system message, after which user and assistant alternate.
     Strict,
@@ -87,7 +87,7 @@ pub enum Files {
     Recent,
     /// The files of earlier messages with a link or a file ID, which may have expired.
     Linked,
-    /// All up to the last reply.
+    /// All files up to the last reply.
     Earlier,
     #[default]
     All,
@@ -110,8 +110,8 @@ pub struct Recipe {
     pub keeps_reasoning: bool,
     /// Whether an earlier attempt of the same model call was too long.
     pub has_overflowed: bool,
-    /// Whether it holds a lifted limit again because of an outage, which may have had nothing to do with
-    /// size.
+    /// Whether this attempt holds a lifted limit again because of an outage, which may have had nothing to do
+    /// with size.
     pub follows_outage: bool,
 }
 

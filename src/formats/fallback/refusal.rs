@@ -8,9 +8,10 @@ use crate::overflow::has_number_as_code;
 
 /// Z.ai's code, whose message depends on the account's language.
 const GLM_REFUSAL: &str = "1301";
-/// In a code, a type, or the name of an exception.
+/// Words that indicate a refusal in the code or type of an error, or in the name of an exception.
 const WORDS: [&str; 6] = ["policy", "policies", "safety", "moderation", "guardrail", "content_filter"];
-/// From the providers' documentation, their SDKs and public reports.
+/// Phrases that indicate a refusal in an error's message. They come from the providers' documentation, their
+/// SDKs and public reports.
 const PHRASES: [&str; 34] = [
     "content_filter",
     "content filter",
@@ -70,7 +71,7 @@ pub(super) fn has_code(error: &str) -> bool {
 /// An object whose end has not been read yet.
 #[derive(Default)]
 struct Object {
-    /// Otherwise it may be a quoted part of the request.
+    /// Whether the object is the provider's error. Any other object may be a quoted part of the request.
     is_error: bool,
     has_code: bool,
 }

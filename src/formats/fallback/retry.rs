@@ -111,8 +111,8 @@ impl Steps {
         (self.from..=self.to).contains(&step)
     }
 
-    /// After a 403, which may be a refusal in unknown words. A provider may recognise the conversation that
-    /// it has stopped by its reasoning.
+    /// Whether only files may be hidden, as after a 403. That status may be a refusal in unknown words, and a
+    /// provider may recognise a conversation that it has stopped by its reasoning.
     fn is_for_files_only(self) -> bool {
         self.to == Step::Files
     }

@@ -14,22 +14,22 @@ pub use self::template::{OldReasoning, Template, ThinkTags};
 use crate::fields::is_spelling;
 use crate::json::{fields_of, string};
 
-/// A longer name is not that of a model.
+/// Most bytes in the name of a model.
 pub const NAME_BYTES_MAX: usize = 512;
 /// Fields in which responses and frameworks name a model, in any spelling.
 const NAME_FIELDS: [&str; 4] = ["model", "model_name", "model_version", "model_id"];
 /// Fields in which frameworks name the API that they have called.
 const PROVIDER_FIELDS: [&str; 2] = ["model_provider", "provider_name"];
-/// How the names of the APIs begin whose reasoning is signed as Claude's is.
+/// Prefixes of the names of APIs that sign reasoning as Claude does.
 const SIGNING_PROVIDERS: [&str; 2] = ["anthropic", "bedrock"];
-/// How deep in a reply's metadata these are looked for.
+/// How many levels of a reply's metadata are searched for the name of its model or API.
 const DEPTH_MAX: usize = 5;
 /// The vendors in the IDs of models on Bedrock, such as `us.meta.llama4`.
 const BEDROCK_VENDORS: [&str; 4] = ["amazon", "anthropic", "deepseek", "meta"];
 /// Words in the names of models that share a name with a family, but not its rules.
 const UNRELATED: [&str; 2] = ["distill", "distilled"];
 
-/// Which order of roles a model needs. Each rule includes those before it.
+/// Which order of roles a model needs, from the most lenient to the strictest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Roles {
     #[default]
@@ -39,7 +39,7 @@ pub enum Roles {
     Joined,
     /// Only the first message may be a system message.
     OneSystem,
-    /// User and assistant alternate.
+    /// Only the first message may be a system message, and user and assistant alternate after it.
     Alternating,
 }
 
@@ -58,20 +58,24 @@ impl Roles {
 /// Which stored reasoning a model accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Reasoning {
-    /// All that the format can carry.
+    /// All reasoning that the format can carry.
     Any,
-    /// That, except another family's on Bedrock.
+    /// All reasoning that the format can carry, except that other families' reasoning is omitted on Bedrock.
     Own,
-    /// As `Own`. It signs nothing, and needs its reasoning back in Anthropic's and Bedrock's formats too.
+    /// Unsigned reasoning, which is also sent in Anthropic's and Bedrock's formats. On Bedrock, other
+    /// families' reasoning is omitted.
     Unsigned,
-    /// As `Unsigned`. In Chat Completions, each message with calls must have reasoning.
+    /// Unsigned reasoning, which is also sent in Anthropic's and Bedrock's formats. In Chat Completions, each
+    /// message with calls must have reasoning, in any of the fields that hosts use for it.
     UnsignedWithCalls,
-    /// As `Unsigned`, but not on Bedrock. In Chat Completions, each message with calls must have
-    /// `reasoning_content`.
+    /// Unsigned reasoning, which is also sent in Anthropic's format, but not in Bedrock's. In Chat
+    /// Completions, each message with calls must have `reasoning_content`.
     RequiredWithCalls,
-    /// As `RequiredWithCalls`. If the request has tools, every other reply must have that field too.
+    /// Unsigned reasoning, which is also sent in Anthropic's format, but not in Bedrock's. In Chat
+    /// Completions, each message with calls must have `reasoning_content`, and so must every other reply if
+    /// the request has tools.
     RequiredWithTools,
-    /// Neither Claude's, nor any in the extra fields of Chat Completions.
+    /// The model rejects Claude's reasoning, and any reasoning in the extra fields of Chat Completions.
     Rejected,
 }
 
@@ -90,7 +94,7 @@ pub(crate) enum Breakpoints {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Tools {
     Any,
-    /// It has tools whose input is free text.
+    /// The model has tools whose input is free text.
     FreeText,
     /// The first call of each step has a signature.
     Signed,
@@ -100,7 +104,8 @@ pub(crate) enum Tools {
     Minimal,
     /// Ids of the form `functions.NAME:INDEX` must keep that form.
     Indexed,
-    /// Its chat template has the tool's name only in the id, so all ids need that form.
+    /// The model's chat template shows a tool's name only in the call's id, so all ids must have the form
+    /// `functions.NAME:INDEX`.
     OnlyIndexed,
 }
 
@@ -152,11 +157,11 @@ const UNKNOWN: Rules = Rules { roles: Roles::Joined, ..UNNAMED };
 pub struct Model {
     family: Option<&'static str>,
     pub(crate) rules: Rules,
-    /// What it does with signed reasoning. `None` unless it is Claude, and its version is known.
+    /// How the model treats signed reasoning. `None` unless the model is a Claude whose version is known.
     pub binding: Option<ReasoningRule>,
     is_on_bedrock: bool,
     bedrock_vendor: Option<&'static str>,
-    /// `None` if its name does not tell.
+    /// How the model's chat template treats reasoning. `None` if the model's name does not show that.
     template: Option<Template>,
 }
 
@@ -229,7 +234,7 @@ impl Model {
         }
     }
 
-    /// Whether it has a name, but of no known family. That is often the alias of a gateway.
+    /// Whether the model has a name, but of no known family. Such a name is often the alias of a gateway.
     pub fn is_unknown(self) -> bool {
         self.family.is_none() && self.rules != UNNAMED
     }
@@ -272,14 +277,15 @@ impl Model {
         self.family == Some("claude")
     }
 
-    /// Whether its name is one of Bedrock, and it accepts cache breakpoints there.
+    /// Whether the model has a Bedrock ID, and accepts cache breakpoints on Bedrock.
     pub(crate) fn caches_on_bedrock(self) -> bool {
         self.is_claude() && self.is_on_bedrock
             || self.rules.breakpoints == Breakpoints::OnBedrock && self.bedrock_vendor.is_some()
     }
 }
 
-/// The first word that identifies a family decides, since fine-tuned models name their teachers too.
+/// Returns the family of a model, and its rules. The first word of the name that identifies a family decides,
+/// since fine-tuned models also name their teachers.
 fn family_of(name: &str) -> Option<(&'static str, Rules)> {
     let words = || name.split(|char: char| !char.is_ascii_alphabetic());
     if words().any(|word| UNRELATED.contains(&word)) {
@@ -346,7 +352,7 @@ pub fn named_by(reply: &str) -> Option<String> {
     names.into_iter().min_by_key(|name| Model::named(name).is_unknown())
 }
 
-/// Whether a framework has got this stored reply from an API that signs reasoning.
+/// Whether a framework received this stored reply from an API that signs reasoning.
 pub fn is_from_signing_provider(reply: &str) -> bool {
     let mut names = Vec::new();
     find_names(reply, &PROVIDER_FIELDS, 0, &mut names);

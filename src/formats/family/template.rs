@@ -15,12 +15,12 @@ const TWIN_QWENS: [&str; 4] = ["2507", "next", "vl", "omni"];
 /// What a model does with the unsigned reasoning before the newest user message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub enum OldReasoning {
-    /// It reads it, or may do so.
+    /// The model reads old reasoning, or may do so.
     #[default]
     Read,
-    /// Its chat template drops it.
+    /// The model's chat template drops old reasoning.
     Dropped,
-    /// As `Dropped`, but its provider may require that of a message with calls.
+    /// The model drops old reasoning, but its provider may require the reasoning of a message with calls.
     KeptWithCalls,
 }
 
