@@ -11,9 +11,8 @@ use std::ops::Range;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use super::json::{Token, string, tokens};
-use super::request::media::{extension_of_type, is_csv_typed_as_excel, is_text_type, type_of_extension};
+use super::media_type::{Clues, extension_of_type, is_text_type, type_of_content, type_of_extension};
 use super::tokens::base64::Base64;
-use super::tokens::type_of_content;
 
 /// Fields that may hold the content of a file.
 const CONTENT: [&str; 12] = [
@@ -179,11 +178,16 @@ impl Slot<'_> {
         self.media_type.as_deref().or_else(in_url).unwrap_or_default()
     }
 
-    /// Whether it is a file of text, by its declared media type.
+    /// Whether a request treats it as a file of text.
     pub(crate) fn is_text(&self) -> bool {
-        let mime = self.declared_type();
-        let base64 = self.json.split_once(',').map_or(&self.json[1..], |(_, base64)| base64);
-        is_text_type(mime) || is_csv_typed_as_excel(mime, self.name.and_then(string).as_deref(), base64)
+        let content = &self.json[1..];
+        let (in_url, Base64(base64)) = Base64::of_data_url(content).unwrap_or(("", Base64(content)));
+        // The URL is still JSON, in which some encoders escape slashes.
+        let in_url = Some(in_url.replace('\\', "").into()).filter(|_| !in_url.is_empty());
+        let declared = in_url.or_else(|| self.media_type.clone());
+        let name = self.name.and_then(string);
+        let clues = Clues { base64: Some(base64), declared, name: name.as_deref(), link: None };
+        clues.media_type().is_some_and(|media_type| is_text_type(&media_type))
     }
 
     pub fn decode(&self) -> File {

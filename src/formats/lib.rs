@@ -35,6 +35,7 @@
 //! - [`view`] reduces messages and chunks to what a browser may see.
 //! - [`search`] finds words in stored messages.
 //! - [`files`] finds the files in them, so that links can take their place.
+//! - `media_type` decides the type of a file, for requests and token counts alike.
 //! - [`receipt`] spells which request produced a reply, and [`overflow`] reads that one was too long.
 //! - [`manifest`] spells which messages that request had.
 //! - [`steps`] reads what a reply of several calls has recorded of its last.
@@ -63,6 +64,7 @@ pub mod json;
 pub mod json_check;
 mod json_digest;
 pub mod manifest;
+mod media_type;
 pub mod original;
 pub mod others;
 pub mod overflow;

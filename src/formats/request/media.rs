@@ -1,4 +1,4 @@
-//! Images and files in the neutral form, their media types, and which of them each provider accepts.
+//! Images and files in the neutral form, and which of them each provider accepts.
 
 use std::borrow::Cow;
 
@@ -8,52 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use super::charset::{Decoded, decode};
 use crate::Format;
 use crate::fields::{inner, literal};
+use crate::media_type::{extension_of_type, is_text_type};
 use crate::tokens::base64::Base64;
-
-pub(crate) const CSV: &str = "text/csv";
-pub(crate) const EXCEL: &str = "application/vnd.ms-excel";
-
-/// File extensions with their media types. Where several have the same type, the first is Bedrock's name.
-const TYPES: [(&str, &str); 38] = [
-    ("png", "image/png"),
-    ("jpeg", "image/jpeg"),
-    ("jpg", "image/jpeg"),
-    ("gif", "image/gif"),
-    ("webp", "image/webp"),
-    ("heic", "image/heic"),
-    ("svg", "image/svg+xml"),
-    ("pdf", "application/pdf"),
-    ("txt", "text/plain"),
-    ("md", "text/markdown"),
-    ("csv", CSV),
-    ("html", "text/html"),
-    ("doc", "application/msword"),
-    ("docx", "application/vnd.openxmlformats-officedocument.wordprocessingml.document"),
-    ("xls", EXCEL),
-    ("xlsx", "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"),
-    ("pptx", "application/vnd.openxmlformats-officedocument.presentationml.presentation"),
-    ("json", "application/json"),
-    ("mp3", "audio/mpeg"),
-    ("wav", "audio/wav"),
-    ("flac", "audio/flac"),
-    ("ogg", "audio/ogg"),
-    ("aac", "audio/aac"),
-    ("m4a", "audio/mp4"),
-    ("opus", "audio/opus"),
-    ("mp4", "video/mp4"),
-    ("mov", "video/quicktime"),
-    ("mkv", "video/x-matroska"),
-    ("webm", "video/webm"),
-    ("mpeg", "video/mpeg"),
-    ("flv", "video/x-flv"),
-    ("wmv", "video/x-ms-wmv"),
-    ("three_gp", "video/3gpp"),
-    ("zip", "application/zip"),
-    ("gz", "application/gzip"),
-    ("tar", "application/x-tar"),
-    ("7z", "application/x-7z-compressed"),
-    ("rar", "application/vnd.rar"),
-];
 
 /// What Gemini reads besides text, audio, video and the common images, according to Google's guides.
 const MORE_OF_GEMINI: [&str; 9] = [
@@ -105,29 +61,6 @@ pub(crate) enum Body<'a> {
 
 /// A file has the media type of a text, but is text in no encoding.
 pub(crate) struct Undecodable;
-
-/// The media type for a file extension.
-pub(crate) fn type_of_extension(extension: &str) -> Option<&'static str> {
-    TYPES.iter().find(|(known, _)| known.eq_ignore_ascii_case(extension)).map(|(_, mime)| *mime)
-}
-
-/// The extension of a media type, by Bedrock's name.
-pub(crate) fn extension_of_type(media_type: &str) -> Option<&'static str> {
-    TYPES.iter().find(|(_, mime)| *mime == media_type).map(|(extension, _)| *extension)
-}
-
-/// Whether a file that has the media type of Excel's workbooks is a CSV. Windows gives it that type if Excel
-/// is installed.
-pub(crate) fn is_csv_typed_as_excel(media_type: &str, name: Option<&str>, base64: &str) -> bool {
-    let is_csv = |name: &str| name.rsplit_once('.').is_some_and(|(_, end)| end.eq_ignore_ascii_case("csv"));
-    // The first bytes of `.xls` and `.xlsx`.
-    let is_workbook = || ["0M8R4", "UEsDB"].iter().any(|start| base64.starts_with(start));
-    media_type == EXCEL && name.is_none_or(is_csv) && !is_workbook()
-}
-
-pub(crate) fn is_text_type(media_type: &str) -> bool {
-    media_type.starts_with("text/") || matches!(media_type, "application/json" | "application/xml")
-}
 
 impl Media<'_> {
     /// Names the media, for example `[file: report.pdf]`.

@@ -1,14 +1,15 @@
 //! What binary content costs: it depends on pixels, pages or duration, because a model never reads its base64
 //! text.
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Value};
 
 use super::base64::Base64;
 use super::images::{self, Size};
 use super::models::{Detail, Model};
 use super::{encrypted, mp4, pdf};
-use crate::files::NAME;
-use crate::request::media::{CSV, is_csv_typed_as_excel};
+use crate::media_type::{CSV, Clues, NAME_FIELDS, type_of_content, type_of_extension};
 
 /// Base64 text of at least this length counts as binary content wherever it appears.
 const BLOB_CHARS_MIN: usize = 512;
@@ -71,61 +72,24 @@ impl Class {
             _ => Class::Other,
         }
     }
-
-    /// By the extension of a file name, which some providers send instead of a media type.
-    fn of_format(format: &str) -> Option<Class> {
-        match format {
-            "png" | "jpeg" | "jpg" | "gif" | "webp" => Some(Class::Image),
-            "wav" | "mp3" | "flac" | "opus" | "aac" | "ogg" | "pcm16" => Some(Class::Audio),
-            "mp4" | "mov" | "mkv" | "webm" | "mpeg" | "mpg" => Some(Class::Video),
-            "txt" | "md" | "csv" | "html" => Some(Class::Text),
-            "pdf" => Some(Class::Pdf),
-            "doc" | "docx" | "xls" | "xlsx" => Some(Class::Other),
-            _ => None,
-        }
-    }
-
-    /// By the first bytes of the content, as they appear in base64.
-    fn of_content(content: Base64<'_>) -> Option<Class> {
-        type_of_content(content.0).map(Class::of_media_type)
-    }
-}
-
-/// The media type that the first bytes of base64 content show.
-pub(crate) fn type_of_content(base64: &str) -> Option<&'static str> {
-    let starts = |prefix| base64.starts_with(prefix);
-    Some(match () {
-        () if starts("iVBORw0KGgo") => "image/png",
-        () if starts("/9j/") || starts("_9j_") => "image/jpeg",
-        () if starts("R0lGOD") => "image/gif",
-        () if starts("UklGR") && base64.get(11..16) == Some("XRUJQ") => "image/webp",
-        () if starts("JVBERi") => "application/pdf",
-        () => return None,
-    })
 }
 
 /// What a part costs if its `type` declares it binary; `None` for other parts.
 pub(super) fn part_tokens(part: &Map<String, Value>, model: &Model) -> Option<u32> {
     let declared = Class::of_kind(part.get("type")?.as_str()?)?;
-    let mut content = Content { is_citable: is_citable(part), ..Content::default() };
-    part.iter().for_each(|(key, value)| content.look_at(key, value));
-    if content.class.is_none() && content.file.is_none() && content.text_bytes > 0 && declared != Class::Image
-    {
-        content.class = Some(Class::Text);
-    }
-    if content.file.is_some_and(|file| is_csv_typed_as_excel(content.media_type, content.name, file.0)) {
-        content.class = Some(Class::Text);
-    }
-    let class = content.class.or_else(|| Class::of_content(content.file?)).unwrap_or(declared);
-    Some(content.tokens(class, model))
+    let content = Content::of(part);
+    let is_only_text = content.file.is_none() && content.text_bytes > 0 && declared != Class::Image;
+    let class = content.class().unwrap_or(if is_only_text { Class::Text } else { declared });
+    let tokens = content.tokens(class, model);
+    // A request contains such a text whole, whatever type its part declares.
+    let has_text = content.is_plain_text && content.text_bytes > 0;
+    Some(if has_text { tokens.max(content.tokens(Class::Text, model)) } else { tokens })
 }
 
 /// The content of a part that is a CSV file.
 pub(super) fn csv(part: &Map<String, Value>) -> Option<Base64<'_>> {
-    let mut content = Content::default();
-    part.iter().for_each(|(key, value)| content.look_at(key, value));
-    let Content { file, media_type, name, .. } = content;
-    file.filter(|file| media_type == CSV || is_csv_typed_as_excel(media_type, name, file.0))
+    let content = Content::of(part);
+    content.file.filter(|_| content.clues().media_type().as_deref() == Some(CSV))
 }
 
 /// Whether a document has citations enabled, in the shape of Anthropic or of Bedrock.
@@ -137,7 +101,9 @@ pub(super) fn is_citable(part: &Map<String, Value>) -> bool {
 /// What an object inside a payload costs if it is a binary part, as in the content of a tool result; `None`
 /// for others.
 pub(super) fn nested_tokens(object: &Map<String, Value>, model: &Model) -> Option<u32> {
-    let kind = object.get("type")?.as_str()?;
+    let Some(kind) = object.get("type").and_then(Value::as_str) else {
+        return untyped_text_file_tokens(object, model);
+    };
     // An entry in a list of files may have a link or a media type too, but seldom both. An object that calls
     // itself an image and has a link is an image.
     let is_file = matches!(kind, "file" | "document");
@@ -146,6 +112,17 @@ pub(super) fn nested_tokens(object: &Map<String, Value>, model: &Model) -> Optio
     let is_inside = object.get(kind).is_some_and(|content| content.is_object() || !is_file);
     let is_part = !WORDS.contains(&kind) || has(&CARRIERS) || is_linked || is_inside;
     if is_part { part_tokens(object, model) } else { None }
+}
+
+/// What a text file costs in a tool result of Bedrock or Gemini, whose parts have no `type`. Other files
+/// there are recognised by their first bytes.
+fn untyped_text_file_tokens(object: &Map<String, Value>, model: &Model) -> Option<u32> {
+    let file =
+        ["document", "inlineData", "inline_data"].iter().find_map(|key| object.get(*key)?.as_object())?;
+    let is_part = object.len() == 1 && CARRIERS.iter().any(|key| file.contains_key(*key));
+    let content = is_part.then(|| Content::of(file))?;
+    let is_text_file = content.file.is_some() && content.class() == Some(Class::Text);
+    is_text_file.then(|| content.tokens(Class::Text, model))
 }
 
 /// What a string costs if it is a base64 data URL or plain base64; `None` for text.
@@ -157,7 +134,7 @@ pub(super) fn string_tokens(text: &str, model: &Model) -> Option<u32> {
         }
         None => {
             let file = Base64::of(text).filter(|file| file.is_mixed())?;
-            (Class::of_content(file).unwrap_or(Class::Other), file)
+            (type_of_content(file.0).map_or(Class::Other, Class::of_media_type), file)
         }
     };
     let bytes = Some(file.decoded_len());
@@ -167,12 +144,16 @@ pub(super) fn string_tokens(text: &str, model: &Model) -> Option<u32> {
 /// What the fields of a binary part say about its content, at whatever depth providers put them.
 #[derive(Default)]
 struct Content<'a> {
-    class: Option<Class>,
-    media_type: &'a str,
-    name: Option<&'a str>,
+    type_in_url: Option<&'a str>,
+    type_in_field: Option<&'a str>,
+    type_of_format: Option<&'a str>,
+    /// By their position in [`NAME_FIELDS`].
+    names: [Option<&'a str>; NAME_FIELDS.len()],
     file: Option<Base64<'a>>,
     bytes: Option<u64>,
     text_bytes: u64,
+    /// Whether the part contains its file as text, and not in base64 or as a link.
+    is_plain_text: bool,
     detail: Detail,
     width: Option<u32>,
     height: Option<u32>,
@@ -182,6 +163,31 @@ struct Content<'a> {
 }
 
 impl<'a> Content<'a> {
+    fn of(part: &'a Map<String, Value>) -> Content<'a> {
+        let mut content = Content { is_citable: is_citable(part), ..Content::default() };
+        part.iter().for_each(|(key, value)| content.look_at(key, value));
+        content
+    }
+
+    /// The name of a file that is not inline is ignored, since the size of that file is unknown anyway.
+    fn clues(&self) -> Clues<'a, 'a> {
+        let declared = [self.type_in_url, self.type_in_field, self.type_of_format];
+        Clues {
+            base64: self.file.map(|file| file.0),
+            declared: declared.into_iter().flatten().find(|it| !it.is_empty()).map(Cow::Borrowed),
+            name: self.file.and(self.names.into_iter().flatten().next()),
+            link: None,
+        }
+    }
+
+    /// `None` if nothing shows the type of the file.
+    fn class(&self) -> Option<Class> {
+        // A vague type such as `image/*` still names a class.
+        let clues = self.clues();
+        let media_type = clues.media_type().or(clues.declared);
+        media_type.as_deref().or(self.type_in_url).or(self.type_in_field).map(Class::of_media_type)
+    }
+
     fn look_at(&mut self, key: &str, value: &'a Value) {
         match value {
             Value::String(_) if encrypted::is_encrypted(key) => {}
@@ -196,16 +202,18 @@ impl<'a> Content<'a> {
     }
 
     fn look_at_text(&mut self, key: &str, text: &'a str) {
-        self.name = self.name.or(NAME.contains(&key).then_some(text));
+        if let Some(rank) = NAME_FIELDS.iter().position(|field| *field == key) {
+            self.names[rank].get_or_insert(text);
+        }
         if let Some((media_type, file)) = Base64::of_data_url(text) {
-            self.media_type = media_type;
-            self.class = self.class.or(Some(Class::of_media_type(media_type)));
+            self.type_in_url.get_or_insert(media_type);
             self.take(file);
         } else if MEDIA_TYPES.contains(&key) {
-            self.media_type = text;
-            self.class = Some(Class::of_media_type(text));
+            self.type_in_field = Some(text);
         } else if key == "format" {
-            self.class = self.class.or(Class::of_format(text));
+            self.type_of_format = type_of_extension(text);
+        } else if key == "type" && text == "text" {
+            self.is_plain_text = true;
         } else if matches!(key, "detail" | "imageDetail") {
             self.detail = match text {
                 "low" => Detail::Low,
@@ -215,11 +223,13 @@ impl<'a> Content<'a> {
             };
         } else if let Some(file) = Base64::of(text)
             && text.len() >= DECLARED_BLOB_CHARS_MIN
+            && !matches!(key, "file_id" | "fileId" | "id")
             && (file.is_mixed() || !matches!(key, "text" | "content"))
         {
             self.take(file);
-        } else if matches!(key, "data" | "text" | "content") {
+        } else if matches!(key, "data" | "text" | "content") || text.starts_with("data:") {
             self.text_bytes += text.len() as u64;
+            self.is_plain_text |= key == "text" || text.starts_with("data:");
         } else {
             self.size_in_name = self.size_in_name.or_else(|| images::size_in_name(text));
         }

@@ -40,7 +40,6 @@ pub use billed_input::BilledInput;
 pub(crate) use billed_input::usage;
 pub use first_rows::LARGE_CSV_TOKENS;
 use framing::Family;
-pub(crate) use media::type_of_content;
 use models::Model;
 pub use preamble::Preamble;
 use spec::Method;

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use super::super::media::{Body, Kind, Media, is_csv_typed_as_excel, type_of_extension};
+use super::super::media::{Body, Kind, Media};
 use crate::fields::Object;
-use crate::tokens::type_of_content;
+use crate::media_type::{Clues, NAME_FIELDS, type_of_extension};
 
 /// Fields that hold a link or base64.
 const CONTENT: [&str; 14] = [
@@ -46,7 +46,7 @@ pub(super) fn media<'a>(kind: Kind, part: &Object<'a>) -> Media<'a> {
 
 /// The same, given the fields that may have the media type.
 pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Media<'a> {
-    let name = part.text(&["filename", "title", "name", "displayName", "display_name"]);
+    let name = part.text(&NAME_FIELDS);
     let mut declared = part.text(fields);
     let charset_of_field = declared.as_deref().and_then(charset);
     let body = match part.literal(&["text"]) {
@@ -62,21 +62,13 @@ pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Me
         mime.map(Cow::Borrowed).or_else(|| (kind == Kind::Audio).then(|| format!("audio/{format}").into()))
     };
     let declared = declared.filter(|mime| !mime.is_empty()).or_else(of_format);
-    let (found, link) = match &body {
-        Body::Base64(data) if matches!(kind, Kind::Image | Kind::Document) => {
-            let is_csv =
-                declared.as_ref().is_some_and(|mime| is_csv_typed_as_excel(mime, name.as_deref(), data));
-            (type_of_content(data).or(is_csv.then_some("text/csv")), None)
-        }
-        Body::Url(url) => (None, url.split(['?', '#']).next()),
-        _ => (None, None),
-    };
-    let of_name =
-        || [name.as_deref(), link].into_iter().find_map(|path| type_of_extension(path?.rsplit_once('.')?.1));
-    let mime = found
-        .map(Cow::Borrowed)
-        .or_else(|| usual(declared.clone()?))
-        .or_else(|| of_name().map(Cow::Borrowed));
+    let mut clues = Clues { declared: declared.clone(), name: name.as_deref(), ..Clues::default() };
+    match &body {
+        Body::Base64(data) if matches!(kind, Kind::Image | Kind::Document) => clues.base64 = Some(&**data),
+        Body::Url(url) => clues.link = Some(&**url),
+        _ => {}
+    }
+    let (found, mime) = (clues.shown_by_content(), clues.media_type());
     let kind = match mime.as_ref().or(declared.as_ref()).and_then(|mime| mime.split('/').next()) {
         Some("image") => Kind::Image,
         Some("audio") => Kind::Audio,
@@ -99,22 +91,6 @@ fn charset(mime: &str) -> Option<String> {
     let mut parameters = mime.split(';').filter_map(|parameter| parameter.split_once('='));
     let (_, label) = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("charset"))?;
     Some(label.trim().trim_matches('"').to_owned())
-}
-
-/// The usual spelling of a media type. `None` if it does not name a type, as `image` and `image/*` do not.
-fn usual(mime: Cow<'_, str>) -> Option<Cow<'_, str>> {
-    let is_plain = mime.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.+-_".contains(&byte));
-    Some(match &*mime {
-        "image/jpg" => Cow::Borrowed("image/jpeg"),
-        "audio/mp3" => Cow::Borrowed("audio/mpeg"),
-        "audio/x-wav" | "audio/wave" => Cow::Borrowed("audio/wav"),
-        "application/x-zip-compressed" => Cow::Borrowed("application/zip"),
-        "application/x-gzip" => Cow::Borrowed("application/gzip"),
-        "application/octet-stream" => return None,
-        other if other.contains(';') => return usual(Cow::Owned(other.split(';').next()?.to_owned())),
-        other if is_plain && other.contains('/') => mime,
-        _ => return None,
-    })
 }
 
 /// Reads a link, a `data:` URL or base64. The type in a `data:` URL replaces the `declared` one.

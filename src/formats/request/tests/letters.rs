@@ -11,7 +11,7 @@ use crate::tokens::Estimator;
 const CSV: &str = "商品名,在庫数\r\nりんご,12\r\n";
 const PICTURE: &str = "data:image/gif;base64,R0lGODlhAQABAAAAACw=";
 
-fn bodies_of(messages: &[String]) -> Vec<String> {
+pub(super) fn bodies_of(messages: &[String]) -> Vec<String> {
     let body = |json: &String| Message::read(json, None).unwrap().body();
     messages.iter().map(|json| String::from_utf8(body(json).to_vec()).unwrap()).collect()
 }

@@ -12,6 +12,7 @@ mod rare;
 mod repairs;
 mod sdk;
 mod sections;
+mod text_files;
 mod texts;
 
 use proptest::collection::vec;
