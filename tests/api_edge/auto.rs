@@ -1,5 +1,7 @@
 //! The budget of a whole request, the policy `auto` and pinned messages, together.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -204,4 +206,38 @@ async fn the_bill_for_a_file_corrects_the_estimate_and_moves_the_file_out() {
     client.post(&id, json!({"events": [reply(73_860), long]})).await.expect(201);
     let window = fit(&client, &path, call).await;
     assert!(number(&window, "input_tokens") < 6_000 && !window.to_string().contains("file-7"));
+}
+
+#[tokio::test]
+async fn a_chat_that_began_with_a_document_takes_another() {
+    let client = Client::shared(CONVERSATIONS);
+    let with_file = |name: &str, words: &str| {
+        let data = STANDARD.encode(format!("The {name} is due. ").repeat(700));
+        let file = json!({"type": "file", "mediaType": "text/plain", "filename": format!("{name}.txt"), "data": data});
+        json!({"role": "user", "content": [file, {"type": "text", "text": words}]})
+    };
+    let reply = json!({"role": "assistant", "content": "It is a contract."});
+    let call = json!({"model": "claude-sonnet-4-5", "context_tokens": 7_000, "output_tokens": 500});
+    let id = fresh("documents");
+    let path = format!("{id}/window?format=anthropic&explain=true");
+    client
+        .post(&id, json!({"create": {"policy": "auto"}, "event": with_file("lease", TASK)}))
+        .await
+        .expect(201);
+    assert!(fit(&client, &path, call.clone()).await.to_string().contains("The lease is due."));
+
+    for next in [with_file("invoice", "And this?"), json!({"role": "user", "content": "When is it due?"})] {
+        client.post(&id, json!({"events": [reply, next]})).await.expect(201);
+        let window = fit(&client, &path, call.clone()).await;
+        let task = &window["request"]["messages"][0]["content"];
+        assert_eq!([&task[0]["text"], &task[1]["text"]], ["[file omitted: lease.txt]", TASK]);
+        assert!(window["request"].to_string().contains("The invoice is due."));
+        assert!(
+            window["notes"].to_string().contains("a file of the task is replaced"),
+            "{}",
+            window["notes"]
+        );
+    }
+    client.send(Method::POST, &format!("{id}/rewind"), json!({"to_seq": 1})).await.expect(200);
+    assert!(fit(&client, &path, call).await.to_string().contains("The lease is due."));
 }

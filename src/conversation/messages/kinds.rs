@@ -82,6 +82,13 @@ pub(crate) fn is_text(kind: &str) -> bool {
     matches!(kind, "text" | "input_text" | "output_text")
 }
 
+/// Whether a part is an image, a recording, a video or another file, whatever its media type.
+pub fn is_file(kind: &str) -> bool {
+    let kind = kind.strip_prefix("input_").unwrap_or(kind);
+    let noun = kind.strip_suffix("_url").unwrap_or(kind);
+    matches!(noun, "file" | "document" | "image" | "audio" | "video" | "inlineData" | "inline_data")
+}
+
 /// Last character of the kind of a user interface's call that has no result yet.
 pub(crate) const UNRESOLVED: char = '?';
 

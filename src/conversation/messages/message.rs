@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::hints::{Hints, read_head, write_head};
+use super::kinds::is_file;
 use super::part::{PartKind, PartMeta};
 use super::side::Side;
 use super::tool_use::{PackedToolUse, ToolUse};
@@ -239,6 +240,12 @@ impl MessageMeta {
     pub(crate) fn with_parts(&self, parts: Parts) -> MessageMeta {
         MessageMeta::new(self.role, parts, self.token_count, self.location, self.inserted_at_ms)
             .with_hints(self.hints)
+    }
+
+    /// Tokens of the files that the user has attached to this message. 0 for other speakers.
+    pub(crate) fn user_file_tokens(&self) -> u64 {
+        let parts = self.parts.listed().filter(|_| self.role == RoleKind::User).unwrap_or_default();
+        parts.iter().filter(|part| is_file(part.kind.as_str())).map(|part| u64::from(part.tokens)).sum()
     }
 
     /// Replaces the token counts with those of another estimator: in all, and of each part.

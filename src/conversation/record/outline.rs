@@ -20,18 +20,26 @@ pub struct Outline {
     pub tokens: u64,
     has_user_message: bool,
     pub(crate) has_pinned: bool,
+    /// The most [tokens of files](MessageMeta::user_file_tokens) that one of these messages has.
+    pub(crate) user_file_tokens_max: u64,
     /// One part for each kind that occurs. `None` if there are more than [`PART_KINDS_MAX`].
     part_kinds: Option<Vec<StoredPart>>,
 }
 
 impl Outline {
     pub fn of(metas: &[MessageMeta]) -> Outline {
-        let mut outline =
-            Outline { tokens: 0, has_user_message: false, has_pinned: false, part_kinds: Some(Vec::new()) };
+        let mut outline = Outline {
+            tokens: 0,
+            has_user_message: false,
+            has_pinned: false,
+            user_file_tokens_max: 0,
+            part_kinds: Some(Vec::new()),
+        };
         for meta in metas {
             outline.tokens += u64::from(meta.token_count);
             outline.has_user_message |= meta.side() == Some(Side::User);
             outline.has_pinned |= meta.hints.is_pinned;
+            outline.user_file_tokens_max = outline.user_file_tokens_max.max(meta.user_file_tokens());
             match meta.parts.listed() {
                 None => outline.add(&PartKind::TEXT, ToolLink::None),
                 Some(parts) => parts.iter().for_each(|part| outline.add(&part.kind, part.tool)),
@@ -58,6 +66,7 @@ impl Outline {
         self.tokens += other.tokens;
         self.has_user_message |= other.has_user_message;
         self.has_pinned |= other.has_pinned;
+        self.user_file_tokens_max = self.user_file_tokens_max.max(other.user_file_tokens_max);
         match &other.part_kinds {
             None => self.part_kinds = None,
             Some(part_kinds) => part_kinds.iter().for_each(|part| self.add(&part.kind, part.tool)),

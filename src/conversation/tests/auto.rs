@@ -603,3 +603,87 @@ fn the_result_of_an_asynchronous_call_is_whole_while_the_window_has_the_call() {
     assert_eq!(edits(8_000), [(3, true), (7, true)]);
     assert_eq!(edits(2_150), [(7, false)]);
 }
+
+/// A user message with a file of this many tokens, and a few words.
+fn with_document(tokens: u32) -> NewMessage {
+    let mut message = spoken(RoleKind::User, "file", ToolRef::None, tokens);
+    message.parts.extend(said(10).parts);
+    NewMessage { token_count: tokens + 10, ..message }
+}
+
+fn replaced_files(plan: &WindowPlan) -> Vec<u64> {
+    plan.replaced_files.iter().map(|file| file.seq).collect()
+}
+
+#[test]
+fn the_task_gives_up_its_file_for_a_later_one_and_never_takes_it_back() {
+    let mut agent = Agent::new(0, |billed_input, _| billed_input);
+    for message in [with_document(4_500), with_document(4_500), said(20)] {
+        agent.add(message, 0);
+        agent.reply(text(100));
+    }
+    let [first, second, follow_up] = [0, 1, 2].map(|turn| &agent.requests[turn].0);
+    assert_eq!((seqs(first), replaced_files(first)), (vec![1, 2], vec![]));
+    assert_eq!((seqs(second), replaced_files(second)), (vec![1, 2, 3, 4], vec![2]));
+    assert_eq!((seqs(follow_up), replaced_files(follow_up)), (vec![1, 2, 3, 4, 5, 6], vec![2]));
+    assert_eq!(agent.cuts(), 1);
+    agent.work(60, 0, &mut Rng::new(1));
+    assert!(agent.chat.current().last_seq() > 256, "it passes a forced cut");
+    for (plan, size) in &agent.requests[1..] {
+        assert!(plan.pinned == [2] && replaced_files(plan) == [2] && *size <= BUDGET, "{plan:#?}");
+    }
+}
+
+#[test]
+fn the_task_keeps_its_file_unless_that_keeps_a_later_file_out() {
+    for (task, later, replaced, is_over_budget) in [
+        (with_document(4_500), with_document(3_000), vec![], false),
+        (with_document(4_500), said(5_000), vec![], false),
+        (with_document(4_500), with_document(9_000), vec![], true),
+        (pinned(with_document(4_500)), with_document(4_500), vec![], true),
+        (with_document(4_500), pinned(with_document(4_500)), vec![2], false),
+    ] {
+        let mut chat = begun(AUTO);
+        chat.apply(append(vec![task, text(100), later]));
+        let plan = request(&chat);
+        assert_eq!((replaced_files(&plan), plan.over_budget.is_some()), (replaced, is_over_budget));
+        assert!(plan.pinned.contains(&2));
+    }
+}
+
+#[test]
+fn an_overflow_shows_that_two_files_do_not_fit_together() {
+    for max_tokens in [6_000, 4_500] {
+        let mut chat = begun(AUTO);
+        chat.apply(append(vec![with_document(4_000), text(100), with_document(3_000)]));
+        chat.apply(Action::Overflow { max_tokens });
+        assert_eq!((seqs(&request(&chat)), replaced_files(&request(&chat))), (vec![1, 2, 3, 4], vec![2]));
+    }
+}
+
+#[test]
+fn each_document_of_a_task_gives_way_to_the_next() {
+    let mut chat = begun(AUTO);
+    chat.apply(append(vec![with_document(4_500), with_document(4_500)]));
+    assert_eq!((seqs(&request(&chat)), replaced_files(&request(&chat))), (vec![1, 2, 3], vec![2]));
+    chat.apply(append(vec![text(100), with_document(4_500)]));
+    assert_eq!((seqs(&request(&chat)), replaced_files(&request(&chat))), (vec![1, 2, 3, 4, 5], vec![2, 3]));
+}
+
+/// The messages before a cut may be trimmed, so the room that the task frees must not bring them back.
+#[test]
+fn a_file_that_displaces_the_tasks_file_undoes_no_cut() {
+    let mut agent = Agent::new(0, |billed_input, _| billed_input);
+    agent.add(with_document(7_000), 0);
+    for _ in 0..150 {
+        agent.reply(text(40));
+        agent.add(said(20), 0);
+    }
+    agent.reply(text(40));
+    let before = request(&agent.chat).cut.unwrap().seq;
+    agent.add(with_document(1_500), 0);
+    let plan = request(&agent.chat);
+    assert_eq!((plan.cut.unwrap().seq, replaced_files(&plan)), (before, vec![2]));
+    agent.work(40, 0, &mut Rng::new(2));
+    assert_eq!(replaced_files(&request(&agent.chat)), [2], "the later file is found in a full run");
+}

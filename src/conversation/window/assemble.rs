@@ -120,6 +120,7 @@ pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPl
         messages: out.messages,
         left_out: merged(left_out),
         shortened,
+        replaced_files: discounts.pinned.replaced_files.clone(),
         cleared,
         pinned: discounts.pinned.messages.iter().map(|message| message.seq).collect(),
         cut_to: view.settings.policy.cut_to(),

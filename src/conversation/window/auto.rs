@@ -40,7 +40,7 @@ use super::billed_inputs::{BilledInput, BilledInputs, Expected, Verdict};
 use super::discounts::saved_by_clearing;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
-use super::pinned::FirstBilledInput;
+use super::pinned::{Displacement, FirstBilledInput};
 use super::selection::Size;
 use super::stable_prefix::StableCut;
 use super::turns::{Round, Turns};
@@ -75,6 +75,8 @@ pub(super) struct AutoBounds {
     pub(super) pinned: u64,
     /// The message before which requests had other pinned messages.
     pub(super) pins_changed_by: ChangedBy,
+    /// Until this, the task's files took room too. The replay repeats that, so that no earlier cut is undone.
+    pub(super) displacement: Displacement,
     pub(super) summaries: u64,
     /// Tokens of the instructions and tools, which are billed but are not part of the window.
     pub(super) reserved: u64,
@@ -157,6 +159,8 @@ struct Replay<'r, 'a> {
     steps: Vec<Step>,
     window: Window,
     billed_inputs: BilledInputs,
+    /// Tokens of the task's files that the window still has at the current step, but will give up.
+    task_files: u64,
     /// The message whose arrival made the forced cut. 0 if there is none.
     forced_cut_seq: u64,
 }
@@ -176,6 +180,7 @@ pub(super) fn cut(
         steps: Vec::new(),
         window: Window::default(),
         billed_inputs: BilledInputs::default(),
+        task_files: bounds.displacement.tokens,
         forced_cut_seq: 0,
     };
     let forced_cut = replay.read()?;
@@ -183,7 +188,9 @@ pub(super) fn cut(
     let start = forced_cut.unwrap_or(0);
     let rejected = replay.rejected_step().filter(|(at, _)| *at >= start);
     for at in 0..replay.steps.len() {
+        replay.displace_task_files(at.saturating_sub(1));
         replay.learn(at, at > start)?;
+        replay.displace_task_files(at);
         if let Some((_, excess)) = rejected.filter(|(rejected, _)| *rejected == at) {
             replay.reject(at, excess)?;
         }
@@ -261,6 +268,18 @@ impl Replay<'_, '_> {
         Ok(size)
     }
 
+    /// Frees the room of the task's files if the step at this position, or an older one, has displaced them.
+    fn displace_task_files(&mut self, at: usize) {
+        if self.last_seq(&self.steps[at].round.lines) >= self.bounds.displacement.seq {
+            self.task_files = 0;
+        }
+    }
+
+    /// Tokens of the system message and the pinned messages at the current step.
+    fn pinned(&self) -> u64 {
+        self.bounds.pinned + self.task_files
+    }
+
     /// Adds the dropped reasoning to the steps that a request has had with it.
     fn restore_reasoning(&mut self) {
         let history = self.turns.view.log.history;
@@ -314,7 +333,7 @@ impl Replay<'_, '_> {
 
     /// Shortens an arriving step that no cut could make room for.
     fn shorten(&mut self, at: usize) -> Result<(), HistoryError> {
-        let staying = self.bounds.summaries + self.base_in_budget() + self.user_tokens(at);
+        let staying = self.task_files + self.bounds.summaries + self.base_in_budget() + self.user_tokens(at);
         self.shorten_to(at, self.bounds.round_room.minus(staying)).map(drop)
     }
 
@@ -383,7 +402,7 @@ impl Replay<'_, '_> {
     }
 
     fn room_with_base(&self) -> u64 {
-        self.bounds.budget.saturating_sub(self.bounds.pinned + self.bounds.summaries)
+        self.bounds.budget.saturating_sub(self.pinned() + self.bounds.summaries)
     }
 
     /// No cut could make room for a larger base. The budget cannot have been meant to cover it.
@@ -418,7 +437,7 @@ impl Replay<'_, '_> {
         if limits_base {
             // Every billed input includes the base.
             let most =
-                billed_input.surplus().unwrap_or(tokens.saturating_sub(bounds.pinned + bounds.summaries));
+                billed_input.surplus().unwrap_or(tokens.saturating_sub(self.pinned() + bounds.summaries));
             self.window.base = self.window.base.min(most);
             self.window.billed_base = None;
         }
@@ -455,9 +474,9 @@ impl Replay<'_, '_> {
             counted: tokens - surplus,
             surplus,
             room: self.room(),
-            pinned: self.bounds.pinned,
+            pinned: self.pinned(),
             base,
-            fixed: self.bounds.pinned + self.bounds.summaries + self.markers(),
+            fixed: self.pinned() + self.bounds.summaries + self.markers(),
             reserved: self.bounds.reserved,
             messages: self.messages_before(at),
             ends_with_text: !before.is_listed,

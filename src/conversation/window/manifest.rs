@@ -328,8 +328,10 @@ fn reductions(plan: &WindowPlan, message: &PlannedMessage) -> Reductions {
     let is_lost = |edit: &PartEdit| matches!(edit, PartEdit::Drop | PartEdit::Marker);
     let lacks_parts = matches!(&message.edit, Edit::Parts { parts, .. } if parts.iter().any(is_lost))
         || plan.without_reasoning.binary_search(&message.seq).is_ok();
+    let replaced_files = Shortened::of_message(&plan.replaced_files, message).len();
     let all = [
-        (!Shortened::of_message(&plan.shortened, message).is_empty(), Reductions::SHORTENED),
+        (Shortened::of_message(&plan.shortened, message).len() > replaced_files, Reductions::SHORTENED),
+        (replaced_files > 0, Reductions::FILES_REPLACED),
         (!Shortened::of_message(&plan.cleared, message).is_empty(), Reductions::RESULTS_CLEARED),
         (lacks_parts, Reductions::PARTS_SKIPPED),
     ];

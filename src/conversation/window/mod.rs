@@ -149,6 +149,8 @@ pub struct WindowPlan {
     pub left_out: Vec<LeftOut>,
     /// Sorted by seq.
     pub shortened: Vec<Shortened>,
+    /// The files of the task that have become placeholders, sorted by seq. They are in `shortened` too.
+    pub replaced_files: Vec<Shortened>,
     /// The old results that a cut has shortened to a few words, sorted by seq.
     pub cleared: Vec<Shortened>,
     /// The seqs of the messages whose bodies must lose their unsigned reasoning, sorted.
@@ -176,7 +178,7 @@ pub struct WindowPlan {
     pub adds_breakpoints: bool,
 }
 
-/// A part of which a window shows only the beginning and the end.
+/// A part of which a window shows only the beginning and the end, or for a file a placeholder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shortened {
     pub seq: u64,

@@ -3,6 +3,9 @@
 //! Their tokens are taken from the budget before anything else. So where the selection meets one, it costs
 //! nothing. Where the selection leaves one out, the window shows it alone at its position, or after the
 //! summary that covers it.
+//!
+//! The task's files would otherwise keep every later document out of the window. So once the transcript has a
+//! user's file that fits only without them, the task keeps its words, and its files become placeholders.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
@@ -12,11 +15,12 @@ use super::oversized::PART_TOKENS_MIN;
 use super::view::View;
 use super::{CallPosition, ChangedBy, Edit, OverBudget, PartEdit, PlanError, PlannedMessage, Shortened};
 use crate::Transcript;
-use crate::messages::kinds::{is_reasoning, is_silent, is_text, is_whole_exchange, needs_result};
+use crate::messages::kinds::{is_file, is_reasoning, is_silent, is_text, is_whole_exchange, needs_result};
 use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::side::Side;
 use crate::record::gaps::Gaps;
 use crate::record::history::{Events, Log};
+use crate::record::outline::Outline;
 use crate::record::runs::HistoryError;
 
 /// How many messages at the beginning of a log are searched for its task and its first billed input.
@@ -48,11 +52,22 @@ impl Opening {
     }
 }
 
-/// The task, and the tokens that reported overflows leave for it and the other pinned messages.
+/// The task, and the limits that apply to it and the other pinned messages together.
 #[derive(Clone, Copy)]
 pub(super) struct Task<'a> {
     pub(super) opening: &'a Opening,
+    /// The tokens that reported overflows leave.
+    pub(super) overflow_limit: u64,
+    /// The tokens that the task is shortened to fit. At most `overflow_limit`.
     pub(super) limit: u64,
+}
+
+/// The arrival of a user's file that has displaced the files of the task.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Displacement {
+    pub(super) seq: u64,
+    /// How many more tokens the pinned messages had before that message.
+    pub(super) tokens: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -72,7 +87,12 @@ pub(super) struct Pinned {
     pub(super) tokens: u64,
     /// The texts of a task that is too large.
     pub(super) shortened: Vec<Shortened>,
-    /// The message after that task, before which it was whole.
+    /// The files of the task that have become placeholders.
+    pub(super) replaced_files: Vec<Shortened>,
+    /// The files that the task still has.
+    kept_files: Vec<Shortened>,
+    pub(super) displacement: Displacement,
+    /// The message after a shortened task, before which the task was whole.
     pub(super) shortened_by: ChangedBy,
     pub(super) changed_by: ChangedBy,
     /// Set if the pinned messages do not fit the budget. The window then treats no message as pinned.
@@ -183,6 +203,37 @@ impl<'a> TranscriptReader<'a> {
         Ok(is_left.then_some((message, meta.token_count)))
     }
 
+    /// The files of a message, each with the size of its placeholder. Omits smaller files.
+    fn files(&mut self, seq: u64) -> Result<Vec<Shortened>, HistoryError> {
+        let parts = (0..).zip(self.events.get(seq)?.parts.listed().unwrap_or_default());
+        let files = parts.filter(|(_, part)| is_file(part.kind.as_str()) && part.tokens > PART_TOKENS_MIN);
+        Ok(files
+            .map(|(part, file)| Shortened { seq, part, tokens: PART_TOKENS_MIN, whole: file.tokens })
+            .collect())
+    }
+
+    /// The first user message whose files fit the window only if the task gives up the files that it still
+    /// has. `room` is for all messages but the system message, and overflows have lowered it to `limit`.
+    fn displacing(&mut self, pinned: &Pinned, room: u64, limit: u64) -> Result<Option<u64>, HistoryError> {
+        let Some(oldest) = pinned.kept_files.first() else { return Ok(None) };
+        let taken = pinned.tokens + ROOM_AFTER_TASK_MIN;
+        let fits_beside = room.min(limit).saturating_sub(taken);
+        let fits_instead = room.saturating_add(saved_by(&pinned.kept_files)).saturating_sub(taken);
+        let mut first = None;
+        let rewound = &self.rewound;
+        let visit = |seq, meta: &MessageMeta| {
+            let is_displacing = (fits_beside + 1..=fits_instead).contains(&meta.user_file_tokens());
+            if is_displacing && !rewound.contains(seq) && !pinned.contains(seq) {
+                first.get_or_insert(seq);
+            }
+        };
+        // An outline has the stored counts, and the model of this read may count more.
+        let has_small_files =
+            |outline: &Outline| outline.user_file_tokens_max * UNDERCOUNT_MAX <= fits_beside;
+        self.events.walk(oldest.seq + 1..=self.last_seq, has_small_files, visit)?;
+        Ok(first)
+    }
+
     /// Cuts the longest text of a message, so that the message has `tokens`. `None` if that cannot be enough.
     fn shorten(
         &mut self,
@@ -203,6 +254,11 @@ impl<'a> TranscriptReader<'a> {
     }
 }
 
+/// The tokens that placeholders save in place of these files.
+fn saved_by(files: &[Shortened]) -> u64 {
+    files.iter().map(|file| u64::from(file.whole - file.tokens)).sum()
+}
+
 impl Pinned {
     /// The messages at `seqs`, and as much of the task as fits with them into `room`.
     pub(super) fn of(
@@ -212,9 +268,42 @@ impl Pinned {
         room: u64,
         budget_tokens: u64,
     ) -> Result<Pinned, HistoryError> {
+        let overflow_limit = task.map_or(u64::MAX, |task| task.overflow_limit);
+        // A limit may unpin a task that still has its files, so the search for later files ignores it.
+        let unlimited = task.map(|task| Task { limit: u64::MAX, ..task });
+        let mut pinned = Pinned::with_files_from(0, transcript, seqs, unlimited, room, budget_tokens)?;
+        let mut displacement = Displacement::default();
+        // A task of several messages may give up its files in several steps.
+        while let Some(seq) = transcript.displacing(&pinned, room, overflow_limit)? {
+            let before = pinned.tokens;
+            pinned = Pinned::with_files_from(seq, transcript, seqs, unlimited, room, budget_tokens)?;
+            displacement = Displacement { seq, tokens: before.saturating_sub(pinned.tokens) };
+        }
+        if task.is_some_and(|task| task.limit < u64::MAX) {
+            pinned = Pinned::with_files_from(displacement.seq, transcript, seqs, task, room, budget_tokens)?;
+        }
+        if displacement.seq > 0 {
+            pinned.changed_by.add(ChangedBy::Message(displacement.seq));
+        }
+        Ok(Pinned { displacement, ..pinned })
+    }
+
+    /// Pins the messages at `seqs` and the task, whose messages before `first_seq` give up their files.
+    fn with_files_from(
+        first_seq: u64,
+        transcript: &mut TranscriptReader<'_>,
+        seqs: &[u64],
+        task: Option<Task<'_>>,
+        room: u64,
+        budget_tokens: u64,
+    ) -> Result<Pinned, HistoryError> {
         let mut found = Vec::new();
+        let mut newest_with_file = 0;
         for seq in seqs {
             found.extend(transcript.alone(*seq)?);
+            if transcript.events.get(*seq)?.user_file_tokens() > 0 {
+                newest_with_file = *seq;
+            }
         }
         let mut tokens: u64 = found.iter().map(|(message, _)| u64::from(message.token_count)).sum();
         let changed_by =
@@ -227,6 +316,8 @@ impl Pinned {
         }
         let mut shortened = Vec::new();
         let mut shortened_by = ChangedBy::Nothing;
+        let mut replaced_files = Vec::new();
+        let mut kept_files = Vec::new();
         let limit = task.map_or(u64::MAX, |task| task.limit);
         let of_task = task.map_or(&[][..], |task| &task.opening.task);
         for seq in of_task.iter().filter(|seq| seqs.binary_search(seq).is_err()) {
@@ -234,6 +325,13 @@ impl Pinned {
             // However low a limit is, it does not unpin the task.
             let left = limit.saturating_sub(tokens).max(2 * ROOM_AFTER_TASK_MIN).min(room - tokens);
             let is_limited = left < room - tokens;
+            let files = transcript.files(*seq)?;
+            let is_displaced_by_pin =
+                *seq < newest_with_file && saved_by(&files) + ROOM_AFTER_TASK_MIN > left;
+            let gives_up_files = *seq < first_seq || is_displaced_by_pin;
+            if gives_up_files {
+                message.token_count = u64::from(message.token_count).saturating_sub(saved_by(&files)) as u32;
+            }
             if u64::from(message.token_count) + ROOM_AFTER_TASK_MIN > left {
                 let next_seq = transcript.rewound.at_or_after(seq + 1);
                 // The model has yet to read it, so the selection takes it whole if it can.
@@ -246,13 +344,28 @@ impl Pinned {
                     shortened_by = ChangedBy::Message(next_seq);
                 }
             }
+            if gives_up_files {
+                replaced_files.extend(files);
+            } else {
+                kept_files.extend(files);
+            }
             tokens += u64::from(message.token_count);
             found.push((message, stored));
         }
         found.sort_by_key(|(message, _)| message.seq);
         let (messages, stored) = found.into_iter().unzip();
         let changed_by = changed_by.max(shortened_by);
-        Ok(Pinned { messages, stored, tokens, shortened, shortened_by, changed_by, over_budget: None })
+        Ok(Pinned {
+            messages,
+            stored,
+            tokens,
+            shortened,
+            replaced_files,
+            kept_files,
+            shortened_by,
+            changed_by,
+            ..Pinned::default()
+        })
     }
 
     #[inline]

@@ -151,7 +151,8 @@ impl<'p> Planner<'p> {
         let Caps { budget, messages_max, .. } = self.caps;
         let seqs =
             if self.has_pinned() { transcript.pinned(self.first_seq(), messages_max)? } else { Vec::new() };
-        let task = Task { opening: &self.opening, limit: self.task_limit()?.min(limit) };
+        let overflow_limit = self.task_limit()?;
+        let task = Task { opening: &self.opening, overflow_limit, limit: overflow_limit.min(limit) };
         let task = self.behaviour.pins_task.then_some(task);
         let room = budget.saturating_sub(self.pinned_tokens());
         self.pinned = Pinned::of(transcript, &seqs, task, room, budget)?;
@@ -168,7 +169,7 @@ impl<'p> Planner<'p> {
         Ok(self.pinned.tokens < before)
     }
 
-    /// See [`Task::limit`].
+    /// See [`Task::overflow_limit`].
     fn task_limit(&self) -> Result<u64, HistoryError> {
         let limits = [
             self.overflow.map(|overflow| overflow.max_tokens),
@@ -299,7 +300,7 @@ impl<'p> Planner<'p> {
         let shown = shortener.0.into_iter().rev().filter(|((position, _), _)| selection.has(*position));
         let mut shortened: Vec<Shortened> = shown.map(|(_, part)| part).collect();
         selection.forced |= !shortened.is_empty() || auto.cut.reason == Some(Reason::OverBudget);
-        shortened.extend(&self.pinned.shortened);
+        shortened.extend(self.pinned.shortened.iter().chain(&self.pinned.replaced_files));
         shortened.sort_by_key(|part| part.seq);
         let changed_by = selection.dropped_by.max(selection.shortened_by).max(auto.cut.moved_by);
         let billed_seq =
@@ -429,6 +430,7 @@ impl<'p> Planner<'p> {
             budget,
             pinned,
             pins_changed_by: self.pinned.changed_by,
+            displacement: self.pinned.displacement,
             summaries: summaries.iter().rev().map(|summary| summary.tokens).fold(0, add),
             reserved: self.query.reserved_tokens.unwrap_or(0),
             markers: self.markers_max(summaries) as u64 * u64::from(marker_tokens(self.query.names_recall)),

@@ -3,7 +3,7 @@
 //! The size is proportional to the token counts: the estimator that counted the message is not known here.
 //! If one string makes up most of a result, only that string is cut, and the structure stays. Otherwise the
 //! result becomes one text, which is cut: that of its parts, or else its JSON. A [`Reference`] stands for far
-//! more than its text, and is useless in part, so it is replaced.
+//! more than its text, and is useless in part, so it is replaced. A file becomes a placeholder.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ use crate::json::{fields_of, get_field, items, string};
 use crate::others::Reference;
 use crate::recall::TOOL;
 use crate::stored::kind;
-use fastpaca_conversation::Shortened;
+use fastpaca_conversation::{Shortened, is_file};
 
 /// Tokens of a shortened result that are not its text: the id of the call, and the marker.
 const OVERHEAD_TOKENS: u32 = 40;
@@ -52,6 +52,7 @@ pub fn with_shortened(body: &str, results: &[Shortened], names_recall: bool) -> 
         let Some(result) = results.iter().find(|result| result.part == index) else { continue };
         match Reference::in_part(&role, part).and_then(|_| output_of(unwrapped(part))) {
             Some(output) => patch.replace(output, as_output(&kind(part), output, WITHOUT_EXCERPTS)),
+            None if is_file(&kind(part)) => patch.replace(part, part_without_media(part)),
             None => patch.replace(part, shortened(&part_without_media(part), result, names_recall)),
         }
     }

@@ -106,8 +106,13 @@ impl Reduced {
                 continue;
             }
             self.keep(plan, message, read(reader, message).await?).await?;
-            for Shortened { whole, tokens, .. } in results {
-                let text = format!("a part of {whole} tokens is shortened to {tokens} to fit the budget");
+            for part @ Shortened { whole, tokens, .. } in results {
+                let text = if plan.replaced_files.contains(part) {
+                    "a file of the task is replaced with a placeholder to make room for a later file"
+                        .to_owned()
+                } else {
+                    format!("a part of {whole} tokens is shortened to {tokens} to fit the budget")
+                };
                 self.notes.push(WindowNote { seq: message.seq, text });
             }
         }
@@ -148,6 +153,9 @@ impl Reduced {
             while oldest < index && bytes > after_cut || oldest == index && bytes > limits.with_media {
                 let message = &plan.messages[oldest];
                 oldest += 1;
+                if !Shortened::of_message(&plan.replaced_files, message).is_empty() {
+                    continue;
+                }
                 let Some((body, files)) = read_without_media(reader, cache, message).await? else { continue };
                 bytes -= self.bytes(message);
                 self.keep(plan, message, body).await?;
