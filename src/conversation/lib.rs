@@ -60,7 +60,7 @@ pub use messages::message::{
 pub use messages::pairing::{MAX_PENDING_CALLS, PAIR_REACH};
 pub use messages::part::{
     InvalidPart, MAX_KIND_BYTES, MAX_PARTS, PartFacts, PartKind, PartMeta, REDACTED_PART, ToolRef,
-    inspect_part, names_of_call, tool_digest,
+    inspect_part, is_browser_state, names_of_call, tool_digest,
 };
 pub use new_id::NewIdFault;
 pub use policy::{

@@ -50,7 +50,11 @@ pub(crate) fn is_served_result(kind: &str) -> bool {
 pub(crate) fn is_indivisible(kind: &str) -> bool {
     is_served_result(kind)
         || matches!(kind, "computer_call_output" | "tool_search_output" | "mcp_approval_response")
+        || kind == BROWSER_STATE_RESULT
 }
+
+/// The kind of a result that [lists a browser's tabs](super::part::is_browser_state) and has nothing else.
+pub(crate) const BROWSER_STATE_RESULT: &str = "tool_result#browser_state";
 
 /// Ends the kind of a result that is useless in part, such as a reference to other chats.
 pub(crate) const ALL_OR_NOTHING: &str = "#whole";

@@ -687,3 +687,17 @@ fn a_file_that_displaces_the_tasks_file_undoes_no_cut() {
     agent.work(40, 0, &mut Rng::new(2));
     assert_eq!(replaced_files(&request(&agent.chat)), [2], "the later file is found in a full run");
 }
+
+#[test]
+fn a_browsers_state_is_neither_cleared_nor_counted_as_if_it_were() {
+    let state = r#"{"type":"tool_result","content":[{"type":"browser_state","tabs":[]}]}"#;
+    let kind = inspect_part(state).unwrap().kind;
+    let mut chat = begun(AUTO);
+    chat.apply(append(vec![said(20)]));
+    for id in 0..40 {
+        let result = spoken(RoleKind::User, kind.as_str(), ToolRef::Result(Some(id)), 500);
+        chat.apply(append(vec![call(id, 20), result]));
+    }
+    let plan = request(&chat);
+    assert!(plan.cleared.is_empty() && plan.cut.unwrap().seq > 2, "{plan:#?}");
+}

@@ -14,7 +14,7 @@ use crate::json::{fields_of, get_field, items, string};
 use crate::others::Reference;
 use crate::recall::TOOL;
 use crate::stored::kind;
-use fastpaca_conversation::{Shortened, is_file};
+use fastpaca_conversation::{Shortened, is_browser_state, is_file};
 
 /// Tokens of a shortened result that are not its text: the id of the call, and the marker.
 const OVERHEAD_TOKENS: u32 = 40;
@@ -52,6 +52,8 @@ pub fn with_shortened(body: &str, results: &[Shortened], names_recall: bool) -> 
         let Some(result) = results.iter().find(|result| result.part == index) else { continue };
         match Reference::in_part(&role, part).and_then(|_| output_of(unwrapped(part))) {
             Some(output) => patch.replace(output, as_output(&kind(part), output, WITHOUT_EXCERPTS)),
+            // The planner leaves such a result whole, unless a release up to 0.8.0 has stored it.
+            None if is_browser_state(part) => {}
             None if is_file(&kind(part)) => patch.replace(part, part_without_media(part)),
             None => patch.replace(part, shortened(&part_without_media(part), result, names_recall)),
         }
@@ -75,9 +77,18 @@ fn largest<'a>(holder: &'a str, names: &[&str]) -> Option<&'a str> {
     named.map(|field| field.value).max_by_key(|value| value.len())
 }
 
+/// Whether an [`unwrapped`] part is the result of an action of Gemini's computer use: a screenshot, and a
+/// `response` that Gemini rejects without the page's URL.
+fn is_computer_action(holder: &str) -> bool {
+    let is_required = |name: &str| matches!(name, "url" | "current_url" | "safety_acknowledgement");
+    let response = get_field(holder, "response").filter(|response| response.starts_with('{'));
+    get_field(holder, "parts").is_some()
+        && response.is_some_and(|response| fields_of(response).all(|field| is_required(&field.name)))
+}
+
 fn shortened(part: &str, result: &Shortened, names_recall: bool) -> String {
     let holder = unwrapped(part);
-    let output = output_of(holder);
+    let output = output_of(holder).filter(|_| !is_computer_action(holder));
     let input = largest(holder, &INPUTS);
     let fixed = if input.is_none() && output.is_none() { largest(holder, &FIXED_INPUTS) } else { None };
     let whole_bytes: usize = [output, input, fixed].into_iter().flatten().map(str::len).sum();

@@ -46,6 +46,7 @@ pub enum Change {
     IncompleteCitations,
     RejectedField,
     FailedResult,
+    WithoutBrowserState,
     ToolsAsText,
     CompactionMoved,
     Interrupted,
@@ -97,6 +98,7 @@ impl Change {
             Change::IncompleteCitations => "Citations without their quotations are left out.",
             Change::RejectedField => "The field `{}` is left out: the model would reject it.",
             Change::FailedResult => "A failed result that is empty or has a file is reworded for Claude.",
+            Change::WithoutBrowserState => "The result of `{}` has no `browser_state`: it is sent as failed.",
             Change::ToolsAsText => "A tool round is sent as text, because the call has no tools.",
             Change::CompactionMoved => "A compaction block moves to the beginning, where Claude requires it.",
             Change::Interrupted => {

@@ -29,6 +29,9 @@ pub(crate) struct CallOutcome<'a> {
     pub(crate) position: (usize, usize),
     /// Whether the result must have the provider's own shape.
     pub(crate) needs_native_result: bool,
+    /// The `toolset_name` of a call of Claude's browser or computer toolset, as a JSON string. Claude
+    /// requires it in the result too.
+    pub(crate) toolset: Option<String>,
 }
 
 impl<'a> CallOutcome<'a> {

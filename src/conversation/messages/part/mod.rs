@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::head::{PartHead, Role, is_blank, scalar};
 use super::kinds::{
-    ALL_OR_NOTHING, ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, UNRESOLVED, WHOLE_SDK_RESULT, is_indivisible,
-    is_of_interface, is_signed,
+    ALL_OR_NOTHING, ASYNC_CUSTOM_CALL, ASYNC_FUNCTION_CALL, BROWSER_STATE_RESULT, UNRESOLVED,
+    WHOLE_SDK_RESULT, is_indivisible, is_of_interface, is_signed,
 };
 
 /// Most parts that the edge accepts in one message.
@@ -158,8 +158,8 @@ const SIGNED_REASONING: &str = "reasoning-signed";
 
 /// Reads what planning needs from the JSON of one part: its kind, and whether it is a tool call or a result.
 ///
-/// The kind is the part's `type`, with four exceptions: blank texts, signed reasoning, asynchronous calls,
-/// and calls of user interfaces that have no result yet. These get kinds of their own.
+/// The kind is the part's `type`, with five exceptions: blank texts, signed reasoning, asynchronous calls,
+/// calls of user interfaces that have no result yet, and a browser's state. These get kinds of their own.
 ///
 /// The id of a call is the first of `tool_call_id`, `tool_use_id`, `toolCallId`, `toolUseId`, `call_id`,
 /// `approval_request_id` and `id` that is a string or a number. It is looked up in the part first, then in
@@ -171,6 +171,7 @@ pub fn inspect_part(json: &str) -> Result<PartFacts, InvalidPart> {
         "reasoning" if head.is_signed() => SIGNED_REASONING,
         "function_call" if head.is_async => ASYNC_FUNCTION_CALL,
         "custom_tool_call" if head.is_async => ASYNC_CUSTOM_CALL,
+        "tool_result" if is_browser_state(json) => BROWSER_STATE_RESULT,
         kind => kind,
     };
     let role = head.role();
@@ -191,6 +192,21 @@ pub fn inspect_part(json: &str) -> Result<PartFacts, InvalidPart> {
     };
     let marker = matches!(tool, ToolRef::Call(_) | ToolRef::Exchange(_)).then(|| head.marker(&wrapped));
     Ok(PartFacts { kind, tool, marker })
+}
+
+/// Whether the content of a result is one `browser_state` block. Claude's browser toolset accepts nothing
+/// else as the successful result of a tool that manages tabs.
+pub fn is_browser_state(result: &str) -> bool {
+    #[derive(serde::Deserialize)]
+    struct OneBlock {
+        content: [Block; 1],
+    }
+    #[derive(serde::Deserialize)]
+    struct Block {
+        r#type: String,
+    }
+    result.contains(r#""browser_state""#)
+        && serde_json::from_str(result).is_ok_and(|it: OneBlock| it.content[0].r#type == "browser_state")
 }
 
 /// The id of the call that a part makes or belongs to, and the name of its tool.

@@ -6,7 +6,8 @@ use crate::providers::rules::{
     Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns,
 };
 
-const BLOCKS: [&str; 13] = [
+const BLOCKS: [&str; 14] = [
+    "browser_state",
     "fallback",
     "text",
     "image",
@@ -114,6 +115,17 @@ fn check_calls(before: &[&Value], blocks: &[&Value], faults: &mut Faults) {
         same(&calls(before), &first),
         "each tool_use must have a single tool_result immediately after",
     );
+    for result in blocks.iter().filter(is_result) {
+        let Some(call) = before.iter().find(|call| call["id"] == result["tool_use_id"]) else { continue };
+        faults.check(call["toolset_name"] == result["toolset_name"], "a result must echo toolset_name");
+        let manages_tabs = call["toolset_name"] == "browser"
+            && matches!(text(call, "name"), "new_tab" | "switch_tab" | "close_tab" | "list_tabs");
+        let is_state = matches!(list(result, "content"), [only] if only["type"] == "browser_state");
+        faults.check(
+            !manages_tabs || is_state != (result["is_error"] == true),
+            "a successful result of a tab tool must be one browser_state block",
+        );
+    }
 }
 
 fn check_assistant(blocks: &[&Value], faults: &mut Faults) {

@@ -90,6 +90,9 @@ fn write_result(out: &mut Out, outcome: &CallOutcome<'_>) {
         Some(result) => write_output(out, &result.output),
         None => out.push_str(INTERRUPTED),
     }
+    if let Some(toolset) = &outcome.toolset {
+        push(out, &[",\"toolset_name\":", toolset]);
+    }
     out.push_str(if result.is_none_or(|result| result.failed) { ",\"is_error\":true}" } else { "}" });
 }
 

@@ -12,6 +12,7 @@ use super::super::Target;
 use super::super::block::{Block, Call, CallKind, Input, MessagePart};
 use super::super::note::{Change, Notes};
 use super::super::round::CallOutcome;
+use super::toolset;
 use crate::Format;
 use crate::family::Tools;
 use crate::fields::{content, is_blank, is_object, json_as_text, literal};
@@ -71,6 +72,10 @@ impl<'a> Calls<'a> {
             is_closed: false,
             position,
             needs_native_result: call.kind == CallKind::Builtin && piece.is_native,
+            toolset: piece
+                .native()
+                .filter(|_| self.target.format == Format::Anthropic)
+                .and_then(toolset::of_call),
         };
         piece.block = Block::Call(call);
         outcome

@@ -10,6 +10,7 @@ mod model;
 mod reasoning;
 mod roles;
 mod served;
+mod toolset;
 mod without_tools;
 
 pub(super) use self::calls::Calls;
@@ -76,6 +77,7 @@ fn parts<'a>(
     }
     if format == Format::Anthropic {
         move_compaction(&mut arranged.turns, messages, notes);
+        toolset::fit_results(&mut arranged.turns, messages, notes);
     }
     served::keep_pairs(&mut arranged.turns, format, arranged.is_open, notes);
     reasoning::drop_stranded(&mut arranged.turns, messages, format);

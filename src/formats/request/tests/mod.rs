@@ -14,6 +14,7 @@ mod sdk;
 mod sections;
 mod text_files;
 mod texts;
+mod toolsets;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
