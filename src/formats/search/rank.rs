@@ -322,6 +322,13 @@ mod tests {
     }
 
     #[test]
+    fn a_year_at_the_beginning_of_a_line_is_no_line_number() {
+        let facts = ["2021: we won the league title", "2023: we won the league title"];
+        let hits = ranked("league title", &[facts[0], "-", facts[1], "-", "The title of the book"]);
+        assert_eq!(hits[..2], [facts[1], facts[0]]);
+    }
+
+    #[test]
     fn neither_runs_of_a_template_nor_reads_of_a_file_fill_a_page() {
         let wanted = "Who pays the invoice?";
         let lines = String::from_iter((0..40).map(|line| format!("let value{line} = read(input{line});\n")));

@@ -6,7 +6,7 @@
 //! by the number of words that better variants have repeated already. So each further run of a long report
 //! ranks much lower, and each further short fact only a little.
 
-use std::cell::LazyCell;
+use std::cell::{LazyCell, OnceCell};
 use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -25,13 +25,32 @@ const SHARE_MIN: f32 = 0.02;
 /// better one, and within this many bytes around that.
 const MARGIN_BYTES: usize = 6 * CHUNK_LETTERS;
 
+/// The text that a passage is part of.
+#[derive(Clone, Copy)]
+struct Source<'t> {
+    text: &'t str,
+    is_numbered: bool,
+}
+
+impl Source<'_> {
+    /// Removes the number of a line, because each edit of a file shifts the numbers.
+    fn unnumbered(self, line: &str) -> &str {
+        if self.is_numbered { split_number(line).map_or(line, |(_, rest)| rest) } else { line }
+    }
+}
+
 /// Ranks passages again, given their scores. `scored` begins with the best.
 pub(super) fn repetitions_last(
     scored: impl Iterator<Item = (Passage, f32)>,
     texts: &[Text<'_>],
 ) -> Vec<Passage> {
     let (passages, scores): (Vec<Passage>, Vec<f32>) = scored.unzip();
-    let triples = Vec::from_iter(passages.iter().map(|it| triples(&texts[it.text].text[it.bytes.clone()])));
+    let numbered = vec![OnceCell::new(); texts.len()];
+    let source = |passage: &Passage| {
+        let text = texts[passage.text].text;
+        Source { text, is_numbered: *numbered[passage.text].get_or_init(|| has_line_numbers(text)) }
+    };
+    let triples = Vec::from_iter(passages.iter().map(|it| triples(source(it), it.bytes.clone())));
     let (shared, occurrences) = shared(&triples);
     // For each shared triple, the positions of the passages that have it and are no repetitions.
     let mut owners = vec![Vec::<usize>::new(); occurrences.len()];
@@ -45,9 +64,12 @@ pub(super) fn repetitions_last(
         let family_size = all_occurrences as f32 / shared[at].len().max(1) as f32;
         let weight = (family_size / FACTS_MAX).max(1.0);
         let share = 0.5_f32.powf(weight * repeated as f32 / TRIPLES_PER_HALVING);
-        let own = LazyCell::new(|| wording(texts[passages[at].text].text, passages[at].bytes.clone()));
+        let own = LazyCell::new(|| wording(source(&passages[at]), passages[at].bytes.clone()));
         let has_same_words = |other: usize| {
-            widened[other].get_or_insert_with(|| with_margins(&passages[other], texts)).contains(&*own)
+            let passage = &passages[other];
+            widened[other]
+                .get_or_insert_with(|| with_margins(source(passage), &passage.bytes))
+                .contains(&*own)
         };
         if share < SHARE_MIN || variants.any(has_same_words) {
             return 0.0;
@@ -75,35 +97,52 @@ fn shared(triples: &[Vec<u64>]) -> (Vec<Vec<usize>>, Vec<usize>) {
     (numbers, occurrences)
 }
 
-fn with_margins(Passage { text, bytes }: &Passage, texts: &[Text<'_>]) -> String {
-    let text = texts[*text].text;
+fn with_margins(source: Source<'_>, bytes: &Range<usize>) -> String {
+    let text = source.text;
     let start = text.floor_char_boundary(bytes.start.saturating_sub(MARGIN_BYTES));
-    wording(text, start..text.floor_char_boundary(bytes.end + MARGIN_BYTES))
+    wording(source, start..text.floor_char_boundary(bytes.end + MARGIN_BYTES))
 }
 
 /// A part of a text, with single spaces and without line numbers. Line breaks mark where the text begins and
 /// ends, so that a statement is not taken for the beginning of a longer one.
-fn wording(text: &str, bytes: Range<usize>) -> String {
+fn wording(source: Source<'_>, bytes: Range<usize>) -> String {
+    let text = source.text;
     let [start, end] =
         [bytes.start == 0, bytes.end == text.len()].map(|is_edge| if is_edge { "\n" } else { "" });
     // The arguments of a call are JSON, in which the same text has escapes.
     let unescaped = text[bytes].replace("\\n", "\n").replace("\\t", "\t").replace("\\\"", "\"");
     // The part may end between a line's number and its separator.
     let is_cut_off = |char: char| end.is_empty() && (char.is_ascii_digit() || char == ' ');
-    let words =
-        unescaped.trim_end_matches(is_cut_off).lines().flat_map(|line| unnumbered(line).split_whitespace());
+    let words = unescaped
+        .trim_end_matches(is_cut_off)
+        .lines()
+        .flat_map(|line| source.unnumbered(line).split_whitespace());
     [start, &Vec::from_iter(words).join(" "), end].concat()
 }
 
-/// Tools number the lines of a file, and each edit shifts the numbers.
-fn unnumbered(line: &str) -> &str {
+/// Whether a tool has numbered the lines of a text. That takes consecutive numbers, so the year in
+/// "2023: moved to Oslo" is no line number.
+fn has_line_numbers(text: &str) -> bool {
+    let numbers = lines(text).filter_map(|line| split_number(line)?.0.trim().parse::<u32>().ok());
+    numbers.clone().zip(numbers.skip(1)).any(|(number, next)| number.checked_add(1) == Some(next))
+}
+
+/// Splits a line into the number at its beginning and the text after the separator. The number is empty if a
+/// passage begins with the separator.
+fn split_number(line: &str) -> Option<(&str, &str)> {
     let rest = line.trim_start_matches(|char: char| char.is_ascii_digit() || char == ' ');
-    ["\t", "\\t", "→", "|", ": "].iter().find_map(|separator| rest.strip_prefix(separator)).unwrap_or(line)
+    let text = ["\t", "\\t", "→", "|", ": "].iter().find_map(|separator| rest.strip_prefix(separator))?;
+    Some((&line[..line.len() - rest.len()], text))
+}
+
+/// The lines of a text, whose line breaks may be escaped as in JSON.
+fn lines(text: &str) -> impl Iterator<Item = &str> + Clone {
+    text.split("\\n").flat_map(str::lines)
 }
 
 /// A digest of every three words in a row, each once.
-fn triples(text: &str) -> Vec<u64> {
-    let lines = text.split("\\n").flat_map(str::lines).map(unnumbered);
+fn triples(source: Source<'_>, bytes: Range<usize>) -> Vec<u64> {
+    let lines = lines(&source.text[bytes]).map(|line| source.unnumbered(line));
     let between_escapes = lines.flat_map(|line| line.split("\\t"));
     let words = between_escapes.flat_map(|piece| piece.split(is_separator)).filter(|word| !word.is_empty());
     let words = Vec::from_iter(words.map(|word| xxh3_64(word.as_bytes())));
