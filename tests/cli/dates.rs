@@ -1,6 +1,8 @@
-//! An import keeps each date, or rejects its file. It never dates a message by the time of the import.
+//! `import` and `append --ndjson` keep each date, or reject their file. They never replace a date with today.
 
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use support::client::http_client;
 use support::messages::user;
 
 use crate::files::Desk;
@@ -45,6 +47,8 @@ fn the_spellings_of_databases_and_languages_are_read() {
         (json!(1_709_283_600_000_000_u64), json!(ISO)),
         (json!(1_709_283_600_000_000_000_u64), json!(ISO)),
         (json!(2_460_370.875), json!(ISO)),
+        (json!(45_352.375), json!(ISO)),
+        (json!("45352.375"), json!(ISO)),
     ];
     let desk = Desk::new();
     for (number, (at, stored)) in unchanged.into_iter().chain(converted).enumerate() {
@@ -52,6 +56,11 @@ fn the_spellings_of_databases_and_languages_are_read() {
         let begins = json!({"conversation": {"id": id, "created_at": at, "updated_at": at}});
         fed(desk.run(&["import"]), ndjson(&[begins, dated(user("Hi"), at.clone())]));
         assert_eq!(desk.log(&id)[0]["created_at"], stored, "{at}");
+        fed(
+            desk.run(&["append", "appended", "--create", "--ndjson"]),
+            ndjson(&[dated(user("Hi"), at.clone())]),
+        );
+        assert_eq!(desk.log("appended")[number]["created_at"], stored, "{at}");
         let described = json_of(&succeeds(&mut desk.run(&["get", &id, "--json"])));
         assert_eq!([&described["created_at"], &described["updated_at"]], ["2024-03-01T09:00:00.000Z"; 2]);
     }
@@ -82,7 +91,39 @@ fn an_ambiguous_date_is_rejected_before_anything_is_stored() {
     fails(&mut desk.run(&["get", "chat"]), 1);
 }
 
-/// `append` stores lines as imports up to release 0.7.0 did: unchanged, and under the same keys.
+#[test]
+fn an_append_with_an_ambiguous_date_stores_nothing() {
+    let desk = Desk::new();
+    let lines = ndjson(&[user("Hi"), dated(user("Hi"), "03/01/2024")]);
+    let said = desk.rejects(&["append", "chat", "--create", "--ndjson", "--file"], lines);
+    assert!(said.contains("line 2: the date \"03/01/2024\" is ambiguous"), "{said}");
+    fails(&mut desk.run(&["get", "chat"]), 1);
+}
+
+/// Stores messages as `import` did up to release 0.7.0, and `append` up to 0.8.0: unchanged, and under the
+/// key of that batch.
+fn store_unconverted(desk: &Desk, id: &str, messages: &[Value]) {
+    let events = ndjson(messages).trim_end().replace('\n', ",");
+    let digest = Sha256::digest(format!("{id}\n1\n{events}"));
+    let key: String = digest[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+    succeeds(&mut desk.run(&["put", id]));
+    let request = http_client().build().unwrap().post(desk.url(&format!("/v1/conversations/{id}/events")));
+    let body = format!(r#"{{"events":[{events}],"idempotency_key":"bulk-{key}"}}"#);
+    let send = async { request.header("content-type", "application/json").body(body).send().await };
+    assert_eq!(tokio::runtime::Runtime::new().unwrap().block_on(send).unwrap().status(), 201);
+}
+
+#[test]
+fn lines_that_were_appended_once_with_an_unread_date_are_not_appended_again() {
+    let desk = Desk::new();
+    let messages = [user("Hi"), dated(user("Hi"), RAILS)];
+    store_unconverted(&desk, "old", &messages);
+    for id in ["old", "new", "new"] {
+        fed(desk.run(&["append", id, "--create", "--ndjson", "--once"]), ndjson(&messages));
+        assert_eq!(desk.log(id).len(), 2, "{id}");
+    }
+}
+
 #[test]
 fn messages_that_were_stored_with_an_unread_date_are_not_duplicated() {
     let desk = Desk::new();
@@ -91,7 +132,7 @@ fn messages_that_were_stored_with_an_unread_date_are_not_duplicated() {
     };
     succeeds(&mut desk.run(&["append", "continued", "--create", "Before the import"]));
     for id in ["imported", "continued"] {
-        fed(desk.run(&["append", id, "--create", "--ndjson"]), ndjson(&messages(RAILS)));
+        store_unconverted(&desk, id, &messages(RAILS));
     }
     succeeds(&mut desk.run(&["erase", "imported", "--event", "1"]));
     for (id, at, count) in [("imported", RAILS, 3), ("imported", ISO, 3), ("continued", RAILS, 4)] {

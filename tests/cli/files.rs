@@ -29,6 +29,10 @@ impl Desk {
         asking(&self.server, arguments)
     }
 
+    pub(crate) fn url(&self, path: &str) -> String {
+        self.server.url(path)
+    }
+
     fn file(&self, bytes: impl AsRef<[u8]>) -> PathBuf {
         let path = self.dir.path().join("file");
         fs::write(&path, bytes).unwrap();

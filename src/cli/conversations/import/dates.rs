@@ -1,8 +1,8 @@
 //! Reads dates as databases and programming languages write them.
 //!
 //! The server knows only [ISO 8601 and Unix time](crate::formats::date), and dates a message with any other
-//! `created_at` by its append. So an import converts the other spellings, and rejects what it would have to
-//! guess, such as the month in `03/01/2024` or the offset of `CST`.
+//! `created_at` by its append. So `import` and `append --ndjson` convert the other spellings, and reject what
+//! they would have to guess, such as the month in `03/01/2024` or the offset of `CST`.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -33,6 +33,8 @@ const LAYOUTS: [&str; 10] = [
 ];
 /// The values of SQLite's `julianday` from 1970 to 2132. As Unix times, they would all be on one day in 1970.
 const JULIAN_DAYS: Range<f64> = 2_440_587.5..2_500_000.0;
+/// The serial dates of Excel, Google Sheets and LibreOffice from 1970 to 2099, which count days likewise.
+const SPREADSHEET_DAYS: Range<f64> = 25_569.0..73_051.0;
 const MS_PER_DAY: f64 = 86_400_000.0;
 /// MySQL's `20240301` and `20240301090000`, which are also Unix times.
 const CALENDAR_DIGITS: [Range<f64>; 2] = [1900e4..2100e4, 1900e10..2100e10];
@@ -67,6 +69,7 @@ fn converted(json: &str) -> Option<Cow<'_, str>> {
     let text = string(json).unwrap_or(json.into());
     match text.trim().parse::<f64>() {
         Ok(days) if JULIAN_DAYS.contains(&days) => from_ms((days - JULIAN_DAYS.start) * MS_PER_DAY),
+        Ok(days) if SPREADSHEET_DAYS.contains(&days) => from_ms((days - SPREADSHEET_DAYS.start) * MS_PER_DAY),
         Ok(digits) if CALENDAR_DIGITS.iter().any(|range| range.contains(&digits)) => None,
         _ if date(json).is_some() => Some(json.into()),
         Ok(micros @ 1e15..1e16) => from_ms(micros / 1e3),

@@ -16,7 +16,7 @@ use crate::formats::json::{fields_of, get_field, items, string};
 const DATE_FIELDS: [&str; 2] = ["created_at", "inserted_at"];
 
 /// Returns an event with its date in a spelling that the server reads. Fails if the date is unreadable.
-pub(super) fn with_readable_date(event: &str) -> Result<Cow<'_, str>, String> {
+pub(in crate::cli::conversations) fn with_readable_date(event: &str) -> Result<Cow<'_, str>, String> {
     let Some(given) = date_field(event) else { return Ok(event.into()) };
     match dates::normalised(given) {
         Ok(normalised) if normalised == given => Ok(event.into()),
