@@ -49,6 +49,9 @@ const OPEN_CLUSTER: &str = "neither FASTPACA_CLUSTER_SECRET nor FASTPACA_API_KEY
 /// At most one in this many open files is a segment that is kept open for reading.
 const FILES_PER_SEGMENT: u64 = 8;
 
+/// With less memory, a few large uploads at once can get the node killed (`docs/limits.md`).
+const MEMORY_MIB_MIN: u64 = 512;
+
 /// Threads for the links between nodes.
 const PEER_THREADS: usize = 2;
 
@@ -116,6 +119,7 @@ impl StartError {
 pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
     raise_file_limit();
     fit_connections(&mut config);
+    warn_of_low_memory();
     let runtime = match workers::runtime("worker", config.worker_threads, config.pin_workers) {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -168,6 +172,18 @@ fn fit_connections(config: &mut Config) {
          as root before the start, or set LimitNOFILE={needed} in systemd or --ulimit nofile={needed} in Docker"
     );
     warn!(event = "file_limit_low", open_files, needed, connections, reason);
+}
+
+/// The kernel gives no reason when it kills a process. The node still starts, since small messages need less.
+fn warn_of_low_memory() {
+    let memory_mib = platform::usable_memory_bytes().map(|bytes| bytes as u64 >> 20);
+    if let Some(memory_mib) = memory_mib.filter(|mib| *mib < MEMORY_MIB_MIN) {
+        let reason = format!(
+            "a few large messages at once, such as photos, can exhaust this memory, and the kernel then kills \
+             the node. Raise the memory limit of its container or unit to at least {MEMORY_MIB_MIN} MiB"
+        );
+        warn!(event = "memory_low", memory_mib, reason);
+    }
 }
 
 async fn serve(config: Config, stdin_closed: CancellationToken) -> Result<ExitCode, StartError> {

@@ -79,7 +79,7 @@ pub(crate) fn memory() -> Option<Memory> {
 
 /// The smallest memory limit of this process's control groups, in bytes.
 pub(crate) fn memory_limit() -> Option<f64> {
-    let limits = group_files("memory.max", "memory/memory.limit_in_bytes");
+    let limits = group_files("memory.max", "memory", "memory.limit_in_bytes");
     limits.filter_map(|limit| limit.trim().parse().ok()).reduce(f64::min)
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn cpu_model() -> Option<String> {
 /// The number of periods with a CPU quota, and of those in which it was used up, from the nearest control
 /// group that has a quota.
 pub(crate) fn quota_periods() -> Option<(f64, f64)> {
-    group_files("cpu.stat", "cpu/cpu.stat").find_map(|stat| {
+    group_files("cpu.stat", "cpu", "cpu.stat").find_map(|stat| {
         let periods = named(&stat, "nr_periods").filter(|periods| *periods > 0.0)?;
         Some((periods, named(&stat, "nr_throttled")?))
     })
@@ -119,13 +119,25 @@ fn read(path: impl AsRef<Path>) -> Option<String> {
     fs::read_to_string(path).ok()
 }
 
-/// The contents of a file of this process's control group, of the root group, and of version 1 of control
-/// groups, as far as they exist.
-fn group_files(name: &str, name_in_version_1: &str) -> impl Iterator<Item = String> {
+/// The contents of a file in this process's control group and in those above it, nearest first. Version 1 of
+/// control groups has a hierarchy for each controller, and other names for some files.
+fn group_files(name: &str, controller: &str, name_in_version_1: &str) -> impl Iterator<Item = String> {
     let groups = read("/proc/self/cgroup").unwrap_or_default();
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    let root = Path::new("/sys/fs/cgroup");
-    [root.join(own).join(name), root.join(name), root.join(name_in_version_1)].into_iter().filter_map(read)
+    let version_2 = group_paths(&groups, "", name);
+    let version_1 = group_paths(&groups, controller, name_in_version_1);
+    version_2.into_iter().chain(version_1).filter_map(read)
+}
+
+/// The paths of a file from a process's group up to the root. `groups` is the text of `/proc/PID/cgroup`,
+/// where version 2 has an empty controller. Some paths may not exist: a container can have its own group
+/// mounted as the root.
+fn group_paths(groups: &str, controller: &str, name: &str) -> Vec<PathBuf> {
+    let own = groups.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+        controllers.split(',').any(|each| each == controller).then_some(path)
+    });
+    let root = Path::new("/sys/fs/cgroup").join(controller);
+    Path::new(own.unwrap_or_default()).ancestors().map(|group| root.join(group).join(name)).collect()
 }
 
 /// The number after this name, in a file with one name and value per line.
@@ -178,5 +190,24 @@ mod tests {
         assert_eq!((named(quota, "nr_periods"), named(quota, "nr_throttled")), (Some(40.0), Some(10.0)));
         assert_eq!(named("MemTotal:       1024 kB\nMemFree: 1 kB\n", "MemTotal:"), Some(1_024.0));
         assert_eq!(stat_field("7 (a) b) S 1 42", 5), Some(42.0));
+    }
+
+    #[test]
+    fn limits_are_read_from_the_own_control_group_up_to_the_root() {
+        let groups = "4:memory:/system.slice/fastpaca.service\n3:cpuset:/\n2:cpu,cpuacct:/a:b\n0::/own\n";
+        let below_root = |paths: &[&str]| -> Vec<PathBuf> {
+            paths.iter().map(|path| Path::new("/sys/fs/cgroup").join(path)).collect()
+        };
+        assert_eq!(
+            group_paths(groups, "memory", "max"),
+            below_root(&[
+                "memory/system.slice/fastpaca.service/max",
+                "memory/system.slice/max",
+                "memory/max"
+            ])
+        );
+        assert_eq!(group_paths(groups, "cpu", "max"), below_root(&["cpu/a:b/max", "cpu/max"]));
+        assert_eq!(group_paths(groups, "", "max"), below_root(&["own/max", "max"]));
+        assert_eq!(group_paths("", "memory", "max"), below_root(&["memory/max"]));
     }
 }

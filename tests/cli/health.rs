@@ -1,5 +1,6 @@
 //! `fastpaca health` as a container's health check runs it.
 
+use support::faults::{can_change_boot, under_mounts};
 use support::ports::free_port;
 use support::process::START_MAX;
 use support::{small_node, test_dir};
@@ -63,4 +64,25 @@ fn a_node_that_waits_for_others_is_live_but_not_ready() {
     server.wait_listening(START_MAX).unwrap();
     assert_eq!(succeeds(&mut asking(&server, &["health", "--live"])), "ok\n");
     assert!(fails(&mut asking(&server, &["health"]), 1).contains("starting: "));
+}
+
+/// The node sees the files of a systemd unit with `MemoryMax`, under version 1 of control groups.
+#[test]
+fn a_node_with_too_little_memory_warns_and_is_healthy() {
+    if !can_change_boot() {
+        return;
+    }
+    for (limit_mib, warned_of) in [(256, Some(256)), (512, None)] {
+        let unit = under_mounts(&format!(
+            "mount -t tmpfs tmpfs /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir -p memory/unit \
+             && echo {} >memory/unit/memory.limit_in_bytes \
+             && echo 4:memory:/unit >own && mount --bind own /proc/$$/cgroup",
+            limit_mib << 20
+        ));
+        let dir = test_dir();
+        let server = small_node(&dir).with_program(unit).start().unwrap();
+        assert_eq!(succeeds(&mut asking(&server, &["health"])), "ok\n");
+        let warning = server.log_records().into_iter().find(|record| record["event"] == "memory_low");
+        assert_eq!(warning.and_then(|warning| warning["memory_mib"].as_i64()), warned_of);
+    }
 }
