@@ -168,6 +168,22 @@ impl Client {
         })
     }
 
+    /// A client of another member of the cluster, at the address that it advertises. It has this client's
+    /// key, and trusts the same certificates.
+    pub(crate) fn to_member(&self, address: &str) -> Result<Client, ClientError> {
+        let node = NodeUrl::parse(address, self.tls.is_some());
+        Ok(Client {
+            node: node.ok_or_else(|| ClientError::Url(address.to_owned()))?,
+            tls: self.tls.clone(),
+            key: self.key.clone(),
+            response_max: self.response_max,
+            idle: Mutex::default(),
+            was_reached: AtomicBool::new(false),
+            has_reported_retries: AtomicBool::new(false),
+            reporter: self.reporter,
+        })
+    }
+
     /// Sets where [`Client::report`] sends its lines. Without this, they are dropped.
     pub(crate) fn reporting_to(mut self, reporter: fn(&str)) -> Client {
         self.reporter = reporter;

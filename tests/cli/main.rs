@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
 mod backup;
+mod can_stop;
 mod commands;
 mod copies;
 mod dates;

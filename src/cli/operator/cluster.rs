@@ -6,6 +6,7 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::can_stop::{self, CanStopArgs};
 use super::disks::{delegate, errors};
 use crate::cli::client::{ATTEMPTS_APART, Client, NodeArgs, encoded};
 use crate::cli::quorum::{Availability, STATUS_PATH as PATH};
@@ -49,6 +50,9 @@ enum ClusterCommand {
         /// Name of the node.
         name: String,
     },
+    /// Ask whether a node can be stopped without costing any group its majority: exit code 0, or 1 with the
+    /// reason.
+    CanStop(CanStopArgs),
     /// Keep an upgrade from becoming final, so that it can still be rolled back.
     HoldUpgrade,
     /// Make an upgrade final now, also one that is held.
@@ -76,6 +80,7 @@ pub(crate) async fn run(args: &ClusterArgs, config: &Config) -> Result<String, F
             client.ask(Method::DELETE, &format!("{PATH}/nodes/{}", encoded(name))).await?;
             Ok(format!("{name} is no member any more\n"))
         }
+        ClusterCommand::CanStop(args) => Ok(can_stop::run(args, &client).await?),
         ClusterCommand::HoldUpgrade => {
             hold_upgrade(&client).await?;
             Ok("the upgrade is held: requests that need the new version get 503\n".to_owned())

@@ -31,10 +31,10 @@ pub(crate) struct HealthArgs {
 
 /// The response of a healthy node.
 #[derive(Debug, Deserialize)]
-struct Health {
-    status: String,
+pub(super) struct Health {
+    pub(super) status: String,
     /// Set if the node should get traffic although it lacks something.
-    reason: Option<String>,
+    pub(super) reason: Option<String>,
 }
 
 /// Returns the text to print. An error says why the node is unhealthy.

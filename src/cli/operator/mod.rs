@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod backup;
+mod can_stop;
 pub(crate) mod cluster;
 pub(crate) mod digests;
 pub(crate) mod disks;
