@@ -115,6 +115,14 @@ spec:
               value: "fastpaca-nodes:4000"
             - name: FASTPACA_MAX_CONNECTIONS_PER_ADDRESS
               value: "4096"
+          # A restart does not help a node on a busy machine, so it gets five minutes to start, and one to respond.
+          startupProbe:
+            httpGet:
+              path: /health/live
+              port: 4000
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 150
           readinessProbe:
             httpGet:
               path: /health/ready
@@ -124,8 +132,9 @@ spec:
             httpGet:
               path: /health/live
               port: 4000
-            initialDelaySeconds: 30
             periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
           resources:
             limits:
               cpu: "2"

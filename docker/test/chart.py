@@ -26,6 +26,7 @@ CHART = DOCKER / "helm/fastpaca"
 SECRETS = {"FASTPACA_API_KEY": "key-of-the-chart-test", "FASTPACA_CLUSTER_SECRET": "secret-of-the-chart-test"}
 OFFLINE = "--kube-version=1.30.0"
 ZONE_LABEL = "topology.kubernetes.io/zone"
+PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
 # Values that remove a default, or that add to a list which the chart fills too.
 CHANGES: dict[str, Any] = {
     "resources": {"limits": {"cpu": None}},
@@ -168,6 +169,7 @@ def values_take_effect() -> None:
     nodes = json.dumps(objects["StatefulSet/chat"])
     for text in ("example/server:1", "certificates", "8Gi", "1Ti", '"fast"', "preferredDuring", "ssd", "HTTPS"):
         assert text in nodes, text
+    assert nodes.count('"scheme": "HTTPS"') == len(PROBES)
     assert '"app": "fastpaca"' not in json.dumps(objects)
     assert objects["PodMonitor/chat"]["spec"]["podMetricsEndpoints"][0]["scheme"] == "https"
     assert objects["PrometheusRule/chat"]["spec"] == yaml.safe_load((DOCKER / "prometheus/alerts.yml").read_text())
@@ -291,6 +293,32 @@ def an_api_server_accepts_it(parent: Path, cluster: str) -> None:
     assert "set fastpaca.fullnameOverride" in install("alone", chart=parent).stderr
 
 
+def upgrades_that_would_stop_the_cluster_are_checked(cluster: str) -> None:
+    def upgrade(*options: str, **values: Any) -> subprocess.CompletedProcess[str]:
+        return helm("upgrade", "--install", cluster, *options, "safe", **values)
+
+    def hook(**values: Any) -> Any:
+        """The pod that an upgrade to these values would run first, if any."""
+        result = upgrade("--dry-run=server", "--output=json", **values)
+        assert result.returncode == 0, result.stderr
+        jobs = [yaml.safe_load(each["manifest"]) for each in json.loads(result.stdout).get("hooks", [])]
+        return jobs[0]["spec"]["template"]["spec"] if jobs else None
+
+    assert upgrade(replicas=1, checkBeforeUpgrade=True).returncode == 0
+    assert hook(checkBeforeUpgrade=True) is None, "A single node can grow."
+    assert upgrade(filesSecret="certificates").returncode == 0
+    assert hook() is None
+    [container] = hook(checkBeforeUpgrade=True, image="fastpaca:next", secrets={}, existingSecret="next")["containers"]
+    assert container["image"] == "fastpaca:next" and container["envFrom"] == [{"secretRef": {"name": "safe"}}]
+    assert [each["name"] for each in container["volumeMounts"]] == ["files"]
+
+    tls = {"FASTPACA_TLS_CERT": "/etc/fastpaca/tls.crt"}
+    assert "kubectl delete statefulset safe" in upgrade(settings=tls).stderr
+    subprocess.run(["kubectl", cluster, "delete", "statefulset/safe"], check=True, capture_output=True)
+    assert upgrade(settings=tls, checkBeforeUpgrade=True).returncode == 0
+    assert "kubectl delete statefulset safe" in upgrade().stderr
+
+
 def advised_scaling_outlasts_an_upgrade(server: str, cluster: str) -> None:
     """Grows one node to three and enlarges their disks with the advised commands, then upgrades as the manual says."""
 
@@ -389,7 +417,7 @@ def rendered_settings_form_a_cluster(server: str) -> None:
             node = stack.enter_context(subprocess.Popen([server], env=env | provided))
             stack.callback(node.kill)
         for address in addresses:
-            for probe in ("readinessProbe", "livenessProbe"):
+            for probe in PROBES:
                 wait_for(address, container[probe]["httpGet"]["path"])
         command = [server, "append", "chart", "Hello", "--create", "--url", addresses[0]]
         subprocess.run(command, env=SECRETS, check=True)
@@ -410,6 +438,7 @@ if __name__ == "__main__":
         if all(map(shutil.which, ("etcd", "kube-apiserver", "kubectl"))):
             with api_server() as kubeconfig:
                 an_api_server_accepts_it(app, kubeconfig)
+                upgrades_that_would_stop_the_cluster_are_checked(kubeconfig)
                 advised_scaling_outlasts_an_upgrade(sys.argv[1], kubeconfig)
         else:
             print("The chart was not installed, because etcd, kube-apiserver or kubectl is missing.")

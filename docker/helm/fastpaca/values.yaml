@@ -43,6 +43,10 @@ zoneLabel: ""
 # Lets Kubernetes evict only one node of a cluster at a time.
 disruptionBudget: true
 
+# Makes `helm upgrade` run `fastpaca cluster can-stop` first, and change nothing if that fails. A rolling restart while a
+# node is down takes the quorum away. Rollbacks are never checked, and --no-hooks skips the check once.
+checkBeforeUpgrade: false
+
 # Merged into the pod's spec: imagePullSecrets, nodeSelector, tolerations, volumes, further containers and so on.
 podSpec:
   # On OpenShift, which assigns these IDs itself, set all three to null.

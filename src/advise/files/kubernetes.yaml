@@ -120,6 +120,14 @@ spec:
               value: "/data"
             - name: FASTPACA_CLUSTER_SEED #cluster
               value: "fastpaca-nodes:{port}" #cluster{settings}
+          # A restart does not help a node on a busy machine, so it gets five minutes to start, and one to respond.
+          startupProbe:
+            httpGet:
+              path: /health/live
+              port: {port}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 150
           readinessProbe:
             httpGet:
               path: /health/ready
@@ -129,8 +137,9 @@ spec:
             httpGet:
               path: /health/live
               port: {port}
-            initialDelaySeconds: 30
             periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
           resources:
             limits:
               cpu: "{cpus}"

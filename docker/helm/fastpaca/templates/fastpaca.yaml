@@ -96,7 +96,16 @@ older chart they are empty, and the plain ones stay.
 {{- $_ = set $container "env" list }}
 {{- range $env }}{{ $_ = set $container "env" (append $container.env .) }}{{ end }}
 {{- if .Values.settings.FASTPACA_TLS_CERT }}
-  {{- range list $container.readinessProbe $container.livenessProbe }}{{ $_ = set .httpGet "scheme" "HTTPS" }}{{ end }}
+  {{- range pick $container "startupProbe" "readinessProbe" "livenessProbe" }}{{ $_ = set .httpGet "scheme" "HTTPS" }}{{ end }}
+{{- end }}
+
+{{- /* Nodes with and without TLS cannot connect. The first restarted pod would never be ready, and stall the rollout. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and .Release.IsUpgrade (gt (int (dig "spec" "replicas" 0 $running)) 1) }}
+  {{- $probe := (first $running.spec.template.spec.containers).readinessProbe }}
+  {{- if ne (dig "httpGet" "scheme" "HTTP" $probe) (dig "httpGet" "scheme" "HTTP" $container.readinessProbe) }}
+    {{- fail (printf "To turn TLS on or off, all nodes must restart together. Stop them with `kubectl delete statefulset %s --cascade=foreground`, which keeps the volumes, and repeat this upgrade." $name) }}
+  {{- end }}
 {{- end }}
 
 {{- /* A PodMonitor selects a port by its name. */}}
