@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test test-all chaos soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-litellm test-provider site drill fuzz-api
+.PHONY: help run check lint fix test test-all chaos soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart test-pods test-litellm test-provider site drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -77,6 +77,10 @@ test-container: ## Build the image on bases made here, and run it as docs/deploy
 test-chart: ## Lint and render the Helm chart, and start three nodes with its settings. Needs helm. SERVER=PATH skips the build.
 	$(if $(SERVER),,cargo build --locked)
 	"$$(.ci/install/python-packages)" docker/test/chart.py $(or $(SERVER),target/debug/fastpaca)
+
+test-pods: ## Disrupt, upgrade and restore the Helm chart's pods under load. Takes CONTEXT, IMAGE, PREVIOUS and OPTIONS.
+	$(if $(and $(CONTEXT),$(IMAGE),$(PREVIOUS)),,$(error Name a cluster for tests and two images, as in: make test-pods CONTEXT=kind-kind IMAGE=fastpaca:new PREVIOUS=fastpaca:old))
+	python3 docker/test/pods.py '$(CONTEXT)' '$(IMAGE)' '$(PREVIOUS)' $(OPTIONS)
 
 test-litellm: ## Run whole chats through LiteLLM's proxy, in front of Ollama. Needs micromamba. SERVER=PATH skips the build.
 	$(if $(SERVER),,cargo build --locked)
