@@ -79,6 +79,10 @@ services:
       - AWS_SESSION_TOKEN
       - AWS_REGION
       - AWS_ENDPOINT_URL
+      - AWS_VIRTUAL_HOSTED_STYLE_REQUEST
+      - AWS_CHECKSUM_ALGORITHM
+      - AWS_SERVER_SIDE_ENCRYPTION
+      - AWS_SSE_KMS_KEY_ID
       - GOOGLE_SERVICE_ACCOUNT_KEY
     healthcheck:
       test: [CMD, fastpaca, health, --url, "http://127.0.0.1:4002"]

@@ -1,6 +1,4 @@
 //! A destination in object storage.
-//!
-//! An error never quotes a response: S3 repeats the access key and the session token when it rejects them.
 
 use std::error::Error;
 use std::io::Read;
@@ -8,10 +6,10 @@ use std::iter::successors;
 use std::ops::Range;
 
 use bytes::Bytes;
-use http::StatusCode;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload, RetryError};
 
+use super::rejection::{Operation, Rejection};
 use super::{Catalog, Name, PART_BYTES, next_part, parts};
 use crate::backup::{StorageError, StorageFault};
 
@@ -25,12 +23,18 @@ pub(super) struct Bucket {
     pub(super) credential_variables: &'static str,
     /// Whether those variables are set. If not, the platform is asked for credentials.
     pub(super) has_credentials: bool,
+    /// The values of the settings that no error may contain.
+    pub(super) secrets: Vec<String>,
 }
 
 impl Bucket {
     pub(super) async fn list(&self) -> Result<Catalog, StorageError> {
         // The delimiter leaves out longer prefixes, which may be the destinations of other clusters.
-        let listed = self.store.list_with_delimiter(None).await.map_err(|error| self.describe(&error))?;
+        let listed = self
+            .store
+            .list_with_delimiter(None)
+            .await
+            .map_err(|error| self.describe(Operation::List, &error))?;
         let mut catalog = Catalog::default();
         for object in listed.objects {
             if let Some(name) = Name::parse(object.location.as_ref()) {
@@ -46,7 +50,7 @@ impl Bucket {
         source: &mut dyn Read,
         size: u64,
     ) -> Result<(), StorageError> {
-        let failed = |error: object_store::Error| self.describe(&error);
+        let failed = |error: object_store::Error| self.describe(Operation::Write, &error);
         let mut payload = |part| {
             next_part(source, part)
                 .map(PutPayload::from)
@@ -71,20 +75,24 @@ impl Bucket {
     }
 
     pub(super) async fn read(&self, name: &Name, part: Range<u64>) -> Result<Bytes, StorageError> {
-        self.store.get_range(&path_of(name), part).await.map_err(|error| self.describe(&error))
+        self.store
+            .get_range(&path_of(name), part)
+            .await
+            .map_err(|error| self.describe(Operation::Other, &error))
     }
 
     pub(super) async fn delete(&self, name: &Name) -> Result<(), StorageError> {
         match self.store.delete(&path_of(name)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.describe(&error)),
+            Err(error) => Err(self.describe(Operation::Other, &error)),
         }
     }
 
-    fn describe(&self, error: &object_store::Error) -> StorageError {
+    fn describe(&self, operation: Operation, error: &object_store::Error) -> StorageError {
         let request = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>());
         let mut described = match request.map(|request| (request.status(), request.body())) {
-            Some((Some(status), body)) => self.describe_response(status, body.and_then(error_code)),
+            Some((Some(status), body)) => Rejection { operation, status, body: body.unwrap_or_default() }
+                .describe(self.credential_variables, &self.secrets),
             Some((None, _)) => StorageFault::Unreachable
                 .because(format!("the request to the storage failed: {}", root_cause(error))),
             None => StorageFault::Other.because(root_cause(error).to_string()),
@@ -95,42 +103,10 @@ impl Bucket {
         }
         described
     }
-
-    fn describe_response(&self, status: StatusCode, code: Option<&str>) -> StorageError {
-        use StorageFault::{Denied, NotFound, Other};
-
-        let wrong = format!("the credentials are wrong or have expired: check {}", self.credential_variables);
-        let (fault, cause) = match (status, code.unwrap_or_default()) {
-            (_, "NoSuchBucket") => (NotFound, "the bucket does not exist: create it, or correct its name"),
-            (_, "NoSuchKey") => (NotFound, "it does not exist"),
-            (_, "RequestTimeTooSkewed") => {
-                (Other, "this machine's clock differs too much from the storage's")
-            }
-            (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException") => {
-                (Other, "the bucket is probably in another region: check AWS_REGION")
-            }
-            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken" | "ExpiredToken")
-            | (StatusCode::UNAUTHORIZED, _) => (Denied, wrong.as_str()),
-            (StatusCode::FORBIDDEN, _) => (Denied, "the credentials lack this permission"),
-            _ => (Other, "the storage rejected the request"),
-        };
-        fault.because(format!(
-            "{cause} ({} {})",
-            status.as_u16(),
-            code.or(status.canonical_reason()).unwrap_or_default()
-        ))
-    }
 }
 
 fn path_of(name: &Name) -> Path {
     Path::from(name.to_string())
-}
-
-/// Extracts the code, such as `NoSuchBucket`, from an error response in XML.
-fn error_code(body: &str) -> Option<&str> {
-    let (_, rest) = body.split_once("<Code>")?;
-    let (code, _) = rest.split_once("</Code>")?;
-    code.chars().all(|c| c.is_ascii_alphanumeric()).then_some(code)
 }
 
 fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {

@@ -38,30 +38,45 @@ pub(super) fn bucket(scheme: &str, rest: &str) -> Result<Bucket, String> {
 }
 
 fn s3(name: &str, prefix: Path) -> Result<Bucket, String> {
+    use AmazonS3ConfigKey::{AccessKeyId, Endpoint, S3Endpoint, SecretAccessKey, Token};
+
     // Every S3-compatible store deletes single objects, but not all of them delete in bulk.
     let mut builder =
         AmazonS3Builder::new().with_client_options(client_options()).with_disable_bulk_delete(true);
+    let mut secrets = Vec::new();
     for (key, value) in settings("AWS_") {
-        if matches!(key, AmazonS3ConfigKey::Endpoint | AmazonS3ConfigKey::S3Endpoint) {
+        if matches!(key, AccessKeyId | SecretAccessKey | Token) {
+            secrets.push(value.clone());
+        }
+        if matches!(key, Endpoint | S3Endpoint) {
             check_endpoint(&value)?;
         }
         builder = builder.with_config(key, value);
     }
-    let has_credentials = builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).is_some();
+    let has_credentials = builder.get_config_value(&AccessKeyId).is_some();
     let store = builder.with_bucket_name(name).build();
     let store = store.map_err(|error| format!("the AWS_* variables are invalid: {}", root_cause(&error)))?;
     let credential_variables = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
-    Ok(Bucket { store: Box::new(PrefixStore::new(store, prefix)), credential_variables, has_credentials })
+    Ok(Bucket {
+        store: Box::new(PrefixStore::new(store, prefix)),
+        credential_variables,
+        has_credentials,
+        secrets,
+    })
 }
 
 fn google(name: &str, prefix: Path) -> Result<Bucket, String> {
-    use GoogleConfigKey::{ApplicationCredentials, ServiceAccount, ServiceAccountKey};
+    use GoogleConfigKey::{ApplicationCredentials, BearerToken, ServiceAccount, ServiceAccountKey};
 
     let mut builder =
         GoogleCloudStorageBuilder::new().with_client_options(client_options()).with_disable_bulk_delete(true);
     let mut has_credentials = false;
+    let mut secrets = Vec::new();
     for (key, value) in settings("GOOGLE_") {
         has_credentials |= matches!(key, ApplicationCredentials | ServiceAccount | ServiceAccountKey);
+        if matches!(key, BearerToken) {
+            secrets.push(value.clone());
+        }
         builder = builder.with_config(key, value);
     }
     let store = builder.with_bucket_name(name).build().map_err(|error| {
@@ -72,7 +87,12 @@ fn google(name: &str, prefix: Path) -> Result<Bucket, String> {
         }
     })?;
     let credential_variables = "GOOGLE_APPLICATION_CREDENTIALS or GOOGLE_SERVICE_ACCOUNT_KEY";
-    Ok(Bucket { store: Box::new(PrefixStore::new(store, prefix)), credential_variables, has_credentials })
+    Ok(Bucket {
+        store: Box::new(PrefixStore::new(store, prefix)),
+        credential_variables,
+        has_credentials,
+        secrets,
+    })
 }
 
 /// Returns the provider's settings from the environment. Unlike the library's own reader, it ignores empty

@@ -4,13 +4,14 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use tokio::task::yield_now;
 
 use super::super::lock;
-use super::{Catalog, Name, PART_BYTES, next_part, parts};
+use super::{Catalog, MAKE_ROOM, Name, PART_BYTES, next_part, parts};
 use crate::backup::{StorageError, StorageFault};
 use crate::files;
 
@@ -38,6 +39,10 @@ impl Directory {
         self.remove_abandoned()?;
         let unfinished = self.0.join(format!("{name}{UNFINISHED}"));
         let mut file = lock::create(&unfinished)?;
+        if rustix::process::geteuid().is_root() {
+            // Not every root may do this. If a runner then cannot read the file, its error says so.
+            let _ = self.give_to_runner(&file);
+        }
         let written = async {
             for part in parts(size, PART_BYTES) {
                 file.write_all(&next_part(source, part)?)?;
@@ -49,6 +54,14 @@ impl Directory {
         };
         // If the removal fails too, the next write repeats it.
         written.await.inspect_err(|_| _ = fs::remove_file(&unfinished))
+    }
+
+    /// Gives a file to the owner of the newest stored one. Files are private, so a single command that is run
+    /// as root would otherwise stop a runner that is not.
+    fn give_to_runner(&self, file: &File) -> io::Result<()> {
+        let Some(newest) = self.list()?.files().next_back() else { return Ok(()) };
+        let newest = fs::symlink_metadata(self.path_of(&newest))?;
+        fchown(file, Some(newest.uid()), Some(newest.gid()))
     }
 
     /// Removes the unfinished files of runners that were killed.
@@ -86,7 +99,9 @@ pub(super) fn describe(error: io::Error) -> StorageError {
             .because("it is not a directory. A single file is restored with --from-backup"),
         ErrorKind::PermissionDenied => StorageFault::Denied
             .because(format!("user {} has no permission", rustix::process::geteuid().as_raw())),
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StorageFault::Full.because("its disk is full"),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            StorageFault::Full.because(format!("its disk is full: {MAKE_ROOM}"))
+        }
         _ => StorageFault::Other.because(error.to_string()),
     }
 }

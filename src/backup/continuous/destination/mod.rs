@@ -5,6 +5,7 @@
 mod bucket;
 mod connect;
 mod directory;
+mod rejection;
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -24,6 +25,7 @@ use crate::{files, progress};
 
 /// Files are transferred in parts of this size, which bounds the memory and the duration of a request.
 const PART_BYTES: u64 = 8 << 20;
+const MAKE_ROOM: &str = "make room, or run `fastpaca backups prune`";
 
 pub(crate) struct Destination {
     /// As the user gave it. It contains no credentials.
