@@ -37,6 +37,22 @@ pub(crate) struct Rescue<'a> {
     patience: Duration,
     /// The causes of failure that have outlasted the patience.
     lasting: Mutex<HashSet<String>>,
+    work: Mutex<Work>,
+}
+
+/// The time in which the cluster was serving reads.
+#[derive(Default)]
+struct Work {
+    total: Duration,
+    last_response: Option<Instant>,
+}
+
+impl Work {
+    /// A gap between two responses that is as long as the pause before a retry was spent waiting.
+    fn add_response(&mut self, now: Instant) {
+        let gap = self.last_response.replace(now).map(|last| now - last);
+        self.total += gap.filter(|gap| *gap < ATTEMPTS_APART).unwrap_or_default();
+    }
 }
 
 impl<'a> Rescue<'a> {
@@ -51,8 +67,13 @@ impl<'a> Rescue<'a> {
 
     /// Also reads the `stale` groups. Waits for nothing to return, since the operator knows of the outage.
     pub(crate) fn after_outage(client: &'a Client, stale: BTreeSet<u16>) -> Rescue<'a> {
-        let (sources, lost, lasting) = Default::default();
-        Rescue { client, stale, sources, lost, patience: ATTEMPTS_APART, lasting }
+        let (sources, lost, lasting, work) = Default::default();
+        Rescue { client, stale, sources, lost, patience: ATTEMPTS_APART, lasting, work }
+    }
+
+    /// How long the cluster has served these reads, without the time in which they waited for it.
+    pub(crate) fn work(&self) -> Duration {
+        self.work.lock().total
     }
 
     /// The groups that were given up and are `wanted`, each with the reason.
@@ -126,7 +147,10 @@ impl<'a> Rescue<'a> {
         loop {
             match self.client.exchange(Method::GET, path, Bytes::new()).await {
                 Err(error) => retries.wait_after(error).await?,
-                response => return response,
+                Ok(response) => {
+                    self.work.lock().add_response(Instant::now());
+                    return Ok(response);
+                }
             }
         }
     }
@@ -267,6 +291,15 @@ mod tests {
     const NO_ROW: (u16, &str) = (503, r#"{"error":"archive_unavailable","message":"no seq 1"}"#);
     const NO_OTHER_ROW: (u16, &str) = (503, r#"{"error":"archive_unavailable","message":"no seq 20"}"#);
     const NO_LEADER: (u16, &str) = (503, r#"{"error":"unavailable","message":"no leader"}"#);
+
+    #[test]
+    fn waiting_is_not_work() {
+        let (mut work, begun) = (Work::default(), Instant::now());
+        for at_ms in [0, 100, 300, 20_300, 20_350] {
+            work.add_response(begun + Duration::from_millis(at_ms));
+        }
+        assert_eq!(work.total, Duration::from_millis(350));
+    }
 
     #[tokio::test]
     async fn each_cause_of_failure_is_waited_for_once() {

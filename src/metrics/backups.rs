@@ -9,6 +9,8 @@ pub(crate) struct BackupMetrics {
     pub(crate) newest_full: Gauge,
     pub(crate) oldest: Gauge,
     pub(crate) interval: Gauge,
+    pub(crate) rest: Gauge,
+    pub(crate) failing: Gauge,
     pub(crate) keep: Gauge,
     pub(crate) lost_erasures: Gauge,
     pub(crate) stored_bytes: Gauge,
@@ -30,14 +32,19 @@ impl BackupMetrics {
         BackupMetrics {
             newest: gauge(
                 "fastpaca_backup_newest_timestamp_seconds",
-                "When the newest complete backup began, or 0.",
+                "When this cluster's newest complete backup began, or 0.",
             ),
             newest_full: gauge(
                 "fastpaca_backup_newest_full_timestamp_seconds",
-                "When the newest complete full backup began, or 0.",
+                "When this cluster's newest complete full backup began, or 0.",
             ),
             oldest: gauge("fastpaca_backup_oldest_timestamp_seconds", "When the oldest backup began, or 0."),
             interval: gauge("fastpaca_backup_interval_seconds", "The value of --every."),
+            rest: gauge("fastpaca_backup_rest_seconds", "By how much a rest postpones the next round."),
+            failing: gauge(
+                "fastpaca_backup_failing_seconds",
+                "The time from the first to the last of the consecutive failed rounds, or 0.",
+            ),
             keep: gauge("fastpaca_backup_keep_seconds", "The value of --keep."),
             lost_erasures: gauge(
                 "fastpaca_backup_lost_erasures",

@@ -5,8 +5,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
 use http::{Request, Response, StatusCode, header};
@@ -14,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
@@ -28,6 +28,9 @@ const CONNECTION_MAX: Duration = Duration::from_secs(5);
 /// The pause after a failure to accept a connection, such as for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
+/// Log filters may name this target, which was released.
+const LOG_TARGET: &str = "fastpaca::cli::operator::backup::continuous::monitor";
+
 const JSON: &str = "application/json";
 const HEALTHY: &str = r#"{"status":"ok"}"#;
 const FAILING: &str =
@@ -36,25 +39,35 @@ const FAILING: &str =
 #[derive(Clone)]
 pub(crate) struct Monitor {
     pub(crate) metrics: BackupMetrics,
-    is_failing: Arc<AtomicBool>,
+    /// When the first of the consecutive failed rounds ended.
+    failing_since: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Monitor {
     pub(crate) fn new() -> Monitor {
-        Monitor { metrics: BackupMetrics::new(), is_failing: Arc::default() }
+        Monitor { metrics: BackupMetrics::new(), failing_since: Arc::default() }
     }
 
-    /// Reports what the destination holds, whichever runner has stored it.
-    pub(crate) fn observe(&self, catalog: &Catalog) {
+    /// Reports what the destination holds, whichever runner has stored it. The newest backups count only if
+    /// they are of the runner's `cluster`. While that is unknown, their metrics stay as they are.
+    pub(crate) fn observe(&self, catalog: &Catalog, cluster: Option<u128>) {
         let seconds = |backup: Option<Name>| backup.map_or(0.0, |backup| backup.time.as_second() as f64);
-        self.metrics.newest.set(seconds(catalog.newest_restorable()));
-        self.metrics.newest_full.set(seconds(catalog.newest_full()));
+        if let Some(cluster) = cluster {
+            let is_own = |backup: &Name| backup.cluster == cluster;
+            self.metrics.newest.set(seconds(catalog.newest_restorable().filter(is_own)));
+            self.metrics.newest_full.set(seconds(catalog.newest_full().filter(is_own)));
+        }
         self.metrics.oldest.set(seconds(catalog.backups().next()));
         self.metrics.stored_bytes.set(catalog.files().map(|name| catalog.size(&name)).sum::<u64>() as f64);
     }
 
+    /// The time of failing grows only with a further failure. So it stays 0 if one failure is followed by a
+    /// long round that succeeds.
     pub(crate) fn end_round(&self, has_failed: bool) {
-        self.is_failing.store(has_failed, Ordering::Relaxed);
+        let now = Instant::now();
+        let mut since = self.failing_since.lock();
+        *since = has_failed.then(|| since.unwrap_or(now));
+        self.metrics.failing.set(since.map_or(0.0, |since| (now - since).as_secs_f64()));
         self.metrics.failures.inc_by(has_failed.into());
     }
 
@@ -70,7 +83,7 @@ impl Monitor {
         std::thread::Builder::new().name("monitor".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             if let Err(error) = runtime.and_then(|runtime| runtime.block_on(self.accept(listener))) {
-                tracing::error!(event = "backup_monitor_failed", %error, "the metrics are not served");
+                tracing::error!(target: LOG_TARGET, event = "backup_monitor_failed", %error, "the metrics are not served");
             }
         })?;
         Ok(bound)
@@ -102,7 +115,7 @@ impl Monitor {
     fn respond(&self, path: &str) -> Response<String> {
         let (status, media_type, body) = match path {
             "/metrics" => (StatusCode::OK, "text/plain; version=0.0.4", self.metrics.render()),
-            "/health/ready" if self.is_failing.load(Ordering::Relaxed) => {
+            "/health/ready" if self.failing_since.lock().is_some() => {
                 (StatusCode::SERVICE_UNAVAILABLE, JSON, FAILING.to_owned())
             }
             "/health/ready" | "/health/live" => (StatusCode::OK, JSON, HEALTHY.to_owned()),

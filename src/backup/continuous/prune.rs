@@ -7,8 +7,13 @@
 //!   can destroy.
 //! - A list of erasures stays while a backup with its number or a lower one exists. If a later backup
 //!   contains the erased data too, `erasures` has copied the erasure into a later list.
+//!
+//! A full destination can store no backup, so an operator may prune it without one. That deletes any number
+//! of chains, but never the newest two, and never a list: only a round can copy its erasures first.
 
 use std::time::Duration;
+
+use jiff::Timestamp;
 
 use super::catalog::{Catalog, DAY};
 use super::name::{Kind, Name};
@@ -57,18 +62,42 @@ fn expired(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Name> {
     if count == 0 {
         return Vec::new();
     }
+    let lists = catalog.of_kind(Kind::Erasures).filter(|list| list.number < fulls[count].number);
+    chains_of(catalog, &fulls, count).chain(lists).collect()
+}
+
+/// Returns the backups of all chains that are older than `keep`, in the order of deletion.
+pub(crate) fn older_than(catalog: &Catalog, now: Timestamp, keep: Duration) -> Vec<Name> {
+    let fulls: Vec<Name> = catalog.of_kind(Kind::Full).collect();
+    // While full backups overlap, the newest backup may extend an older chain.
+    let newest_chain =
+        catalog.newest_restorable().and_then(|newest| catalog.chain(&newest)).unwrap_or_default();
+    let candidates = &fulls[..fulls.len().saturating_sub(CHAINS_KEPT_MIN)];
+    match candidates.iter().take_while(|full| full.age(now) >= keep && !newest_chain.contains(full)).count() {
+        0 => Vec::new(),
+        count => chains_of(catalog, &fulls, count).collect(),
+    }
+}
+
+/// Returns the newest two chains, which no pruning deletes: each up to its newest complete backup.
+pub(crate) fn kept_chains(catalog: &Catalog) -> Vec<Vec<Name>> {
+    let chain_of = |full: Name| {
+        let complete = catalog.backups().rev().filter(Name::is_complete_backup);
+        complete.filter_map(|name| catalog.chain(&name)).find(|chain| chain[0] == full)
+    };
+    catalog.of_kind(Kind::Full).rev().take(CHAINS_KEPT_MIN).filter_map(chain_of).collect()
+}
+
+/// The backups in the chains of the first `count` full backups, and all others before the next one.
+fn chains_of(catalog: &Catalog, fulls: &[Name], count: usize) -> impl Iterator<Item = Name> {
     let (expired, kept) = fulls.split_at(count);
-    let is_before_kept = |name: &Name| name.number < kept[0].number;
-    let is_in_expired_chain =
-        |name: &Name| catalog.chain(name).is_some_and(|chain| expired.contains(&chain[0]));
-    let backups = catalog.backups().rev().filter(|name| is_before_kept(name) || is_in_expired_chain(name));
-    backups.chain(catalog.of_kind(Kind::Erasures).filter(is_before_kept)).collect()
+    catalog.backups().rev().filter(move |name| {
+        name.number < kept[0].number || catalog.chain(name).is_some_and(|chain| expired.contains(&chain[0]))
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use jiff::Timestamp;
-
     use super::super::catalog::CHAIN_MAX;
     use super::*;
     use crate::testing::{Rng, for_seeds};
@@ -86,9 +115,14 @@ mod tests {
 
     impl World {
         fn begin_backup(&mut self) -> Name {
+            self.begin_beside(None)
+        }
+
+        /// Begins a backup, which is incremental if another runner is taking a `full` one.
+        fn begin_beside(&mut self, full: Option<Name>) -> Name {
             let World { catalog, cluster, .. } = self;
             let time = Timestamp::from_second(self.now).unwrap();
-            let is_full = catalog.is_full_due(time) || catalog.owner() != Some(*cluster);
+            let is_full = (full.is_none() && catalog.is_full_due(time)) || catalog.owner() != Some(*cluster);
             let increment = catalog.next_increment(time).filter(|_| !is_full);
             let kind = increment.map_or(Kind::Full, |increment| increment.kind);
             let parent = increment.map(|increment| increment.parent.id);
@@ -151,6 +185,53 @@ mod tests {
         assert_eq!(store(Kind::Incomplete, 100), [4]);
         assert_eq!(store(Kind::Full, 101), [4, 5]);
         assert_eq!(store(Kind::Incomplete, 10), [5, 6]);
+    }
+
+    #[test]
+    fn rounds_beside_a_full_backup_and_an_operator_lose_nothing() {
+        for_seeds(30, |seed| {
+            let mut rng = Rng::new(seed);
+            let keep = DAY * rng.pick(&[2, 3, 7]);
+            let mut world = World {
+                rng: Rng::new(!seed),
+                catalog: Catalog::default(),
+                keep,
+                now: 2_000_000_000,
+                cluster: 1,
+            };
+            let mut full = None;
+            let (mut overlaps, mut pruned) = (0, 0);
+            for _ in 0..300 {
+                world.now += rng.pick(&[300, 3_600, 30_000]);
+                let new = world.begin_beside(full);
+                if new.kind == Kind::Full && full.is_none() && world.catalog.newest_full().is_some() {
+                    full = Some(new);
+                    continue;
+                }
+                overlaps += usize::from(full.is_some());
+                world.store(new, usize::MAX);
+                if let Some(full) = full.take_if(|_| rng.one_in(5)) {
+                    // It may be killed before its upload, or while it prunes.
+                    if !rng.one_in(10) {
+                        world.store(full, rng.pick(&[usize::MAX, usize::MAX, 3, 0]));
+                        let next = world.catalog.next_increment(full.time).unwrap();
+                        assert_eq!(next.parent, full, "the next round extends the new chain");
+                    }
+                }
+                if rng.one_in(20) {
+                    let kept = kept_chains(&world.catalog);
+                    for name in older_than(&world.catalog, new.time, 2 * DAY) {
+                        assert!(name.kind != Kind::Erasures && !kept.concat().contains(&name), "{name}");
+                        world.catalog.remove(&name);
+                        pruned += 1;
+                    }
+                }
+                assert_eq!(world.catalog.newest_restorable(), Some(new));
+                assert!(world.catalog.backups().all(|name| world.catalog.chain(&name).is_some()));
+            }
+            assert!(overlaps > 0 && pruned > 0, "{overlaps} {pruned}");
+            format!("{:#?}", world.catalog)
+        });
     }
 
     #[test]

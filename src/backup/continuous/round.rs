@@ -1,5 +1,8 @@
 //! One round of a runner: writes a backup to scratch space, verifies it, stores the new erasures, stores the
 //! backup, and prunes. Each step runs only if all earlier ones have succeeded.
+//!
+//! A full backup can take hours, so a runner may leave the daily one to a *second* runner, and continue the
+//! previous chain meanwhile. The two share nothing but their metrics.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -34,8 +37,19 @@ use crate::text;
 pub(crate) enum Mode {
     /// Backs up the destination's owner, and prunes.
     Regular { keep: Duration },
+    /// Like `Regular`, but does not take the daily full backup.
+    Incremental { keep: Duration },
     /// Takes a full backup of any cluster, which thereby becomes the owner. Deletes nothing.
     Adopt,
+}
+
+/// What a runner should do next.
+pub(crate) enum Plan {
+    Incremental,
+    /// The daily full backup is due, and no other round can run beside it.
+    Full,
+    /// The daily full backup is due, and this second runner has the space for it.
+    FullBeside(Box<Runner>),
 }
 
 pub(crate) struct Runner {
@@ -47,6 +61,10 @@ pub(crate) struct Runner {
     cached: Option<Name>,
     /// When a full backup began that was not stored. For an hour, incremental backups continue instead.
     full_failed_at: Option<Instant>,
+    /// Whether a second runner has filled the scratch space, so that the next full backup needs all of it.
+    lacks_space: bool,
+    /// Says that a stored backup is damaged, until the caller has taken the warning.
+    pub(crate) damage: Option<String>,
 }
 
 /// A verified backup in scratch space.
@@ -55,15 +73,17 @@ struct Draft {
     path: PathBuf,
     bytes: u64,
     missing: Missing,
-    read_for: Duration,
+    work: Duration,
 }
 
 /// The result of a round that has stored a backup.
 pub(crate) struct Stored {
     pub(crate) name: Name,
     pub(crate) bytes: u64,
-    /// How long it took to read the cluster.
-    pub(crate) read_for: Duration,
+    /// How long the cluster has served the backup's reads.
+    pub(crate) work: Duration,
+    /// Whether the destination has a chain that the next round can extend.
+    pub(crate) has_chain: bool,
     /// What has gone wrong nevertheless.
     pub(crate) problems: Vec<BackupError>,
     /// A warning, if the cluster has lost erasures.
@@ -72,8 +92,56 @@ pub(crate) struct Stored {
 
 impl Runner {
     pub(crate) fn new(destination: Destination, scratch: Scratch) -> Runner {
-        let ledger = Ledger::default();
-        Runner { destination, scratch, ledger, monitor: Monitor::new(), cached: None, full_failed_at: None }
+        Runner {
+            destination,
+            scratch,
+            ledger: Ledger::default(),
+            monitor: Monitor::new(),
+            cached: None,
+            full_failed_at: None,
+            lacks_space: false,
+            damage: None,
+        }
+    }
+
+    pub(crate) async fn plan(&self) -> Result<Plan, BackupError> {
+        let catalog = self.destination.list().await?;
+        let now = Timestamp::now();
+        if !self.is_full_due(&catalog, now) {
+            return Ok(Plan::Incremental);
+        }
+        Ok(self.second(&catalog, now).map_or(Plan::Full, |second| Plan::FullBeside(Box::new(second))))
+    }
+
+    fn is_full_due(&self, catalog: &Catalog, now: Timestamp) -> bool {
+        self.full_failed_at.is_none_or(|at| at.elapsed() >= HOUR) && catalog.is_full_due(now)
+    }
+
+    /// Returns a second runner, if this one has a chain to extend, and the scratch space has room for both.
+    fn second(&self, catalog: &Catalog, now: Timestamp) -> Option<Runner> {
+        let Increment { parent, .. } = catalog.next_increment(now).filter(|_| !self.lacks_space)?;
+        let download = if self.cached == Some(parent) { 0 } else { catalog.size(&parent) };
+        // Half of a full backup is left for its growth, and for the incremental ones.
+        let scratch = self.scratch.sibling(catalog.size(&catalog.newest_full()?) * 3 / 2 + download)?;
+        let destination = Destination::open(&self.destination.to_string()).ok()?;
+        Some(Runner { monitor: self.monitor.clone(), ..Runner::new(destination, scratch) })
+    }
+
+    /// Continues where a second runner has ended.
+    pub(crate) async fn take_over(&mut self, second: Runner, outcome: &Result<Stored, BackupError>) {
+        self.lacks_space = matches!(outcome, Err(BackupError::ScratchFull(_)));
+        self.full_failed_at = second.full_failed_at.filter(|_| !self.lacks_space);
+        // Otherwise the next round would download the full backup.
+        if second.cached.is_some() {
+            self.cached = second.cached;
+            self.scratch = second.scratch;
+        }
+        // The second runner has reported a listing from before its upload. The next round reports a failure.
+        if let Ok(stored) = outcome
+            && let Ok(catalog) = self.destination.list().await
+        {
+            self.monitor.observe(&catalog, Some(stored.name.cluster));
+        }
     }
 
     pub(crate) async fn round(&mut self, client: &Client, mode: Mode) -> Result<Stored, BackupError> {
@@ -85,8 +153,9 @@ impl Runner {
 
     async fn run_steps(&mut self, client: &Client, mode: Mode) -> Result<Stored, BackupError> {
         let catalog = self.destination.list().await?;
-        self.monitor.observe(&catalog);
-        let cluster = identify(client).await?;
+        let cluster = identify(client).await;
+        self.monitor.observe(&catalog, cluster.as_ref().ok().copied());
+        let cluster = cluster?;
         self.check_owner(&catalog, cluster, mode)?;
         let rescue = Rescue::begin(client).await?;
         let draft = self.take(&rescue, &catalog, cluster, mode).await?;
@@ -118,8 +187,11 @@ impl Runner {
     ) -> Result<Draft, BackupError> {
         let mut header = Header::new(&format!("{cluster:032x}"));
         let time: Timestamp = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
-        let may_try_full = self.full_failed_at.is_none_or(|at| at.elapsed() >= HOUR);
-        let wants_full = mode == Mode::Adopt || (may_try_full && catalog.is_full_due(time));
+        let wants_full = match mode {
+            Mode::Regular { .. } => self.is_full_due(catalog, time),
+            Mode::Incremental { .. } => false,
+            Mode::Adopt => true,
+        };
         let increment = if wants_full { None } else { catalog.next_increment(time) };
         self.cached = increment.map(|increment| increment.parent);
         self.scratch.clear_except(self.cached)?;
@@ -128,31 +200,29 @@ impl Runner {
         let mut name = Name { number, time, cluster, kind: Kind::Full, id: random_id(), parent: None };
         let mut previous = None;
         if let Some(Increment { kind, parent }) = increment
-            && let Some(inventory) =
-                self.follow(rescue.client, &parent, catalog.size(&parent), &mut header).await?
+            && let Some(inventory) = self.follow(&parent, catalog.size(&parent), &mut header).await?
         {
             name = Name { kind, parent: Some(parent.id), ..name };
             previous = Some(inventory);
         } else {
             self.full_failed_at = Some(Instant::now());
+            self.lacks_space = false;
         }
 
         let path = self.scratch.path_of(&name);
-        let begun = Instant::now();
         let Taken { walk, bytes, .. } = take::take(rescue, header, previous, &path).await?;
-        let read_for = begun.elapsed();
+        let work = rescue.work();
         let mut missing = verify(&path).await?;
         missing.extend(walk.missing().clone());
         if !missing.is_empty() {
             name.kind = Kind::Incomplete;
         }
-        Ok(Draft { name, path, bytes, missing, read_for })
+        Ok(Draft { name, path, bytes, missing, work })
     }
 
     /// Makes `header` follow a stored backup, and returns that backup's inventory. `None` if it is damaged.
     async fn follow(
-        &self,
-        client: &Client,
+        &mut self,
         parent: &Name,
         size: u64,
         header: &mut Header,
@@ -168,10 +238,8 @@ impl Runner {
                 Ok(Some(inventory))
             }
             Err(why) => {
-                client.report(&format!(
-                    "warning: taking a full backup, because backup {} is damaged: {why}",
-                    parent.number
-                ));
+                self.damage =
+                    Some(format!("taking a full backup, because backup {} is damaged: {why}", parent.number));
                 Ok(None)
             }
         }
@@ -179,7 +247,7 @@ impl Runner {
 
     /// Uploads the backup's erasures and then the backup, and prunes.
     async fn store(&mut self, rescue: &Rescue<'_>, draft: &Draft, mode: Mode) -> Result<Stored, BackupError> {
-        let Draft { name, bytes, read_for, .. } = *draft;
+        let Draft { name, bytes, work, .. } = *draft;
         // Another runner may have written meanwhile.
         let mut catalog = self.destination.list().await?;
         self.check_owner(&catalog, name.cluster, mode)?;
@@ -188,7 +256,7 @@ impl Runner {
         let list = Name { number, kind: Kind::Erasures, id: random_id(), parent: None, ..name };
         catalog.insert(name, bytes);
         let mut obsolete = match mode {
-            Mode::Regular { keep } => prune::obsolete(&catalog, &name, keep),
+            Mode::Regular { keep } | Mode::Incremental { keep } => prune::obsolete(&catalog, &name, keep),
             Mode::Adopt => Vec::new(),
         };
         if !problems.is_empty() {
@@ -209,7 +277,7 @@ impl Runner {
 
         problems.extend(draft.incompleteness());
         problems.extend(self.delete(&obsolete, &mut catalog).await.err());
-        self.monitor.observe(&catalog);
+        self.monitor.observe(&catalog, Some(name.cluster));
         let lost_erasures = (lost > 0).then(|| {
             format!(
                 "the cluster has lost {lost} erasures, so erased data is readable again: run `fastpaca backups \
@@ -217,7 +285,8 @@ impl Runner {
                 text::argument(&self.destination.to_string())
             )
         });
-        Ok(Stored { name, bytes, read_for, problems, lost_erasures })
+        let has_chain = catalog.next_increment(name.time).is_some();
+        Ok(Stored { name, bytes, work, has_chain, problems, lost_erasures })
     }
 
     /// Uploads a list with this name, unless it would be empty. Returns the number of lost erasures.

@@ -52,6 +52,15 @@ impl Scratch {
         Ok(Scratch { parent: parent.to_owned(), _lock: lock, dir })
     }
 
+    /// Creates another scratch directory beside this one, if their disk has so many bytes free.
+    pub(super) fn sibling(&self, free_bytes: u64) -> Option<Scratch> {
+        let disk = rustix::fs::statvfs(&self.parent).ok()?;
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < free_bytes {
+            return None;
+        }
+        Scratch::try_create(&self.parent).ok()
+    }
+
     pub(crate) fn path_of(&self, name: &Name) -> PathBuf {
         self.dir.path().join(name.to_string())
     }

@@ -41,6 +41,9 @@ const WORKERS: usize = 16;
 /// larger message or summary.
 const WAITING: usize = 2;
 
+const IF_WRITTEN: &str = "If a client has written too early, keep the clients away, save its writes with \
+    `fastpaca export`, and start the new cluster again on empty volumes";
+
 /// One command for one conversation.
 struct Job {
     id: ConversationId,
@@ -239,10 +242,13 @@ async fn check_contents(
     }
     bar.finish_and_clear();
     match expected {
-        Some(id) => {
-            Err(format!("the cluster holds {id}, which the backup does not: restore into an empty one"))
+        Some(id) => Err(format!(
+            "the cluster holds {id}, which the backup does not: restore into an empty one. {IF_WRITTEN}"
+        )),
+        None => {
+            differs.map_err(|why| format!("{why}. {IF_WRITTEN}"))?;
+            Ok((is_empty, chain.walk().missing().clone()))
         }
-        None => differs.map(|()| (is_empty, chain.walk().missing().clone())),
     }
 }
 

@@ -85,7 +85,8 @@ async fn one_command_restores_a_cluster_that_has_lost_all_its_disks_under_load()
     cluster.start_all();
     cluster.wait_ready();
     exits(&mut s3.command("writer", "backups run s3://backups/chats --once", &url), 1, "belongs to cluster");
-    assert!(runner.monitor().await.metric(NEWEST).await > 0.0);
+    let monitor = runner.monitor().await;
+    until("the old cluster's backups no longer count", async || monitor.metric(NEWEST).await == 0.0).await;
 
     let said =
         exits(&mut s3.command("reader", "restore --from s3://backups/chats", &url), 0, "backups adopt");
@@ -198,4 +199,53 @@ async fn a_response_that_repeats_the_credentials_is_not_printed() {
         let said = exits(&mut list, 1, "the credentials are wrong");
         assert!(!said.contains(SECRET), "{said}");
     }
+}
+
+/// A stand-in for a bucket that is addressed by its host, has Object Lock, and insists on a key of a KMS.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_strict_bucket_names_its_demands_and_accepts_the_settings_of_the_manual() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let respond = async |request: axum::extract::Request| {
+        let (request, body) = request.into_parts();
+        axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        let header = |name| request.headers.get(name).map(|value| value.to_str().unwrap());
+        let (status, code, message) = if request.uri.path().starts_with("/backups") {
+            (StatusCode::NOT_FOUND, "NoSuchKey", "No such key".to_owned())
+        } else if request.method == "GET" {
+            return (StatusCode::OK, [("etag", "1")], "<ListBucketResult></ListBucketResult>".to_owned());
+        } else if header("x-amz-checksum-sha256").is_none() {
+            (StatusCode::BAD_REQUEST, "InvalidRequest", "Object Lock needs a checksum".to_owned())
+        } else if header("x-amz-server-side-encryption") != Some("aws:kms")
+            || header("x-amz-server-side-encryption-aws-kms-key-id") != Some("alias/backups")
+        {
+            (StatusCode::FORBIDDEN, "AccessDenied", format!("A policy denies {SECRET} this upload"))
+        } else {
+            return (StatusCode::OK, [("etag", "1")], String::new());
+        };
+        (status, [("etag", "1")], format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>"))
+    };
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(respond)).into_future());
+    let server = Server::start();
+    let mut round = command(&["backups", "run", "--once", "s3://backups", "--url", &server.url()]);
+    round.env_clear().env("AWS_ENDPOINT_URL", endpoint);
+    round.env("AWS_ACCESS_KEY_ID", SECRET).env("AWS_SECRET_ACCESS_KEY", SECRET);
+    for (error, settings) in [
+        ("set AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true", &["AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true"][..]),
+        ("=sha256 (400 InvalidRequest: Object Lock needs a checksum)", &["AWS_CHECKSUM_ALGORITHM=sha256"]),
+        (
+            "A policy denies *** this upload",
+            &["AWS_SERVER_SIDE_ENCRYPTION=aws:kms", "AWS_SSE_KMS_KEY_ID=alias/backups"],
+        ),
+    ] {
+        exits(&mut round, 1, error);
+        for setting in settings {
+            let (name, value) = setting.split_once('=').unwrap();
+            assert!(include_str!("../../../../docs/backup.md").contains(setting), "{setting}");
+            assert!(include_str!("../../../../docker/compose.yaml").contains(name), "{name}");
+            assert!(include_str!("../../../../docker/compose.cluster.yaml").contains(name), "{name}");
+            round.env(name, value);
+        }
+    }
+    exits(&mut round, 0, "stored backup 1");
 }

@@ -4,6 +4,7 @@ mod bucket;
 mod erasures;
 mod faults;
 mod retention;
+mod runner;
 mod s3;
 
 use std::fs::{self, File};

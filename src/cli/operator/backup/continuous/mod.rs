@@ -2,6 +2,7 @@
 //! [continuous backups](crate::backup::continuous). `schedule` repeats and logs the rounds of a runner.
 
 mod list;
+mod prune;
 mod reapply;
 mod restore;
 mod schedule;
@@ -21,7 +22,7 @@ use crate::backup::continuous::catalog::DAY;
 use crate::backup::continuous::destination::Destination;
 use crate::backup::continuous::round::{Mode, Runner, Stored};
 use crate::cli::client::NodeArgs;
-use crate::cli::{EXIT_INCOMPLETE, EXIT_USAGE, Failed, arguments, show};
+use crate::cli::{EXIT_INCOMPLETE, EXIT_USAGE, Failed, arguments, remark, show};
 use crate::config::{Config, spelling};
 
 #[derive(Debug, Args)]
@@ -44,6 +45,8 @@ enum BackupsCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Delete old chains from a destination that is too full for the next backup. Needs no server.
+    Prune(prune::PruneArgs),
     /// Hand a destination over to a restored cluster, by storing that cluster's first full backup.
     Adopt {
         /// A destination of `fastpaca backups run`.
@@ -94,12 +97,15 @@ pub(crate) async fn run(args: &BackupsArgs, config: &Config) -> Result<String, F
             let client = client()?;
             let mut runner = Runner::new(open(&run.destination)?, run.scratch.create(config)?);
             if run.once {
-                unless_stopped(runner.round(&client, Mode::Regular { keep: run.keep })).await?.print()
+                let stored = unless_stopped(runner.round(&client, Mode::Regular { keep: run.keep })).await;
+                runner.damage.iter().for_each(|damage| remark(&format!("warning: {damage}")));
+                stored?.print()
             } else {
-                Ok(schedule::run(runner, &client, run, config).await.map(|()| String::new())?)
+                schedule::run(runner, &args.node, run, config).await.map(|()| String::new())
             }
         }
         BackupsCommand::List { destination, json } => Ok(list::run(&open(destination)?, *json).await?),
+        BackupsCommand::Prune(prune) => prune::run(prune, config).await,
         BackupsCommand::Adopt { destination, force, scratch } => {
             let destination = open(destination)?;
             unless_stopped(adopt::run(&client()?, destination, scratch.create(config)?, *force))

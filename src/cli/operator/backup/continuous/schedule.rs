@@ -1,14 +1,20 @@
 //! Repeats rounds until a signal arrives, and logs each. No failure of a round ends the runner.
+//!
+//! The daily full backup takes the place of one round. If it lasts longer than the interval, the following
+//! rounds run beside it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{RunArgs, stop_signal};
+use crate::backup::BackupError;
+use crate::backup::continuous::background::Background;
 use crate::backup::continuous::catalog::HOUR;
 use crate::backup::continuous::name::Kind;
-use crate::backup::continuous::round::{Mode, Runner, Stored};
-use crate::cli::client::Client;
+use crate::backup::continuous::round::{Mode, Plan, Runner, Stored};
+use crate::cli::Failed;
+use crate::cli::client::{Client, NodeArgs};
 use crate::config::Config;
 use crate::logging;
 
@@ -18,12 +24,27 @@ const FIRST_RETRY: Duration = Duration::from_secs(5);
 /// of the time. The daily full backup is exempt, and no such rest exceeds an hour.
 const REST_FACTOR: u32 = 9;
 
+type Outcome = Result<Stored, BackupError>;
+
+struct Schedule<'a> {
+    runner: Runner,
+    client: Client,
+    args: &'a RunArgs,
+    node: &'a NodeArgs,
+    config: &'a Config,
+    /// The pause after the next failure.
+    retry: Duration,
+    /// The full backup that a second runner is taking, and when it began.
+    full: Option<(Background, Instant)>,
+}
+
 pub(super) async fn run(
     runner: Runner,
-    client: &Client,
+    node: &NodeArgs,
     args: &RunArgs,
     config: &Config,
-) -> Result<(), String> {
+) -> Result<(), Failed> {
+    let client = connect(node, config)?;
     logging::init(config);
     runner.monitor.metrics.interval.set(args.every.as_secs_f64());
     runner.monitor.metrics.keep.set(args.keep.as_secs_f64());
@@ -32,57 +53,132 @@ pub(super) async fn run(
         None => None,
     };
     tracing::info!(event = "backups_started", destination = args.destination, address, "backing up");
+    let schedule = Schedule { runner, client, args, node, config, retry: FIRST_RETRY, full: None };
     tokio::select! {
         biased;
-        stopped = stop_signal() => stopped,
-        never = repeat(runner, client, args) => never,
+        stopped = stop_signal() => Ok(stopped?),
+        never = schedule.repeat() => never,
     }
 }
 
-async fn repeat(mut runner: Runner, client: &Client, args: &RunArgs) -> ! {
-    let mut retry = FIRST_RETRY;
-    loop {
-        let begun = Instant::now();
-        let (problems, pause) = match runner.round(client, Mode::Regular { keep: args.keep }).await {
-            Ok(stored) => {
-                let took = begun.elapsed();
-                retry = FIRST_RETRY;
-                let rest = if stored.name.kind == Kind::Full {
-                    Duration::ZERO
-                } else {
-                    stored.read_for * REST_FACTOR
-                };
-                let pause = args.every.saturating_sub(took).max(rest.min(HOUR));
-                log(&stored, took, pause);
-                (stored.problems, pause)
+fn connect(node: &NodeArgs, config: &Config) -> Result<Client, Failed> {
+    Ok(node.client(config)?.reporting_to(|line| tracing::warn!(event = "backup_waiting", "{line}")))
+}
+
+impl Schedule<'_> {
+    async fn repeat(mut self) -> ! {
+        loop {
+            let begun = Instant::now();
+            let mut next = begun + self.args.every;
+            if let Some(outcome) = self.round().await.transpose() {
+                next = Instant::now() + self.pause_after(&outcome, begun.elapsed());
+                self.report(outcome, begun, next);
             }
-            Err(why) => {
-                let pause = retry.min(args.every);
-                retry = pause * 2;
-                (vec![why], pause)
+            if let Some((full, begun)) = &mut self.full
+                && let Ok((second, outcome)) = timeout_at(next, full.ended()).await
+            {
+                let begun = *begun;
+                self.full = None;
+                self.runner.take_over(*second, &outcome).await;
+                if is_failure(&outcome) {
+                    next = next.min(Instant::now() + self.back_off());
+                }
+                self.report(outcome, begun, next);
             }
-        };
-        runner.monitor.end_round(!problems.is_empty());
-        for why in problems {
-            tracing::error!(
-                event = "backup_failed",
-                cause = why.cause(),
-                next_round_in_seconds = pause.as_secs(),
-                "{why}"
-            );
+            sleep_until(next).await;
         }
-        sleep(pause).await;
+    }
+
+    /// Runs the round that is due. Returns `None` if it continues in the background.
+    async fn round(&mut self) -> Result<Option<Stored>, BackupError> {
+        let keep = self.args.keep;
+        let plan = if self.full.is_some() { Plan::Incremental } else { self.runner.plan().await? };
+        let mode = match plan {
+            Plan::Incremental => Mode::Incremental { keep },
+            Plan::Full => Mode::Regular { keep },
+            Plan::FullBeside(second) => match connect(self.node, self.config) {
+                Ok(client) => {
+                    let full = Background::start(second, client, Mode::Regular { keep })?;
+                    self.full = Some((full, Instant::now()));
+                    return Ok(None);
+                }
+                // The file of the authority has become unreadable, but the first client still works.
+                Err(_) => Mode::Regular { keep },
+            },
+        };
+        self.runner.round(&self.client, mode).await.map(Some)
+    }
+
+    fn pause_after(&mut self, outcome: &Outcome, took: Duration) -> Duration {
+        let rest = outcome.as_ref().map_or(Duration::ZERO, rest_after);
+        let usual = if is_failure(outcome) {
+            self.back_off()
+        } else {
+            self.retry = FIRST_RETRY;
+            self.args.every.saturating_sub(took)
+        };
+        if outcome.is_ok() {
+            self.runner.monitor.metrics.rest.set(rest.saturating_sub(usual).as_secs_f64());
+        }
+        usual.max(rest)
+    }
+
+    fn back_off(&mut self) -> Duration {
+        let pause = self.retry.min(self.args.every);
+        self.retry = pause * 2;
+        pause
+    }
+
+    /// Reports a round in the metrics and the log.
+    fn report(&mut self, outcome: Outcome, begun: Instant, next: Instant) {
+        let next_round_in_seconds =
+            next.saturating_duration_since(Instant::now()).as_secs_f64().round() as u64;
+        if let Some(damage) = self.runner.damage.take() {
+            tracing::warn!(event = "backup_damaged", "{damage}");
+        }
+        // The cluster may have a new certificate, so the file of its authority is read again.
+        if let Err(BackupError::Cluster(_)) = &outcome
+            && let Ok(client) = connect(self.node, self.config)
+        {
+            self.client = client;
+        }
+        let problems = match outcome {
+            Ok(stored) => {
+                log(&stored, begun.elapsed(), next_round_in_seconds);
+                stored.problems
+            }
+            Err(error) => vec![error],
+        };
+        self.runner.monitor.end_round(!problems.is_empty());
+        for why in problems {
+            tracing::error!(event = "backup_failed", cause = why.cause(), next_round_in_seconds, "{why}");
+        }
     }
 }
 
-fn log(stored: &Stored, took: Duration, pause: Duration) {
+/// Whether a round has stored no complete backup.
+fn is_failure(outcome: &Outcome) -> bool {
+    !outcome.as_ref().is_ok_and(|stored| stored.name.is_complete_backup())
+}
+
+fn rest_after(stored: &Stored) -> Duration {
+    let rests = match stored.name.kind {
+        Kind::Hourly | Kind::Recent => true,
+        // Without a chain, each retry is another full backup.
+        Kind::Incomplete => !stored.has_chain,
+        _ => false,
+    };
+    if rests { HOUR.min(stored.work * REST_FACTOR) } else { Duration::ZERO }
+}
+
+fn log(stored: &Stored, took: Duration, next_round_in_seconds: u64) {
     tracing::info!(
         event = "backup_stored",
         number = stored.name.number,
         kind = stored.name.kind.as_str(),
         bytes = stored.bytes,
         took_ms = took.as_millis() as u64,
-        next_round_in_seconds = pause.as_secs(),
+        next_round_in_seconds,
         "stored a backup"
     );
     if let Some(warning) = &stored.lost_erasures {

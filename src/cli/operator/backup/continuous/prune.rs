@@ -1,0 +1,97 @@
+//! `fastpaca backups prune`: makes room in a destination that is too full for the next full backup.
+
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::DecimalBytes;
+use jiff::Timestamp;
+use tokio::task::coop::consume_budget;
+
+use super::{ScratchArgs, open, retention, unless_stopped};
+use crate::backup::BackupError;
+use crate::backup::chain::Chain;
+use crate::backup::continuous::catalog::Catalog;
+use crate::backup::continuous::destination::Destination;
+use crate::backup::continuous::name::{Kind, Name};
+use crate::backup::continuous::prune::{kept_chains, older_than};
+use crate::backup::continuous::scratch::Scratch;
+use crate::backup::expiries::Expiries;
+use crate::backup::survey::Survey;
+use crate::cli::conversations::delete::is_confirmed;
+use crate::cli::{Failed, show};
+use crate::config::Config;
+
+#[derive(Debug, Args)]
+pub(super) struct PruneArgs {
+    /// A destination of `fastpaca backups run`.
+    destination: String,
+    /// Delete the chains whose full backup is older than this, which is at least 2d.
+    #[arg(long, value_name = "DURATION", value_parser = retention)]
+    keep: Duration,
+    /// Only show what would be deleted.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    scratch: ScratchArgs,
+}
+
+/// Returns the text to print.
+pub(super) async fn run(args: &PruneArgs, config: &Config) -> Result<String, Failed> {
+    let destination = open(&args.destination)?;
+    let catalog = destination.list_used().await?;
+    let obsolete = older_than(&catalog, Timestamp::now(), args.keep);
+    if obsolete.is_empty() {
+        return Ok(
+            "nothing to delete: the newest two chains stay, and no other is older than --keep\n".to_owned()
+        );
+    }
+    for Name { number, time, .. } in obsolete.iter().rev().filter(|name| name.kind == Kind::Full) {
+        show::put_line(format!("expired: the chain of full backup {number}, begun at {time}").as_bytes())?;
+    }
+    let bytes = DecimalBytes(obsolete.iter().map(|name| catalog.size(name)).sum());
+    let amount = format!("{} backups ({bytes})", obsolete.len());
+    if args.dry_run {
+        return Ok(format!("would delete {amount}\n"));
+    }
+    // Asked first, because Ctrl-C no longer ends a prompt once signals are handled.
+    if !args.yes && !is_confirmed(&format!("Verify the newest two chains, and then delete {amount}?"))? {
+        return Err("nothing was deleted".to_owned().into());
+    }
+    let pruning = async {
+        for chain in kept_chains(&catalog) {
+            let number = chain[0].number;
+            verify(&destination, &catalog, &chain, args.scratch.create(config)?).await.map_err(|error| {
+                format!("nothing was deleted, because the chain of full backup {number} cannot be verified: {error}")
+            })?;
+        }
+        for name in &obsolete {
+            destination.delete(name).await?;
+        }
+        Ok::<_, BackupError>(())
+    };
+    unless_stopped(pruning).await?;
+    Ok(format!("verified the newest two chains, and deleted {amount}\n"))
+}
+
+/// Downloads a chain, and restores its conversations in memory.
+async fn verify(
+    destination: &Destination,
+    catalog: &Catalog,
+    chain: &[Name],
+    scratch: Scratch,
+) -> Result<(), BackupError> {
+    let mut chain = Chain::open(&destination.download_chain(catalog, chain, &scratch).await?)?;
+    let mut survey = Survey::new(Expiries { restart: false });
+    while let Some(excerpt) = chain.next()? {
+        survey.take(&excerpt);
+        // Lets the caller notice a signal.
+        consume_budget().await;
+    }
+    match survey.rejected.len() {
+        0 => Ok(()),
+        count => Err(format!("{count} of its conversations cannot be restored").into()),
+    }
+}
