@@ -145,6 +145,9 @@ def the_runner_follows_the_nodes() -> None:
     assert spec["imagePullSecrets"] == [{"name": "registry"}] and spec["serviceAccountName"] == "backups"
     monitor = objects["PodMonitor/chat-backups"]["spec"]
     assert monitor["selector"] == objects["Deployment/chat-backups"]["spec"]["selector"]
+    watched = render(backups={"destination": "s3://chats"}, monitoring={"podMonitor": True, "alerts": True})
+    [never_started] = watched["PrometheusRule/chat"]["spec"]["groups"][1]["rules"]
+    assert 'job="fastpaca-backups"' in never_started["expr"] and 'cluster="chat"' in never_started["expr"]
     assert monitor["podMetricsEndpoints"][0]["port"] == container["ports"][0]["name"]
 
 

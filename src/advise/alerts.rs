@@ -39,6 +39,7 @@ pub fn rules(job: &str, runbooks: &str) -> String {
 
 /// The alerts about the scrapes themselves, which have no threshold expression.
 fn scrape_alerts(job: &str, backups_job: &str) -> [Alert; 3] {
+    let runner = format!("up{{job={backups_job:?}}}");
     [
         Alert {
             name: "FastpacaNodeDown".into(),
@@ -51,10 +52,15 @@ fn scrape_alerts(job: &str, backups_job: &str) -> [Alert; 3] {
         },
         Alert {
             name: "FastpacaBackupsDown".into(),
-            expr: format!("up{{job={backups_job:?}}} == 0"),
-            minutes: 15,
+            // A runner that keeps crashing is scraped now and then. One whose pod or container is gone is no
+            // target any more.
+            expr: format!(
+                "avg_over_time({runner}[10m]) < 0.5 or (group by {CLUSTER_LABELS} (last_over_time({runner}[2d])) \
+                 unless on {CLUSTER_LABELS} {runner})"
+            ),
+            minutes: 10,
             severity: "warning",
-            summary: format!("{INSTANCE}: the backup runner is not scraped"),
+            summary: format!("{CLUSTER_NAMED}: the backup runner is not scraped"),
             description: "Read its log, and start it again.".into(),
             runbook: "backups_down",
         },
@@ -94,6 +100,7 @@ impl Alert {
         let of = if threshold.scope == Scope::Cluster { CLUSTER_NAMED } else { INSTANCE };
         let (shown, unit) = match threshold.unit {
             Unit::Share => ("humanizePercentage", ""),
+            Unit::Minutes => ("printf `%.0f`", " minutes"),
             Unit::Hours => ("printf `%.1f`", " hours"),
             Unit::Days => ("humanize", " days"),
             _ => ("humanize", ""),
@@ -123,6 +130,7 @@ impl Alert {
     }
 }
 
+const CLUSTER_LABELS: &str = "(job, cluster, namespace)";
 const INSTANCE: &str = "{{ $labels.instance }}";
 /// Names a cluster by its labels. Only `job` is always present.
 const CLUSTER_NAMED: &str = "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}";

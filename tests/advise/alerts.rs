@@ -66,6 +66,8 @@ const RUNNER: &[(&str, &str)] = &[
     // The braces distinguish it from the nodes' `up` in the cases.
     ("up{}", "1x60"),
     ("fastpaca_backup_interval_seconds", "300x60"),
+    ("fastpaca_backup_rest_seconds", "0x60"),
+    ("fastpaca_backup_failing_seconds", "0x60"),
     ("fastpaca_backup_newest_timestamp_seconds", "-300+60x60"),
     ("fastpaca_backup_newest_full_timestamp_seconds", "-86400x60"),
     ("fastpaca_backup_lost_erasures", "0x60"),
@@ -129,6 +131,17 @@ const CASES: &[(&str, &str, &[&str])] = &[
     ),
     ("fastpaca_log_lines_dropped_total", "5x30 6x30", &["LogLinesDropped"]),
     ("up{}", "0x60", &["BackupsDown"]),
+    // Within 20 minutes: the runner stops, its pod is deleted, or it keeps crashing. A restart is no fault.
+    ("up{}", "1x20 0x40", &["BackupsDown"]),
+    ("up{}", "1x20 stale", &["BackupsDown"]),
+    ("up{}", "1x20 0x3 1 0x3 1 0x3 1 0x3 1", &["BackupsDown"]),
+    ("up{}", "1x30 0x4 1x20", &[]),
+    // Rounds fail from minute 20 on: at once, or each after the storage's timeouts of over four minutes.
+    ("fastpaca_backup_failing_seconds", "0x20 35 75 155x2 315x4 615x4 915x4", &["BackupsFailing"]),
+    ("fastpaca_backup_failing_seconds", "0x28 275x4 555x4 845x4", &["BackupsFailing"]),
+    // The first backup takes long, also after some failures while the cluster was starting.
+    ("fastpaca_backup_failing_seconds", "35x60", &[]),
+    ("fastpaca_backup_newest_timestamp_seconds", "0x60", &[]),
     // The runner disappears before its backup is overdue.
     ("fastpaca_backup_newest_timestamp_seconds", "-1000x2 stale", &["BackupLate"]),
     ("fastpaca_backup_newest_timestamp_seconds", "-30000x60", &["BackupLate", "BackupLateCritical"]),
@@ -209,6 +222,21 @@ fn prometheus_takes_the_rules_and_every_alert_fires_when_it_should() {
     units.push_str(&unit(None, ["200x60", "40x60", "17x60"], &["LeaderBalance"]));
     let at_risk = unit(Some(("fastpaca_groups_at_zone_risk", "64x60")), LEADERS, &["ZoneRisk"]);
     units.push_str(&at_risk.replace("eval_time: 40m", "eval_time: 60m"));
+    // A rest of an hour is not late. A runner of release 0.8.0 reports none.
+    let stale =
+        |fire: &[&str]| unit(Some(("fastpaca_backup_newest_timestamp_seconds", "-1800x60")), LEADERS, fire);
+    let rest =
+        "fastpaca_backup_rest_seconds{job=\"fastpaca-backups\",instance=\"node-0-0\"}'\n        values: '";
+    units.push_str(&stale(&[]).replace(&format!("{rest}0x60"), &format!("{rest}3300x60")));
+    units.push_str(&stale(&["BackupLate"]).replace("fastpaca_backup_rest_seconds", "unknown"));
+    // The first backup has not ended after seven hours.
+    let first = unit(Some(("fastpaca_backup_newest_timestamp_seconds", "0x60")), LEADERS, &["BackupLate"]);
+    let (_, expected) = first.split_once("    promql_expr_test:").unwrap();
+    units.push_str("  - interval: 5m\n    input_series:\n");
+    for (series, values) in [("newest_timestamp", "0x90"), ("interval", "300x90")] {
+        units.push_str(&format!("      - {{series: fastpaca_backup_{series}_seconds, values: {values}}}\n"));
+    }
+    units.push_str(&format!("    promql_expr_test:{}", expected.replace("40m", "7h")));
     // A certificate that lives for a week instead of 90 days is fine with three days left.
     for (expiry, fire) in
         [("260000x60", &[][..]), ("90000x60", &["CertificateExpiry", "CertificateExpiryCritical"][..])]

@@ -71,6 +71,7 @@ fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
         Signal::CertificateDays => Ok(certificate_days(node)?),
         Signal::DiskDays
         | Signal::ZoneRisk
+        | Signal::BackupsFailing
         | Signal::BackupLate
         | Signal::FullBackupLate
         | Signal::ErasuresLost

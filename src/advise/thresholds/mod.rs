@@ -47,6 +47,7 @@ pub enum Signal {
     LogLinesDropped,
     CertificateDays,
     ZoneRisk,
+    BackupsFailing,
     BackupLate,
     FullBackupLate,
     ErasuresLost,
@@ -67,6 +68,7 @@ pub enum Unit {
     Ratio,
     Count,
     PerSecond,
+    Minutes,
     Hours,
     Days,
 }
@@ -168,6 +170,7 @@ impl Threshold {
             Unit::Messages | Unit::Count => units::number(value),
             Unit::Ratio => format!("{} ×", units::number(value)),
             Unit::PerSecond => units::rate(value),
+            Unit::Minutes => format!("{} min", units::number(value)),
             Unit::Hours => format!("{} h", units::number(value)),
             Unit::Days if value >= super::check::DAYS_MAX => "more than 10 years".to_owned(),
             Unit::Days => format!("{} days", units::number(value)),

@@ -481,15 +481,31 @@ pub static THRESHOLDS: &[Threshold] = &[
         ..DEFAULTS
     },
     Threshold {
+        signal: Signal::BackupsFailing,
+        id: "backups_failing",
+        title: "time for which every backup round has failed",
+        unit: Unit::Minutes,
+        expr: Some("fastpaca_backup_failing_seconds / 60"),
+        soon: Some(8.0),
+        minutes: 0,
+        optional: true,
+        action: "`backup_failed` in the runner's log names the cause",
+        source: "a restart or an election is over sooner, so the cause needs an operator",
+        ..DEFAULTS
+    },
+    Threshold {
         signal: Signal::BackupLate,
         id: "backup_late",
         title: "time by which the next backup is overdue",
         scope: Scope::Cluster,
         unit: Unit::Hours,
-        // Looking back keeps the value when the runner has restarted, or is no longer scraped.
+        // Looking back keeps the value when the runner has restarted, or is no longer scraped. Runners of
+        // release 0.8.0 report no rest. The first backup is due six hours after the runner was first seen.
         expr: Some(
-            "clamp_min(time() - max by (job, cluster, namespace) (max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) \
-             + last_over_time(fastpaca_backup_interval_seconds[2d])), 0) / 3600",
+            "clamp_min(time() - (max by (job, cluster, namespace) ((max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) != 0) \
+             + last_over_time(fastpaca_backup_interval_seconds[2d]) \
+             + (last_over_time(fastpaca_backup_rest_seconds[2d]) or 0 * last_over_time(fastpaca_backup_interval_seconds[2d]))) \
+             or min by (job, cluster, namespace) (min_over_time(timestamp(fastpaca_backup_interval_seconds)[2d:5m])) + 21600), 0) / 3600",
         ),
         soon: Some(0.5),
         now: Some(6.0),

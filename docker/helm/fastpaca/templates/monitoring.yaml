@@ -45,6 +45,20 @@ metadata:
   labels: {{ toJson $monitoring.labels }}
 spec:
   {{- .Files.Get "files/alerts.yml" | nindent 2 }}
+  {{- if and $monitoring.podMonitor (.Values.backups).destination }}
+    # Only the chart knows that a runner should exist, even if its pod has never started.
+    - name: fastpaca-backups
+      rules:
+        - alert: FastpacaBackupsNeverStarted
+          expr: absent_over_time(up{job="fastpaca-backups", namespace="{{ .Release.Namespace }}", cluster="{{ $name }}"}[2d])
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ .Release.Namespace }} {{ $name }}: the backup runner has not started"
+            description: "`kubectl describe pod -l app={{ $name }}-backups` says why."
+            runbook_url: "docs/operations.md#backups_down"
+  {{- end }}
 {{- end }}
 {{- if $monitoring.dashboard }}
 ---
