@@ -134,7 +134,7 @@ fn a_file_that_is_no_backup_is_not_changed() {
     let header = Header::new("cluster");
     for theirs in ["mine", &"mine ".repeat(100), "fastpaca backup\n and more"] {
         fs::write(&path, theirs).unwrap();
-        let rejected = Writer::open(&path, &header, &[], &mut Walk::default()).err().unwrap();
+        let rejected = Writer::open(&path, &header, &[], &mut Walk::default()).err().unwrap().to_string();
         assert!(rejected.contains("it is left as it is"), "{rejected}");
         assert_eq!(fs::read(&path).unwrap(), theirs.as_bytes());
     }
