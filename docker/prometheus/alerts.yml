@@ -416,8 +416,16 @@ groups:
           summary: "{{ $labels.instance }}: log lines that were dropped recently above 0"
           description: "Is {{ $value | humanize }}. check what reads the node's standard error: the container runtime, journald or the log collector."
           runbook_url: "docs/operations.md#log_lines_dropped"
+      - alert: FastpacaBackupsFailing
+        expr: "(fastpaca_backup_failing_seconds / 60) > 8"
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: time for which every backup round has failed above 8 min"
+          description: "Is {{ $value | printf `%.0f` }} minutes. `backup_failed` in the runner's log names the cause."
+          runbook_url: "docs/operations.md#backups_failing"
       - alert: FastpacaBackupLate
-        expr: "(clamp_min(time() - max by (job, cluster, namespace) (max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) + last_over_time(fastpaca_backup_interval_seconds[2d])), 0) / 3600) > 0.5"
+        expr: "(clamp_min(time() - (max by (job, cluster, namespace) ((max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) != 0) + last_over_time(fastpaca_backup_interval_seconds[2d]) + (last_over_time(fastpaca_backup_rest_seconds[2d]) or 0 * last_over_time(fastpaca_backup_interval_seconds[2d]))) or min by (job, cluster, namespace) (min_over_time(timestamp(fastpaca_backup_interval_seconds)[2d:5m])) + 21600), 0) / 3600) > 0.5"
         for: 15m
         labels:
           severity: warning
@@ -426,7 +434,7 @@ groups:
           description: "Is {{ $value | printf `%.1f` }} hours. check that `fastpaca backups run` is running; `backup_failed` in its log names the cause."
           runbook_url: "docs/operations.md#backup_late"
       - alert: FastpacaBackupLateCritical
-        expr: "(clamp_min(time() - max by (job, cluster, namespace) (max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) + last_over_time(fastpaca_backup_interval_seconds[2d])), 0) / 3600) > 6"
+        expr: "(clamp_min(time() - (max by (job, cluster, namespace) ((max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) != 0) + last_over_time(fastpaca_backup_interval_seconds[2d]) + (last_over_time(fastpaca_backup_rest_seconds[2d]) or 0 * last_over_time(fastpaca_backup_interval_seconds[2d]))) or min by (job, cluster, namespace) (min_over_time(timestamp(fastpaca_backup_interval_seconds)[2d:5m])) + 21600), 0) / 3600) > 6"
         for: 15m
         labels:
           severity: critical
@@ -460,12 +468,12 @@ groups:
           description: "Start it again; a cluster of three goes on with two."
           runbook_url: "docs/operations.md#node_down"
       - alert: FastpacaBackupsDown
-        expr: "up{job=\"fastpaca-backups\"} == 0"
-        for: 15m
+        expr: "avg_over_time(up{job=\"fastpaca-backups\"}[10m]) < 0.5 or (group by (job, cluster, namespace) (last_over_time(up{job=\"fastpaca-backups\"}[2d])) unless on (job, cluster, namespace) up{job=\"fastpaca-backups\"})"
+        for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the backup runner is not scraped"
+          summary: "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}: the backup runner is not scraped"
           description: "Read its log, and start it again."
           runbook_url: "docs/operations.md#backups_down"
       - alert: FastpacaClustersMixed
