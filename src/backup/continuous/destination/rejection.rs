@@ -1,7 +1,7 @@
 //! Explains an error response of a bucket: its cause, the setting that cures it, and the storage's message.
 //!
-//! S3 repeats the access key and the session token when it rejects them. So only a response's code and message
-//! are shown, without the configured secrets, and without any word that looks like a platform's credential.
+//! S3 repeats the access key and the session token when it rejects them. So only a response's code and
+//! message are shown, without the configured secrets, and without any word that looks like a credential.
 
 use http::StatusCode;
 
