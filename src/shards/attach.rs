@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::handle::Shards;
 use super::readiness;
-use super::reads::list_watcher;
+use super::reads::list_notices;
 use super::remote::client::Client;
 use super::remote::peers::PeerService;
 use super::remote::transport::{METHODS, RequestTransport};
@@ -40,7 +40,7 @@ impl Shards {
         if self.0.attached.set(Attached::new(local, links, placement)).is_ok() {
             let shards = || Arc::downgrade(&self.0);
             tokio::spawn(readiness::prove_replicas(shards(), beats));
-            tokio::spawn(list_watcher::report_missed_changes(shards(), beats));
+            tokio::spawn(list_notices::follow_changes(shards(), beats));
             tokio::spawn(upkeep::copies::copy_forks(shards(), new_pins));
             tokio::spawn(upkeep::erasures::finish_erasures(shards()));
             tokio::spawn(upkeep::expiry::end_conversations(shards(), earlier_ends, beats));

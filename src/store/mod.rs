@@ -38,7 +38,7 @@ pub(crate) use self::group::{
 };
 pub use self::group::{GroupStore, Trimmable};
 pub use self::index::{Applied, Batch, Copied, Index, IndexError, Records, SledIndex};
-pub(crate) use self::lists::{Label, ListSubscription, Lists};
+pub(crate) use self::lists::{ChangedLists, Label, ListSubscription, Lists};
 pub use self::lists::{ListPosition, ListSettings};
 pub(crate) use self::readers::Reading;
 pub use self::shared::CacheSizes;

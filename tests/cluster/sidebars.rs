@@ -82,11 +82,17 @@ struct Walk {
     rng: Rng,
     chats: Chats,
     sidebars: Vec<Sidebar>,
+    frozen: Option<usize>,
 }
 
 impl Walk {
+    fn serving(&self) -> Vec<usize> {
+        self.cluster.running_members().into_iter().filter(|node| Some(*node) != self.frozen).collect()
+    }
+
     fn any_node(&mut self) -> Client {
-        self.cluster.client(*self.rng.pick(&self.cluster.running_members()))
+        let serving = self.serving();
+        self.cluster.client(*self.rng.pick(&serving))
     }
 
     fn chats_of(&self, user: usize) -> Chats {
@@ -155,7 +161,7 @@ impl Walk {
         }
         // No listing follows this change, since a listing makes its node catch up.
         self.change().await;
-        let running = self.cluster.running_members();
+        let running = self.serving();
         for Sidebar { node, user, shown } in self.sidebars.iter().filter(|it| running.contains(&it.node)) {
             let expected = Some(self.chats_of(*user));
             let _ = timeout(STALE_MAX, shown.clone().wait_for(|shown| *shown == expected)).await;
@@ -165,17 +171,21 @@ impl Walk {
     }
 }
 
-async fn walk(nodes: usize) {
+/// `last_release` is the program of the first node, if that is not this build.
+async fn walk(nodes: usize, last_release: Option<&str>) {
     let _alone = ONE_AT_A_TIME.lock().await;
     let seed = std::env::var("FASTPACA_SEED").map_or(nodes as u64, |seed| seed.parse().unwrap());
     eprintln!("FASTPACA_SEED={seed}");
     let mut cluster = Cluster::prepare(Shape::of(nodes), 0).expect("loopback needs nothing special");
     (0..nodes).for_each(|node| cluster.set(node, "FASTPACA_INDEXED_METADATA", "user"));
+    if let Some(program) = last_release {
+        cluster.members[0].node = cluster.members[0].node.clone().with_server(program);
+    }
     cluster.start_all();
     cluster.wait_ready();
     cluster.wait_view("nothing moves", |view| view["moving"] == 0).await;
     let sidebars = (0..nodes * USERS).map(|at| Sidebar::open(&cluster, at / USERS, at % USERS)).collect();
-    let mut walk = Walk { cluster, rng: Rng::new(seed), chats: Chats::new(), sidebars };
+    let mut walk = Walk { cluster, rng: Rng::new(seed), chats: Chats::new(), sidebars, frozen: None };
     for _ in 0..support::cycles(1) {
         for _ in 0..4 {
             walk.step().await;
@@ -188,22 +198,48 @@ async fn walk(nodes: usize) {
         walk.cluster.spawn(victim);
         walk.cluster.wait_ready();
         walk.step().await;
+        if nodes > 3 {
+            // Its links fall silent without being closed.
+            let frozen = walk.rng.below(nodes);
+            walk.cluster.pause(frozen);
+            walk.frozen = Some(frozen);
+            walk.step().await;
+            walk.cluster.resume(frozen);
+            walk.frozen = None;
+            walk.step().await;
+        }
+    }
+    if nodes > 3 {
+        let drained = walk.rng.below(nodes);
+        walk.cluster.drain(drained).await;
+        for _ in 0..4 {
+            walk.step().await;
+        }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_sidebar_stays_stale_on_one_node() {
-    walk(1).await;
+    walk(1, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_sidebar_stays_stale_on_three_nodes() {
-    walk(3).await;
+    walk(3, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_sidebar_stays_stale_on_nodes_that_lack_some_groups() {
-    walk(4).await;
+    walk(4, None).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "it compiles the last release, which takes minutes: `make soak` runs it"]
+async fn no_sidebar_stays_stale_beside_a_node_of_the_last_release() {
+    let program = tokio::task::block_in_place(crate::upgrade::last_release);
+    for (nodes, last_release) in [(4, Some(&*program)), (6, Some(&*program)), (6, None)] {
+        walk(nodes, last_release).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

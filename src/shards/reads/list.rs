@@ -34,11 +34,11 @@ type Found<'a> = Vec<(ConversationId, &'a Arc<GroupStore>)>;
 
 /// Where to list groups, by the nodes that host them.
 #[derive(Default)]
-struct Parts {
-    here: Vec<u16>,
-    elsewhere: BTreeMap<u128, Vec<u16>>,
+pub(super) struct Parts {
+    pub here: Vec<u16>,
+    pub elsewhere: BTreeMap<u128, Vec<u16>>,
     /// Groups without a host in reach.
-    nowhere: Vec<u16>,
+    pub nowhere: Vec<u16>,
 }
 
 /// The parts of a page that could be collected in time.
@@ -154,7 +154,7 @@ impl Shards {
 
 impl Attached {
     /// Decides where to list which groups.
-    fn parts(&self, groups: &[u16], attempt: usize, order: ListOrder) -> Parts {
+    pub(super) fn parts(&self, groups: &[u16], attempt: usize, order: ListOrder) -> Parts {
         let placement = self.placement();
         let mut parts = Parts::default();
         // All groups of the node share the lists.

@@ -9,6 +9,7 @@ mod erasures;
 mod events;
 pub(super) mod fork;
 mod list;
+pub(super) mod list_notices;
 pub(super) mod list_watcher;
 mod newest;
 pub(super) mod read;

@@ -16,14 +16,14 @@ use crate::peer::CallError;
 use crate::shards::message_pack::{self, Undecodable};
 use crate::shards::routing::attempt::Missed;
 use crate::shards::routing::links::{
-    ErasureOutcome, ForwardedRead, ForwardedWrite, INDEX_CALL_MAX, Links, ReadIndex, ReadOutcome, WAIT_MAX,
-    WriteOutcome,
+    ErasureOutcome, ForwardedRead, ForwardedWrite, INDEX_CALL_MAX, Links, NOTICE_WAIT_MAX, Notice,
+    NoticeQuery, ReadIndex, ReadOutcome, WAIT_MAX, WriteOutcome,
 };
 use crate::shards::types::lists::{ListOrder, ListShare};
 use crate::shards::{ErasurePage, ErasuresQuery, ListQuery, ReadError, Unavailable};
 use crate::store::Topic;
 
-/// How much longer than [`WAIT_MAX`] the response to a wait may take.
+/// How much longer than its limit the response to a wait may take.
 const WAIT_GRACE: Duration = Duration::from_secs(2);
 
 /// The other nodes, as far as `T` reaches them.
@@ -126,6 +126,14 @@ impl<T: RequestTransport> Links for Client<T> {
             let response: ListResponse = self.ask(to, method, ListCall::new(groups, query), limit).await?;
             response.share(query.order)
         })
+    }
+
+    fn list_notice<'a>(
+        &'a self,
+        to: u128,
+        query: &'a NoticeQuery,
+    ) -> BoxFuture<'a, Result<Notice, Unavailable>> {
+        Box::pin(self.ask(to, Method::ListNotice, query, NOTICE_WAIT_MAX + WAIT_GRACE))
     }
 
     fn erasure(

@@ -97,6 +97,11 @@ impl Shards {
                 let listed = attached.serve_list(call, order, &deadline).await;
                 Ok(hold_permit(message_pack::encode(&ListResponse::new(order, listed)), Some(permit)))
             }
+            Method::ListNotice => {
+                let query = message_pack::decode(&body).map_err(|e| e.to_string())?;
+                // It takes no permit for waits, since each node makes only one such call at a time.
+                Ok(message_pack::encode(&attached.serve_notice(query).await?))
+            }
             Method::Erasure => {
                 let number: u64 = message_pack::decode(&body).map_err(|e| e.to_string())?;
                 let deadline = Deadline::after(self.0.request_timeout);

@@ -69,4 +69,6 @@ methods! {
     Erasures = 23,
     /// Asks for a page of the listing of some groups, the most recently created first.
     ListCreated = 24,
+    /// Waits, for a limited time, until lists have changed. It came with peer protocol 20.
+    ListNotice = 25,
 }

@@ -26,8 +26,8 @@ pub(in crate::shards) struct Attached {
     pub links: Arc<dyn Links>,
     pub(super) indexes: Indexes,
     pub(super) rounds: Rounds,
-    /// Whether conversations can change without this node applying it. Updated only while listings wait.
-    pub misses_changes: watch::Sender<bool>,
+    /// Notified when a list may have changed without waking its waiting listings. Each of those has a receiver.
+    pub list_doubts: watch::Sender<()>,
     placement: watch::Receiver<Arc<Placement>>,
     /// For each group not hosted here: the node that last led it, or that last had a version others lacked.
     remembered: Mutex<HashMap<u16, u128>>,
@@ -55,7 +55,7 @@ impl Attached {
             local,
             indexes: Indexes::new(links.clone()),
             rounds: Rounds::default(),
-            misses_changes: watch::Sender::new(false),
+            list_doubts: watch::Sender::new(()),
             links,
             placement,
             remembered: Mutex::default(),

@@ -1,9 +1,11 @@
 //! The requests that routing sends to other nodes, and their responses. `remote` turns them into calls.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 
 use super::attempt::Missed;
 use crate::conversation::{ConversationId, Outcome};
@@ -13,13 +15,16 @@ use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{
     ErasurePage, ErasureStatus, ErasuresQuery, ListQuery, ReadError, ReadOptions, Unavailable, UnknownOutcome,
 };
-use crate::store::Topic;
+use crate::store::{Label, Topic};
 use crate::trace::Context;
 
 /// How long a leader may take to confirm that it still leads.
 pub(in crate::shards) const INDEX_CALL_MAX: Duration = Duration::from_secs(1);
 /// How long a host delays its response to [`Links::wait_beyond`] if there is no newer version.
 pub(in crate::shards) const WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long a host delays its response to [`Links::list_notice`] if no list changes. It then also checks that
+/// its replicas are not cut off.
+pub(in crate::shards) const NOTICE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The other nodes. They never forward what they are asked.
 pub(in crate::shards) trait Links: Send + Sync + 'static {
@@ -62,6 +67,12 @@ pub(in crate::shards) trait Links: Send + Sync + 'static {
         query: &'a ListQuery,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Result<ListShare, ReadError>, Unavailable>>;
+    /// Waits until conversations of some groups change their lists, or for [`NOTICE_WAIT_MAX`].
+    fn list_notice<'a>(
+        &'a self,
+        to: u128,
+        query: &'a NoticeQuery,
+    ) -> BoxFuture<'a, Result<Notice, Unavailable>>;
     /// Asks the leader of an erasure's group how far the erasure is.
     fn erasure(
         &self,
@@ -140,4 +151,22 @@ pub(in crate::shards) enum ErasureOutcome {
     Missed(Missed),
     /// Data is damaged or unreadable.
     Failed(String),
+}
+
+/// Asks a host of some groups which lists their conversations have changed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::shards) struct NoticeQuery {
+    pub groups: Vec<u16>,
+    /// The metadata keys that the caller indexes. A host that lacks one cannot report its lists.
+    pub keys: Vec<String>,
+    /// The `next` of the previous notice.
+    pub position: Option<u64>,
+}
+
+/// A host's response to a [`NoticeQuery`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::shards) struct Notice {
+    /// The lists that have changed. `None` if any list may have.
+    pub labels: Option<BTreeSet<Label>>,
+    pub next: u64,
 }

@@ -6,6 +6,7 @@ mod fake;
 mod forks;
 mod halted;
 mod lists;
+mod notices;
 mod protocol;
 mod reads;
 mod replies;

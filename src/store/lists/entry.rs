@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::conversation::{Conversation, ConversationId};
@@ -12,7 +13,7 @@ use crate::store::index::IndexError;
 pub(super) type ListEntry = Box<[u8]>;
 
 /// Names one list. Its lowest bit says that it is ordered by creation, and not by the last change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Label(u64);
 
 /// Where a conversation stands in a list: the newest first, then by id.

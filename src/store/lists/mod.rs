@@ -18,6 +18,7 @@
 //! index has of the groups: after an upgrade, a change of the indexed keys, or a crash in a checkpoint. Until
 //! it is done they cannot be read.
 
+mod change_log;
 mod entry;
 mod gaps;
 mod listed;
@@ -32,6 +33,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
+use self::change_log::ChangeLog;
+pub(crate) use self::change_log::ChangedLists;
 pub(crate) use self::entry::Label;
 use self::entry::ListEntry;
 pub use self::entry::ListPosition;
@@ -66,6 +69,7 @@ pub(crate) struct Lists {
     /// The number of the next run. Held while runs are written, merged or checked.
     next_run: Mutex<u32>,
     waiters: Arc<Waiters>,
+    change_log: ChangeLog,
 }
 
 struct State {
@@ -111,6 +115,7 @@ impl Lists {
             state: Mutex::new(state),
             next_run: Mutex::new(0),
             waiters: Arc::default(),
+            change_log: ChangeLog::default(),
         }
     }
 
@@ -133,13 +138,23 @@ impl Lists {
         self.engine.sync().unwrap();
     }
 
-    fn keys(&self) -> &[String] {
+    /// The metadata keys that have a list for each value.
+    pub(crate) fn keys(&self) -> &[String] {
         self.settings.get().map_or(&[], |settings| settings.metadata_keys.as_slice())
     }
 
     /// Subscribes to the changes in the list of a metadata value, or in the list of queues.
     pub(crate) fn subscribe(&self, label: Label) -> ListSubscription {
         self.waiters.subscribe(label)
+    }
+
+    /// Wakes the subscribers of lists that have changed on another node.
+    pub(crate) fn wake(&self, labels: impl IntoIterator<Item = Label>) {
+        self.waiters.wake(labels.into_iter());
+    }
+
+    pub(crate) fn change_log(&self) -> &ChangeLog {
+        &self.change_log
     }
 
     /// Records that a conversation of this group was created, changed or erased.
@@ -159,7 +174,9 @@ impl Lists {
             to.into_iter().flat_map(|to| to.entries(id, from)).for_each(|entry| state.add(entry));
         }
         // A conversation can change without moving, for example when it gets a title or a reply begins.
-        self.waiters.wake(from.into_iter().chain(to).flat_map(Listed::filter_labels));
+        let changed = || from.into_iter().chain(to).flat_map(Listed::filter_labels);
+        self.waiters.wake(changed());
+        self.change_log.record(group, changed());
     }
 
     /// Removes a position that the conversation does not have. Call it under the lock of the conversation's

@@ -43,7 +43,7 @@ impl Waiters {
     }
 }
 
-/// Reports when a replica on this node adds a conversation to one list, changes one in it, or removes one.
+/// Reports when a conversation is added to one list, is changed in it, or is removed from it.
 pub(crate) struct ListSubscription {
     waiters: Arc<Waiters>,
     label: Label,
