@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-use super::access::{Access, CursorSeal, Principal, Slot, Slots, UserStream};
+use super::access::{Access, CallerStream, CursorSeal, Principal, Slot, Slots};
 use super::body_parser::BodyParser;
 use super::dialect::Dialect;
 use super::error::ApiError;
@@ -190,31 +190,53 @@ pub(crate) struct StreamPermit {
     /// Dropped before the permit, so that the gauge never exceeds the limit.
     _counted: Counted,
     _slot: Slot,
-    _of_user: UserStream,
+    _of_caller: CallerStream,
     _open: TaskTrackerToken,
 }
 
 impl StreamPermit {
     pub(crate) fn take(scope: &Scope) -> Result<StreamPermit, ApiError> {
         let app = &scope.app;
-        StreamPermit::of(scope, &app.streams, app.limits.streams, &app.metrics.streams)
+        let of_caller = scope.principal.open_stream()?;
+        StreamPermit::of(scope, of_caller, &app.streams, app.limits.streams, &app.metrics.streams)
     }
 
     /// For the stream of a single reply, or a wait for its end.
     pub(crate) fn to_read_reply(scope: &Scope) -> Result<StreamPermit, ApiError> {
         let app = &scope.app;
-        StreamPermit::of(scope, &app.reply_readers, app.limits.reply_connections, &app.metrics.reply_readers)
+        let of_caller = scope.principal.open_stream()?;
+        StreamPermit::of(
+            scope,
+            of_caller,
+            &app.reply_readers,
+            app.limits.reply_connections,
+            &app.metrics.reply_readers,
+        )
     }
 
     /// For a pipe, or a batch of chunks that waits for its log entry. Readers cannot take these slots.
     pub(crate) fn to_write_reply(scope: &Scope) -> Result<StreamPermit, ApiError> {
         let app = &scope.app;
-        StreamPermit::of(scope, &app.reply_writers, app.limits.reply_connections, &app.metrics.reply_writers)
+        // The limit of a key does not apply, or the pages of its users could stop its replies.
+        let of_caller = CallerStream::default();
+        StreamPermit::of(
+            scope,
+            of_caller,
+            &app.reply_writers,
+            app.limits.reply_connections,
+            &app.metrics.reply_writers,
+        )
     }
 
-    fn of(scope: &Scope, slots: &Slots, limit: usize, gauge: &IntGauge) -> Result<StreamPermit, ApiError> {
+    fn of(
+        scope: &Scope,
+        of_caller: CallerStream,
+        slots: &Slots,
+        limit: usize,
+        gauge: &IntGauge,
+    ) -> Result<StreamPermit, ApiError> {
         Ok(StreamPermit {
-            _of_user: scope.principal.open_stream()?,
+            _of_caller: of_caller,
             _slot: slots.take(&scope.principal, || ApiError::TooManyStreams { limit })?,
             _counted: Counted::one(gauge),
             _open: scope.app.streams_open.token(),

@@ -19,6 +19,8 @@ pub struct NamedKey {
     /// Confines the key to ids that begin with this. It ends in `/`.
     pub prefix: Option<String>,
     pub requests_per_second: Option<u64>,
+    /// The most streams that the key and its tokens may have open on one node.
+    pub max_streams: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -94,7 +96,7 @@ fn parse(text: &str, reserved: &[Secret]) -> Result<Vec<NamedKey>, String> {
 }
 
 fn key(name: &str, fields: &toml::Value) -> Result<NamedKey, String> {
-    const FIELDS: [&str; 4] = ["secret", "rights", "prefix", "requests_per_second"];
+    const FIELDS: [&str; 5] = ["secret", "rights", "prefix", "requests_per_second", "max_streams"];
     let fields = fields.as_table().ok_or("each key is a table that begins with its name: [NAME]")?;
     if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes"));
@@ -118,16 +120,19 @@ fn key(name: &str, fields: &toml::Value) -> Result<NamedKey, String> {
     if prefix.is_some() && (rights.operate || rights.backup) {
         return Err("a prefix goes with the rights read and write only".to_owned());
     }
-    let rate = fields.get("requests_per_second").map(|rate| {
-        let text = rate.as_str().map_or_else(|| rate.to_string(), str::to_owned);
-        spelling::number(&text).filter(|rate| *rate > 0).ok_or("requests_per_second must be 1 or more")
-    });
+    let limit = |field: &str| {
+        let Some(value) = fields.get(field) else { return Ok(None) };
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let limit = spelling::number(&text).filter(|limit| *limit > 0);
+        limit.map(Some).ok_or_else(|| format!("{field} must be 1 or more"))
+    };
     Ok(NamedKey {
         name: name.to_owned(),
         secret: Secret::new(secret),
         rights,
         prefix: prefix.transpose()?,
-        requests_per_second: rate.transpose()?,
+        requests_per_second: limit("requests_per_second")?,
+        max_streams: limit("max_streams")?,
     })
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -44,6 +45,8 @@ pub(crate) struct Key {
     pub(super) entry: NamedKey,
     /// Shared with the key's tokens.
     pub(super) rate: Option<RateLimit>,
+    /// How many streams the key and its tokens have open. The count survives a change of the key's limits.
+    pub(super) streams: Arc<AtomicU64>,
     /// Cancelled once the key is removed from the file, or its secret, rights or prefix change.
     pub(super) revoked: CancellationToken,
 }
@@ -51,13 +54,15 @@ pub(crate) struct Key {
 impl Key {
     /// `previous` is the key that has this name so far.
     fn new(entry: NamedKey, previous: Option<Arc<Key>>) -> Arc<Key> {
-        let revoked = match previous {
+        let (revoked, streams) = match previous {
             Some(previous) if previous.entry == entry => return previous,
-            Some(previous) if previous.grants_same_as(&entry) => previous.revoked.clone(),
-            _ => CancellationToken::new(),
+            Some(previous) if previous.grants_same_as(&entry) => {
+                (previous.revoked.clone(), previous.streams.clone())
+            }
+            _ => (CancellationToken::new(), Arc::default()),
         };
         let rate = entry.requests_per_second.map(|rate| RateLimit::new(rate, rate));
-        Arc::new(Key { entry, rate, revoked })
+        Arc::new(Key { entry, rate, streams, revoked })
     }
 
     fn grants_same_as(&self, other: &NamedKey) -> bool {

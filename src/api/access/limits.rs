@@ -1,12 +1,14 @@
-//! The limits on tokens: for each user, and for all of them together. Each node counts separately.
+//! The limits on callers: for each user, for each key, and for all tokens together. Each node counts
+//! separately.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use quick_cache::sync::Cache;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Principal;
-use super::keys::Digest;
+use super::keys::{Digest, Key};
 use super::rate_limit::RateLimit;
 use crate::api::error::ApiError;
 
@@ -39,17 +41,44 @@ impl Users {
     }
 }
 
-/// Counts against a user's streams until it is dropped.
-pub(crate) struct UserStream {
-    _permit: Option<OwnedSemaphorePermit>,
+/// Counts against the streams of a caller's user and key until it is dropped.
+#[derive(Default)]
+pub(crate) struct CallerStream {
+    _of_user: Option<OwnedSemaphorePermit>,
+    _of_key: Option<KeyStream>,
 }
 
 impl Principal {
-    /// Counts a stream, long poll or export against the limit of a token's user. Keys have no such limit.
-    pub(crate) fn open_stream(&self) -> Result<UserStream, ApiError> {
-        let Principal::Token(_, user) = self else { return Ok(UserStream { _permit: None }) };
-        let permit = permit_of(&user.streams, "This user has too many open streams")?;
-        Ok(UserStream { _permit: Some(permit) })
+    /// Counts a stream, long poll or export against the limit of a token's user, and then against the key's.
+    pub(crate) fn open_stream(&self) -> Result<CallerStream, ApiError> {
+        let of_user = match self {
+            Principal::Token(_, user) => {
+                Some(permit_of(&user.streams, "This user has too many open streams")?)
+            }
+            _ => None,
+        };
+        Ok(CallerStream { _of_user: of_user, _of_key: self.key().map(KeyStream::open).transpose()? })
+    }
+}
+
+/// One stream in the count of a key. Keys without a limit are counted too, so that a limit which is added
+/// later includes the streams that are open already.
+struct KeyStream(Arc<AtomicU64>);
+
+impl KeyStream {
+    fn open(key: &Key) -> Result<KeyStream, ApiError> {
+        let limit = key.entry.max_streams.unwrap_or(u64::MAX);
+        let one_more = |open| (open < limit).then_some(open + 1);
+        match key.streams.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
+            Ok(_) => Ok(KeyStream(key.streams.clone())),
+            Err(_) => Err(too_many("This key has too many open streams")),
+        }
+    }
+}
+
+impl Drop for KeyStream {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -85,5 +114,9 @@ fn semaphore(permits: usize) -> Arc<Semaphore> {
 }
 
 fn permit_of(limit: &Arc<Semaphore>, message: &'static str) -> Result<OwnedSemaphorePermit, ApiError> {
-    limit.clone().try_acquire_owned().map_err(|_| ApiError::RateLimited { message, retry_after_ms: 1_000 })
+    limit.clone().try_acquire_owned().map_err(|_| too_many(message))
+}
+
+fn too_many(message: &'static str) -> ApiError {
+    ApiError::RateLimited { message, retry_after_ms: 1_000 }
 }

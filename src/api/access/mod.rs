@@ -25,7 +25,7 @@ pub(super) use self::cursors::CursorSeal;
 pub(crate) use self::jwt::sign as sign_token;
 use self::keys::{ApiKeys, Digest, NamedKeys, digest};
 use self::limits::Users;
-pub(super) use self::limits::{Slot, Slots, UserStream};
+pub(super) use self::limits::{CallerStream, Slot, Slots};
 pub(super) use self::links::{PARAMETER as LINK_PARAMETER, Signer};
 pub(crate) use self::principal::Principal;
 pub(super) use self::rate_limit::RateLimit;

@@ -66,6 +66,7 @@ fn a_faulty_keys_file_prevents_a_start_and_the_error_names_no_secret() {
         (key(&format!("{read}\nprefx = \"acme/\"")), "no field \"prefx\""),
         (key("rights = [\"backup\"]\nprefix = \"acme/\""), "read and write only"),
         (key(&format!("{read}\nrequests_per_second = 0")), "1 or more"),
+        (key(&format!("{read}\nmax_streams = 0")), "max_streams must be 1 or more"),
         (key(read).replace(&secret("a"), "secret-of-few"), "32 to 256"),
         (key(read).replace(&secret("a"), ROOT), "FASTPACA_API_KEY"),
         (key(read) + &key(read).replace("[a]", "[b]"), "same as that of a"),

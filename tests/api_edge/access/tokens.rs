@@ -163,3 +163,27 @@ async fn tokens_leave_room_for_backends_and_count_against_the_rate_of_their_key(
         responses.iter().find(|response| response.status != 200).expect("one a second is admitted");
     assert!(rejected.fails(429, "rate_limited").starts_with("This key"));
 }
+
+#[tokio::test]
+async fn a_key_and_its_tokens_share_a_limit_on_streams() {
+    const POLL: &str = "a/events?cursor=0&wait=0";
+    let capped = |streams| format!("rights = [\"write\"]\nmax_streams = {streams}");
+    let node = Guarded::start(&[KEYS[0], ("leaky", &capped(2))], |_| {});
+    let (key, of_user) = (secret("leaky"), token("leaky", json!({"conversation": "a"})));
+    let backend = node.client(&key);
+    backend.create("a").await;
+    let first = socket(node.server.address, "a/stream", &key).await;
+    let _second = socket(node.server.address, "a/stream", &of_user).await;
+    for caller in [&key, &of_user] {
+        assert!(node.client(caller).get(POLL).await.fails(429, "rate_limited").starts_with("This key"));
+    }
+    node.client(secret("reader")).get(POLL).await.expect(200);
+    backend.put("a/replies/r", json!({"format": "text"})).await.expect(201);
+    backend.post("a/replies/r/chunks", json!({"from": 0, "chunks": ["Hi"]})).await.expect(200);
+
+    drop(first);
+    support::until("the stream is released", async || backend.get(POLL).await.status == 200).await;
+    // The stream that is still open counts against the new limit.
+    node.set_keys(&[("leaky", &capped(1))]);
+    support::until("the lower limit applies", async || backend.get(POLL).await.status == 429).await;
+}
