@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{CLUSTER_SECRETS_MAX, INDEXED_KEYS_MAX, LogFormat, RunAs, Secret, spelling};
+use super::{AccessLogLevel, CLUSTER_SECRETS_MAX, INDEXED_KEYS_MAX, LogFormat, RunAs, Secret, spelling};
 use crate::tokens::EstimatorSpec;
 
 pub const KIB: u64 = 1 << 10;
@@ -50,6 +50,7 @@ pub(super) enum Field<'a> {
     Flag(&'a mut bool),
     Filter(&'a mut String),
     LogFormat(&'a mut LogFormat),
+    AccessLog(&'a mut AccessLogLevel),
     Count(&'a mut usize, RangeInclusive<u64>),
     Rate(&'a mut u64, RangeInclusive<u64>),
     /// An optional number.
@@ -89,6 +90,7 @@ impl Field<'_> {
             Field::Flag(flag) => **flag = spelling::flag(raw).ok_or(Rejected)?,
             Field::Filter(filter) => **filter = parse_filter(raw)?,
             Field::LogFormat(format) => **format = parse_log_format(raw)?,
+            Field::AccessLog(level) => **level = parse_access_log(raw)?,
             Field::Count(count, range) => {
                 **count = usize::try_from(parse_number(raw, range)?).map_err(|_| Rejected)?;
             }
@@ -147,6 +149,7 @@ impl Field<'_> {
                 format!("comma-separated LEVEL or MODULE=LEVEL, with LEVEL one of {}", LEVELS.join(", "))
             }
             Field::LogFormat(_) => "json or text".to_owned(),
+            Field::AccessLog(_) => "off, rejected or all".to_owned(),
             Field::Count(_, range) | Field::Rate(_, range) | Field::Bound(_, range) => {
                 format!("a whole number from {} to {}", range.start(), range.end())
             }
@@ -202,6 +205,9 @@ impl Field<'_> {
             Field::Flag(flag) => flag.to_string(),
             Field::LogFormat(LogFormat::Json) => quote("json"),
             Field::LogFormat(LogFormat::Text) => quote("text"),
+            Field::AccessLog(AccessLogLevel::Off) => quote("off"),
+            Field::AccessLog(AccessLogLevel::Rejected) => quote("rejected"),
+            Field::AccessLog(AccessLogLevel::All) => quote("all"),
             Field::Count(count, _) => count.to_string(),
             Field::Rate(rate, _) => rate.to_string(),
             Field::Bound(bound, _) => bound.map_or_else(|| quote(""), |bound| bound.to_string()),
@@ -276,6 +282,16 @@ fn parse_log_format(raw: &str) -> Result<LogFormat, Rejected> {
     match raw.to_ascii_lowercase().as_str() {
         "json" => Ok(LogFormat::Json),
         "text" => Ok(LogFormat::Text),
+        _ => Err(Rejected),
+    }
+}
+
+fn parse_access_log(raw: &str) -> Result<AccessLogLevel, Rejected> {
+    match raw.to_ascii_lowercase().as_str() {
+        // YAML turns an unquoted `off` into `false`.
+        "off" | "false" => Ok(AccessLogLevel::Off),
+        "rejected" => Ok(AccessLogLevel::Rejected),
+        "all" => Ok(AccessLogLevel::All),
         _ => Err(Rejected),
     }
 }

@@ -62,6 +62,15 @@ const PUBLISHED_SECRETS: [&str; 6] = [
     "secret-coming-next",
 ];
 
+/// Which requests the access log has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccessLogLevel {
+    Off,
+    /// Those whose credential is missing, wrong or insufficient.
+    Rejected,
+    All,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
     /// One JSON object per line, for programs.
@@ -131,6 +140,7 @@ pub struct Config {
 
     pub log: String,
     pub log_format: LogFormat,
+    pub access_log: AccessLogLevel,
     /// `http://host:port`. `None`: no traces.
     pub otlp_endpoint: Option<String>,
     pub otlp_sample_one_in: u64,
@@ -224,6 +234,7 @@ impl Config {
             compress_nearby: false,
             log: String::new(),
             log_format: LogFormat::Json,
+            access_log: AccessLogLevel::Off,
             otlp_endpoint: None,
             otlp_sample_one_in: 1,
             cluster_seeds: Vec::new(),

@@ -200,6 +200,15 @@ pub(super) static SETTINGS: &[Setting] = &[
     },
     Setting {
         section: LOGS,
+        key: "access_log",
+        default: Some("off"),
+        example: "",
+        doc: "Log each request with its key and user (`all`), or only requests whose credential is missing, wrong \
+              or insufficient (`rejected`). Queries, bodies and secrets are never logged.",
+        field: |c| Field::AccessLog(&mut c.access_log),
+    },
+    Setting {
+        section: LOGS,
         key: "otlp_endpoint",
         default: None,
         example: "http://127.0.0.1:4318",

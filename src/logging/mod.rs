@@ -23,6 +23,9 @@ use crate::config::{Config, LogFormat};
 /// How long an exit waits for the last lines. With the wait after a panic, it stays below two seconds.
 const EXIT_WAIT_MAX: Duration = Duration::from_millis(1_800);
 
+/// The target of the access log. `FASTPACA_ACCESS_LOG` alone decides on its lines, whatever level is set.
+pub(crate) const ACCESS_TARGET: &str = "fastpaca::access";
+
 static OUTPUT: LazyLock<Output> = LazyLock::new(Output::start);
 
 /// How often a failure is logged that goes on.
@@ -53,6 +56,7 @@ impl Retried {
 /// Starts logging for the process. A second call changes nothing.
 pub(crate) fn init(config: &Config) {
     let filter: Targets = config.log.parse().expect("the configuration accepted the filter");
+    let filter = filter.with_target(ACCESS_TARGET, tracing::Level::INFO);
     let output = *OUTPUT;
     let layer = fmt::layer().with_writer(move || output);
     let lines = match config.log_format {

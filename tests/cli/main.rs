@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
+mod access_log;
 mod backup;
 mod can_stop;
 mod commands;

@@ -39,6 +39,15 @@ impl Principal {
         }
     }
 
+    pub(crate) fn key_name(&self) -> Option<&str> {
+        Some(&self.key()?.entry.name)
+    }
+
+    /// The `sub` of a token.
+    pub(crate) fn subject(&self) -> Option<&str> {
+        Some(&self.claims()?.sub)
+    }
+
     fn claims(&self) -> Option<&Claims> {
         if let Principal::Token(token, _) = self { Some(&token.claims) } else { None }
     }

@@ -27,11 +27,19 @@ impl RateLimit {
 
     /// Admits one request. Otherwise the error has this message, and says how long to wait.
     pub(crate) fn check(&self, message: &'static str) -> Result<(), ApiError> {
-        let now_ns = u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.admit_at(now_ns).map_err(|wait| ApiError::RateLimited {
+        self.admit_at(self.now_ns()).map_err(|wait| ApiError::RateLimited {
             message,
             retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
         })
+    }
+
+    /// Admits one event, or returns false.
+    pub(crate) fn admits(&self) -> bool {
+        self.admit_at(self.now_ns()).is_ok()
+    }
+
+    fn now_ns(&self) -> u64 {
+        u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     fn admit_at(&self, now_ns: u64) -> Result<(), Duration> {

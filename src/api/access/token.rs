@@ -32,7 +32,7 @@ pub(crate) struct Token {
 }
 
 pub(super) struct Claims {
-    sub: String,
+    pub sub: String,
     pub reach: Reach,
     pub view: View,
     /// The visible keys of a conversation's metadata.

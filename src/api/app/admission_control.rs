@@ -38,20 +38,37 @@ impl AdmissionControl {
         }
     }
 
-    /// Decides whether to serve a request, before any of its body is read.
+    /// Decides whether to serve a request, before any of its body is read. Also returns the caller, which is
+    /// [`Principal::Nobody`] without a valid credential.
     pub(super) fn admit(
         &self,
         request: &Request,
         found: Found<'_>,
-    ) -> Result<(Principal, Admission), ApiError> {
-        let principal = self.authorize(request, found.right())?;
-        let class = found.class();
-        self.check_rates(class, &principal).inspect_err(|_| self.app.metrics.rate_limited_total.inc())?;
-        let admission = self.take_slot(request, class, &principal)?;
-        Ok((principal, admission))
+    ) -> (Principal, Result<Admission, ApiError>) {
+        match self.authenticate(request, found.right()) {
+            Ok(principal) => {
+                let admission = self.admit_caller(request, found, &principal);
+                (principal, admission)
+            }
+            Err(rejection) => (Principal::Nobody, Err(rejection)),
+        }
     }
 
-    fn authorize(&self, request: &Request, right: Option<Right>) -> Result<Principal, ApiError> {
+    fn admit_caller(
+        &self,
+        request: &Request,
+        found: Found<'_>,
+        principal: &Principal,
+    ) -> Result<Admission, ApiError> {
+        if let Some(right) = found.right().filter(|right| *right != Right::Public) {
+            principal.check(right)?;
+        }
+        let class = found.class();
+        self.check_rates(class, principal).inspect_err(|_| self.app.metrics.rate_limited_total.inc())?;
+        self.take_slot(request, class, principal)
+    }
+
+    fn authenticate(&self, request: &Request, right: Option<Right>) -> Result<Principal, ApiError> {
         if right == Some(Right::Public) {
             return Ok(Principal::Nobody);
         }
@@ -61,10 +78,7 @@ impl AdmissionControl {
         }
         let access = &self.app.access;
         let by_link = (right == Some(Right::File)).then(|| access.authenticate_link(request.uri())).flatten();
-        let principal =
-            by_link.unwrap_or_else(|| access.authenticate(request, right == Some(Right::Follow)))?;
-        right.map_or(Ok(()), |right| principal.check(right))?;
-        Ok(principal)
+        by_link.unwrap_or_else(|| access.authenticate(request, right == Some(Right::Follow)))
     }
 
     fn check_rates(&self, class: Class, principal: &Principal) -> Result<(), ApiError> {

@@ -1,8 +1,7 @@
 //! What happens around every handler: request id, admission, revocation, panics, errors, compression,
-//! tracing, and the log line.
+//! tracing, and the access log.
 
 use std::any::Any;
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -14,6 +13,7 @@ use futures_util::FutureExt;
 use http::{HeaderValue, Method, StatusCode, header};
 use tower::{Layer, ServiceExt, service_fn};
 
+use super::access_log::Served;
 use super::request_ids::REQUEST_ID;
 use super::{App, leader_hint, reply_status};
 use crate::api::access::until_revoked;
@@ -48,10 +48,10 @@ impl App {
         let asked_reply = reply_status::asked(request.headers());
         let (request, unread) = UnreadBody::of(request);
         let found = inner.routes.find(&method, uri.path());
-        let admitted = inner.admission.admit(&request, found);
-        let is_private = admitted.as_ref().is_ok_and(|(principal, _)| principal.is_token());
+        let (principal, admitted) = inner.admission.admit(&request, found);
+        let is_private = admitted.is_ok() && principal.is_token();
         let (mut response, mut admission) = match admitted {
-            Ok((principal, admission)) => {
+            Ok(admission) => {
                 let call = |request| found.call(request, &inner.state, principal.clone());
                 let handler = catch_panic(until_revoked(request, &principal, call));
                 let handler = listing_ignored(uri.query(), handler);
@@ -118,30 +118,26 @@ impl App {
         if !matches!(found.class(), Class::Health) {
             metrics.requests(status);
         }
-        // Logs and traces outlive a conversation that is erased. So from then on they do not name it.
-        let has_erased = response.status() == StatusCode::ACCEPTED;
-        let is_nameless = has_erased || error.is_some_and(|error| error.has_no_conversation());
-        let path = found
-            .nearest()
-            .filter(|_| is_nameless)
-            .map_or(Cow::Borrowed(uri.path()), |route| route.path().into());
         if let Some(span) = &mut span {
-            describe(span, &method, &path, status, &request_id);
+            // Traces outlive a conversation that is erased. So from then on they do not name it.
+            let has_erased = response.status() == StatusCode::ACCEPTED;
+            let is_nameless = has_erased || error.as_ref().is_some_and(|error| error.has_no_conversation());
+            let route = found.nearest().filter(|_| is_nameless).map(|route| route.path());
+            describe(span, &method, route.as_deref().unwrap_or(uri.path()), status, &request_id);
         }
-        let peer = peer.map(tracing::field::display);
-        let ms = started.elapsed().as_secs_f64() * 1_000.0;
-        // Called only if the line is written.
-        let conversation_id = || if is_nameless { None } else { named_id() };
-        tracing::debug!(
-            event = "request",
-            %method,
-            path = &*path,
-            conversation_id = conversation_id().as_deref(),
-            status,
-            ms,
-            request_id,
-            peer
-        );
+        if let Some(log) = &inner.access_log {
+            log.write(&Served {
+                caller: &principal,
+                peer,
+                method: &method,
+                path: uri.path(),
+                found,
+                status: response.status(),
+                error_code: error.as_ref().map(|error| error.code()),
+                request_id: &request_id,
+                started,
+            });
+        }
         if let Ok(id) = HeaderValue::try_from(request_id) {
             response.headers_mut().insert(REQUEST_ID, id);
         }

@@ -2,6 +2,7 @@
 //!
 //! `middleware` has what happens around every handler.
 
+mod access_log;
 mod admission_control;
 mod leader_hint;
 mod middleware;
@@ -17,6 +18,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tower_http::cors::CorsLayer;
 
+use self::access_log::AccessLog;
 use self::admission_control::AdmissionControl;
 use self::request_ids::RequestIds;
 use super::dialect::Dialect;
@@ -44,6 +46,7 @@ struct AppInner {
     state: Arc<AppState>,
     routes: Routes,
     admission: AdmissionControl,
+    access_log: Option<AccessLog>,
     /// Responds to preflight requests. Set if pages of other origins may use the node.
     cors: Option<CorsLayer>,
     compresses_nearby: bool,
@@ -68,6 +71,7 @@ impl App {
         let origins = Origins::new(&config.cors_origins);
         App(Arc::new(AppInner {
             routes: Routes::new(&config),
+            access_log: AccessLog::of(&config),
             cors: origins.cors(),
             compresses_nearby: config.compress_nearby,
             admission: AdmissionControl::new(state.clone(), origins),

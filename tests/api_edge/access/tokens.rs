@@ -178,8 +178,9 @@ async fn a_key_and_its_tokens_share_a_limit_on_streams() {
         assert!(node.client(caller).get(POLL).await.fails(429, "rate_limited").starts_with("This key"));
     }
     node.client(secret("reader")).get(POLL).await.expect(200);
-    backend.put("a/replies/r", json!({"format": "text"})).await.expect(201);
-    backend.post("a/replies/r/chunks", json!({"from": 0, "chunks": ["Hi"]})).await.expect(200);
+    let begun = backend.put("a/replies/r", json!({"format": "text"})).await.expect(201).json;
+    let chunks = format!("a/replies/r/chunks?writer={}&from=0", begun["writer"].as_str().unwrap());
+    backend.send(Method::POST, &chunks, json!({"chunks": ["Hi"]})).await.expect(200);
 
     drop(first);
     support::until("the stream is released", async || backend.get(POLL).await.status == 200).await;
