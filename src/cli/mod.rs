@@ -26,8 +26,8 @@ use futures_util::FutureExt;
 use self::advise::AdviseArgs;
 use self::client::ClientError;
 use self::conversations::{
-    append, compact, delete, erase, events, export, fork, get, import, list, put, reply, rewind, switch,
-    window,
+    append, compact, delete, erase, events, expire, export, fork, get, import, list, put, reply, rewind,
+    switch, window,
 };
 use self::operator::token::{self, TokenArgs};
 use self::operator::{archive, backup, cluster, disks, health, run_as, welcome};
@@ -108,6 +108,8 @@ enum Command {
     Erase(erase::EraseArgs),
     /// Show the progress of an erasure, or list erasures.
     Erasures(erase::ErasuresArgs),
+    /// Give conversations a retention period, so that idle ones are erased. Run it daily.
+    Expire(expire::ExpireArgs),
     /// Write conversations with their events as lines of JSON.
     Export(export::ExportArgs),
     /// Import an export. Safe to repeat after a failure.
@@ -188,6 +190,7 @@ fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
         Command::Delete(args) => ask(delete::run(&args, config)),
         Command::Erase(args) => ask(erase::erase(&args, config)),
         Command::Erasures(args) => ask(erase::erasures(&args, config)),
+        Command::Expire(args) => ask(expire::run(&args, config)),
         Command::Export(args) => ask(export::run(&args, config)),
         Command::Import(args) => ask(import::run(&args, config)),
         Command::Token(args) => ended(token::run(&args, config).map_err(Failed::from)),

@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Server and cluster", "serve config health cluster advise token"),
     ("Read conversations", "list get events tail window"),
     ("Write conversations", "put append reply compact rewind switch fork delete"),
-    ("Move and erase conversations", "export import erase erasures"),
+    ("Move and erase conversations", "export import erase erasures expire"),
     ("Backups, the archive and disks", "backups backup restore archive migrate scrub repair salvage"),
     ("Shell", "completions man"),
 ];

@@ -46,6 +46,7 @@ pub use commands::queue::TakeQueued;
 pub use commands::replies::apply::ChunksWritten;
 pub use commands::replies::turns::IfReplying;
 pub use commands::replies::{BeginReply, ChangeReply, EndReply, ReplyStep};
+pub use commands::retention_period::RetentionPeriod;
 pub use commands::rules::Rules;
 pub use commands::switch::Switch;
 pub use commands::write::Write;
@@ -104,7 +105,7 @@ pub use record::state::{
     Conversation, Counted, MAX_METADATA_BYTES, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES,
     MAX_SUMMARY_PARTS, PROGRESS_BYTES, unarchived,
 };
-pub use record::times::{Expiry, NewExpiry};
+pub use record::times::{Expiry, NewExpiry, Retention};
 pub use record::transcript::Transcript;
 pub use record::tree::Tree;
 pub use replies::chunks::{ChunkWrite, Chunks, MAX_CHUNK_WRITES};

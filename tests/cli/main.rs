@@ -9,6 +9,7 @@ mod commands;
 mod copies;
 mod dates;
 mod disks;
+mod expire;
 mod files;
 mod health;
 mod products;

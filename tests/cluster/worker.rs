@@ -157,7 +157,8 @@ impl Worker {
             let conversation = self.rng.below(self.run.ids.len());
             match self.rng.below(100) {
                 0..1 => self.checkpoint(conversation).await,
-                1..39 => self.append(conversation, 1).await,
+                1..2 => self.retain(conversation).await,
+                2..39 => self.append(conversation, 1).await,
                 39..42 => _ = self.edit().await,
                 42..43 => self.overflow(conversation).await,
                 43..52 => {
@@ -275,6 +276,15 @@ impl Worker {
         };
         // An erasure resets the entries.
         assert!(read["reset"] == true || read["entries"] == json!([entry]), "{entry} became {read}");
+    }
+
+    /// Gives the conversation a retention period that outlasts the run. That adds no version, so the history
+    /// leaves it out. The digests of the replicas have it.
+    async fn retain(&mut self, conversation: usize) {
+        let path = format!("/v1/conversations/{}/retention", self.run.ids[conversation]);
+        let days = 1 + self.rng.below(3);
+        self.served(Method::PUT, &path, Some(&json!({"seconds": days * 86_400, "grace_seconds": 86_400})))
+            .await;
     }
 
     /// The body of a successful response of any node. There is no second attempt.

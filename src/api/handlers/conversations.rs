@@ -101,7 +101,7 @@ pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
     .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-fn settled(scope: &Scope, id: &ConversationId, reply: Outcome) -> Result<Response, ApiError> {
+pub(super) fn settled(scope: &Scope, id: &ConversationId, reply: Outcome) -> Result<Response, ApiError> {
     match reply {
         Outcome::Settled { created, description, .. } => {
             let status = if created { StatusCode::CREATED } else { StatusCode::OK };

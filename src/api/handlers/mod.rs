@@ -24,6 +24,7 @@ pub(super) mod queue;
 pub(super) mod recall;
 pub(super) mod recovery;
 pub(super) mod replace_message;
+pub(super) mod retention;
 pub(super) mod rewind;
 pub(crate) mod root;
 pub(super) mod sent;

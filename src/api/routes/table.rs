@@ -13,7 +13,8 @@ use crate::api::access::Right::{
 use crate::api::handlers::{
     append, checkpoints, cluster, conversations, erasures, event_metadata, files, fingerprint, health,
     internal, listing, log_changes, log_pages, node_tasks, one_event, others, overflow, plan_summary, queue,
-    recall, recovery, replace_message, rewind, root, sent, store_summary, switch, sync, transcript, window,
+    recall, recovery, replace_message, retention, rewind, root, sent, store_summary, switch, sync,
+    transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::wire::query::Wait;
@@ -50,6 +51,12 @@ pub(super) fn api() -> Vec<Route> {
             .doc(conversations::delete_doc),
         route(PATCH, "/v1/conversations/{id}/metadata", Write, Work, conversations::patch_metadata)
             .doc(conversations::patch_metadata_doc),
+        route(PUT, "/v1/conversations/{id}/retention", Write, Work, retention::set)
+            .doc(retention::set_doc)
+            .without_aliases(),
+        route(DELETE, "/v1/conversations/{id}/retention", Write, Work, retention::cancel)
+            .doc(retention::cancel_doc)
+            .without_aliases(),
         route(POST, "/v1/conversations/{id}/events", Write, Work, append::append).doc(append::append_doc),
         route(GET, "/v1/conversations/{id}/events", Shared, LastingIf(log_pages::waits), log_pages::read)
             .doc(log_pages::read_doc),

@@ -8,6 +8,7 @@ pub(crate) mod edits;
 pub(crate) mod erase;
 mod event_name;
 pub(crate) mod events;
+pub(crate) mod expire;
 pub(crate) mod export;
 pub(crate) mod fork;
 pub(crate) mod get;

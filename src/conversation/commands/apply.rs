@@ -218,6 +218,7 @@ impl Applying<'_> {
             Action::TakeQueued(take) => self.change_existing(conversation)?.take_queued(take),
             Action::Withdraw { number } => self.change_existing(conversation)?.withdraw(*number),
             Action::Overflow { max_tokens } => self.change_existing(conversation)?.overflow(*max_tokens),
+            Action::Retain(period) => Ok(self.change_existing(conversation)?.retain(*period)),
         }
     }
 

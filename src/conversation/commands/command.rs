@@ -9,6 +9,7 @@ use super::guard::Guard;
 use super::patch_event::PatchEvent;
 use super::queue::TakeQueued;
 use super::replies::{BeginReply, ChangeReply};
+use super::retention_period::RetentionPeriod;
 use super::rules::Rules;
 use super::switch::Switch;
 use super::write::Write;
@@ -199,6 +200,8 @@ pub enum Action {
     Overflow {
         max_tokens: u64,
     },
+    /// Sets an operator's retention period, or cancels it.
+    Retain(Option<RetentionPeriod>),
 }
 
 impl Action {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::command::{Action, OLDEST_PROTOCOL};
+use super::command::{Action, OLDEST_PROTOCOL, PROTOCOL_20};
 use super::replies::{EndReply, ReplyStep};
 use crate::fork::FillPart;
 use crate::messages::hints::Receipt;
@@ -126,7 +126,8 @@ impl Action {
             | Action::PatchEvent(_)
             | Action::TakeQueued(_)
             | Action::Withdraw { .. }
-            | Action::Overflow { .. } => none,
+            | Action::Overflow { .. }
+            | Action::Retain(_) => none,
         }
     }
 
@@ -193,7 +194,8 @@ impl Action {
             | Action::PatchEvent(_)
             | Action::TakeQueued(_)
             | Action::Withdraw { .. }
-            | Action::Overflow { .. } => {}
+            | Action::Overflow { .. }
+            | Action::Retain(_) => {}
         }
     }
 
@@ -231,7 +233,8 @@ impl Action {
             | Action::PatchEvent(_)
             | Action::TakeQueued(_)
             | Action::Withdraw { .. }
-            | Action::Overflow { .. } => &mut [],
+            | Action::Overflow { .. }
+            | Action::Retain(_) => &mut [],
         }
     }
 
@@ -248,6 +251,7 @@ impl Action {
     /// The oldest version of the peer protocol whose nodes read it and apply it alike.
     pub(crate) fn required_protocol(&self) -> u16 {
         match self {
+            Action::Retain(_) => PROTOCOL_20,
             // The last release knows these. A new action, or a new field of one of them, gets an arm of its
             // own above.
             Action::Put(_)

@@ -26,6 +26,7 @@ pub(crate) mod queue;
 mod remove;
 pub(crate) mod replies;
 mod restore;
+pub(crate) mod retention_period;
 mod retries;
 pub(crate) mod rewind;
 pub(crate) mod rules;

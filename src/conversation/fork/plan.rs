@@ -101,7 +101,7 @@ impl Conversation {
             version: self.version(),
             settings: self.settings.clone(),
             metadata: self.metadata.clone(),
-            expiry: self.generation.expiry,
+            expiry: self.expiry(),
             newest: self.records(id, outside, first_seq..at_seq + 1)?,
             leading_system,
             rewound,

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::queue::QueueState;
+use super::times::Retention;
 use crate::Conversation;
 
 /// Whether a conversation accepts writes.
@@ -53,6 +54,9 @@ pub struct Description {
     /// Only listings set it, for the same reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<QueueState>,
+    /// Only listings set it, because it changes without a version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
 }
 
 impl Conversation {
@@ -68,15 +72,21 @@ impl Conversation {
             created_at_ms: self.created_at_ms,
             updated_at_ms: self.updated_at_ms,
             first_version: self.generation.first_version,
-            expires_at_ms: self.generation.expiry.map(|expiry| expiry.due_ms),
-            expires_after_ms: self.generation.expiry.and_then(|expiry| expiry.after_ms),
+            expires_at_ms: self.expiry().map(|expiry| expiry.due_ms),
+            expires_after_ms: self.expiry().and_then(|expiry| expiry.after_ms),
             is_replying: false,
             queue: None,
+            retention: None,
         }
     }
 
     /// The description as a row of a listing.
     pub fn describe_in_list(&self) -> Description {
-        Description { is_replying: self.open_replies() > 0, queue: self.queue_state(), ..self.describe() }
+        Description {
+            is_replying: self.open_replies() > 0,
+            queue: self.queue_state(),
+            retention: self.retention(),
+            ..self.describe()
+        }
     }
 }

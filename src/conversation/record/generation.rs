@@ -11,12 +11,19 @@ use super::times::Expiry;
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 
+const NO_EXPIRY: u8 = 0;
+const OWN_EXPIRY: u8 = 1;
+/// It came with peer protocol 20.
+const RETENTION_PERIOD: u8 = 2;
+
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Generation {
     /// The version of the creation, as it is counted outside the record. Above all versions of earlier
     /// generations.
     pub(crate) first_version: u64,
     pub(crate) expiry: Option<Expiry>,
+    /// Whether `expiry` is an operator's retention period, and not the application's own.
+    pub(crate) expires_by_retention: bool,
     /// The forks that still copy from this conversation, in order. At most [`MAX_PINS`].
     pub(crate) pins: Vec<ForkPin>,
     /// The number of the first pin whose fork is not known by its id, or 0. Forks know this generation by it.
@@ -34,7 +41,13 @@ impl Generation {
     /// formats lack it.
     pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.first_version);
-        write_some(out, &self.expiry, |out, expiry| expiry.write_to(out));
+        match &self.expiry {
+            None => out.u8(NO_EXPIRY),
+            Some(expiry) => {
+                out.u8(if self.expires_by_retention { RETENTION_PERIOD } else { OWN_EXPIRY });
+                expiry.write_to(out);
+            }
+        }
         out.count(self.pins.len());
         self.pins.iter().for_each(|pin| pin.write_to(out));
         write_some(out, &self.origin, |out, origin| origin.write_to(out));
@@ -44,7 +57,12 @@ impl Generation {
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Generation, CodecError> {
         let first_version = Generation::read_first_version(input)?;
-        let expiry = read_some(input, Expiry::read_from)?;
+        let (expiry, expires_by_retention) = match input.u8()? {
+            NO_EXPIRY => (None, false),
+            OWN_EXPIRY => (Some(Expiry::read_from(input)?), false),
+            RETENTION_PERIOD => (Some(Expiry::read_from(input)?), true),
+            other => return Err(CodecError::UnknownOrdinal { what: "expiry", value: other.into() }),
+        };
         let count = input.count()?;
         if count > MAX_PINS {
             return Err(CodecError::Invalid("number of pins"));
@@ -56,7 +74,16 @@ impl Generation {
         let origin = read_some(input, |input| Origin::read_from(input).map(Box::new))?;
         let hidden = read_some(input, Hidden::read_from)?;
         let events_with_id = input.varint()?;
-        Ok(Generation { first_version, expiry, pins, first_pin: 0, origin, hidden, events_with_id })
+        Ok(Generation {
+            first_version,
+            expiry,
+            expires_by_retention,
+            pins,
+            first_pin: 0,
+            origin,
+            hidden,
+            events_with_id,
+        })
     }
 
     pub(crate) fn read_first_version(input: &mut Reader) -> Result<u64, CodecError> {

@@ -8,6 +8,8 @@
 //! it too early after a restore. That time may then move with every write, which needs no version of its own.
 //! Nothing ends here: see `overdue`.
 
+use serde::{Deserialize, Serialize};
+
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 
@@ -17,6 +19,13 @@ pub struct Expiry {
     pub due_ms: u64,
     /// Every write moves `due_ms` to this long after its own time. `None`: nothing moves it.
     pub after_ms: Option<u64>,
+}
+
+/// The state of an operator's [retention period](crate::RetentionPeriod).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Retention {
+    pub after_ms: u64,
+    pub due_ms: u64,
 }
 
 /// What a client sets.
@@ -31,8 +40,15 @@ pub enum NewExpiry {
 }
 
 impl Conversation {
+    /// The expiry that the application has set.
     pub fn expiry(&self) -> Option<Expiry> {
-        self.generation.expiry
+        self.generation.expiry.filter(|_| !self.generation.expires_by_retention)
+    }
+
+    pub(crate) fn retention(&self) -> Option<Retention> {
+        let Expiry { due_ms, after_ms } =
+            self.generation.expiry.filter(|_| self.generation.expires_by_retention)?;
+        Some(Retention { after_ms: after_ms?, due_ms })
     }
 
     /// When the conversation expires. An expiry that depends on the last write waits for open replies.
@@ -41,19 +57,23 @@ impl Conversation {
         self.generation.expiry.filter(|expiry| !waits(expiry)).map(|expiry| expiry.due_ms)
     }
 
-    /// Sets when the conversation ends. `at_ms` is the time of its last write. Returns whether anything
-    /// changed.
+    /// Sets the application's expiry, which replaces a retention period. `at_ms` is the time of the last write.
+    /// Returns whether anything changed.
     pub(crate) fn set_expiry(&mut self, expiry: Option<NewExpiry>, at_ms: u64) -> bool {
         let Some(expiry) = expiry else { return false };
-        let before = self.generation.expiry;
-        self.generation.expiry = match expiry {
+        let before = self.expiry();
+        let after = match expiry {
             NewExpiry::Never => None,
             NewExpiry::At { due_ms } => Some(Expiry { due_ms, after_ms: None }),
             NewExpiry::After { after_ms } => {
                 Some(Expiry { due_ms: at_ms.saturating_add(after_ms), after_ms: Some(after_ms) })
             }
         };
-        self.generation.expiry != before
+        if after != before {
+            self.generation.expiry = after;
+            self.generation.expires_by_retention = false;
+        }
+        after != before
     }
 
     /// Moves the end of the conversation if it depends on the last write, which was made at this time.

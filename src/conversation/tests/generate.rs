@@ -20,6 +20,8 @@ pub(super) enum Op {
     },
     Patch(&'static str),
     PatchUntouched(&'static str),
+    /// A retention period in milliseconds, or its cancellation.
+    Retain(Option<u64>),
     Append {
         messages: Vec<NewMessage>,
         key: Option<(u8, u8)>,
@@ -156,6 +158,7 @@ fn op() -> impl Strategy<Value = Op> {
             .prop_map(|(budget, ratio, policy, metadata)| Op::Put { budget, ratio, policy, metadata }),
         1 => select(&PATCHES[..]).prop_map(Op::Patch),
         1 => select(&PATCHES[..]).prop_map(Op::PatchUntouched),
+        1 => proptest::option::of(1..3_u64).prop_map(Op::Retain),
         12 => (prop_oneof![4 => vec(message(), 1..8), 1 => vec(message(), 1..150)], key(), version_off_by())
             .prop_map(|(messages, key, version_off_by)| Op::Append { messages, key, version_off_by }),
         1 => message().prop_map(|message| {

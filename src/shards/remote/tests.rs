@@ -311,6 +311,7 @@ prop_compose! {
         Description {
             token_budget, trigger_ratio, policy, metadata, status, version, last_seq, created_at_ms,
             updated_at_ms, first_version, expires_at_ms, expires_after_ms, is_replying: false, queue: None,
+            retention: None,
         }
     }
 }

@@ -8,8 +8,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
 use super::fake::{Cluster, id};
-use crate::conversation::{AbsentArchive, Outcome, PROTOCOL_20};
-use crate::shards::routing::placement::group_of;
+use crate::conversation::{Action, Outcome, PROTOCOL_20};
 use crate::shards::{RequireProtocol, Unavailable, WriteError};
 
 /// The rest of the cluster.
@@ -70,16 +69,15 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
     let node = cluster.node(1);
     let others = Arc::new(Others::default());
     node.require_protocol_by(others.clone());
-    let command = AbsentArchive.encode();
 
     others.are_older.store(true, Ordering::Relaxed);
-    let rejected = node.replicate(group_of(&id), command.clone()).await;
+    let rejected = node.propose(&id, Action::Retain(None)).await;
     assert!(matches!(rejected, Err(WriteError::NotApplied(Unavailable::OlderNode { .. }))), "{rejected:?}");
     assert_eq!(cluster.group(&id).commands(), 1);
 
     others.are_older.store(false, Ordering::Relaxed);
-    let outcome = node.replicate(group_of(&id), command).await;
-    assert!(matches!(outcome, Ok(Outcome::ErasuresDone { .. })), "{outcome:?}");
+    let outcome = node.propose(&id, Action::Retain(None)).await;
+    assert!(matches!(outcome, Ok(Outcome::Settled { .. })), "{outcome:?}");
     assert!(node.requires_protocol(PROTOCOL_20), "the upgrade is final");
 }
 

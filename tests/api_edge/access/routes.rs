@@ -48,6 +48,8 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /v1/conversations/{id}/tail", &[READERS, TOKENS, "share"]),
     ("GET /v1/conversations/{id}/window", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/window", &[READERS, "all"]),
+    ("PUT /v1/conversations/{id}/retention", &[WRITERS]),
+    ("DELETE /v1/conversations/{id}/retention", &[WRITERS]),
     ("POST /v1/conversations/{id}/overflow", &[WRITERS]),
     ("POST /v1/conversations/{id}/recovery", &[WRITERS]),
     ("GET /v1/conversations/{id}/recall", &[READERS, "all"]),

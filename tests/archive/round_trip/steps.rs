@@ -45,6 +45,8 @@ enum Step {
     Relate,
     PatchEvent,
     Overflow,
+    /// A retention period, or its cancellation. No backup or archive may turn it into an expiry.
+    Retain,
 }
 
 /// Each step, and how often it is picked.
@@ -72,6 +74,7 @@ const WEIGHTS: &[(Step, usize)] = &[
     (Step::Relate, 4),
     (Step::PatchEvent, 5),
     (Step::Overflow, 3),
+    (Step::Retain, 3),
 ];
 
 /// The step that leads to each command. A new command does not compile here until it has one. `None` is for
@@ -98,6 +101,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Relate(_) => Some(Step::Relate),
         Action::PatchEvent(_) => Some(Step::PatchEvent),
         Action::Overflow { .. } => Some(Step::Overflow),
+        Action::Retain(_) => Some(Step::Retain),
         Action::Restore(_) => None,
         // Only damage leads to it, so `tests/cli/disks.rs` has its round trip.
         Action::GiveUpSummary { .. } => None,
@@ -264,6 +268,12 @@ impl<'a> Family<'a> {
                 (Method::PATCH, path, json!({"a": self.rng.pick(&values)}))
             }
             Step::Overflow => (Method::POST, format!("{id}/overflow"), json!({"receipt": self.receipt()})),
+            Step::Retain if self.rng.below(4) == 0 => {
+                (Method::DELETE, format!("{id}/retention"), Value::Null)
+            }
+            Step::Retain => {
+                (Method::PUT, format!("{id}/retention"), json!({"seconds": 86_400, "grace_seconds": 86_400}))
+            }
             Step::Queue => {
                 let path = format!("{id}/events");
                 send(client, Method::POST, &path, json!({"event": call(0)})).await;

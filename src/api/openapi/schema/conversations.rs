@@ -38,9 +38,36 @@ pub(crate) struct Conversation {
     /// In listings: what the queued messages wait for. Absent if nothing is queued or due.
     #[schema(nullable = false)]
     queue: Option<QueueState>,
+    /// In listings: the operator's retention period, if the conversation has one.
+    #[schema(nullable = false)]
+    retention: Option<Retention>,
     /// Where the search matched. Present only with `q`.
     #[schema(nullable = false)]
     hit: Option<Hit>,
+}
+
+/// The state of a retention period.
+#[derive(ToSchema)]
+pub(crate) struct Retention {
+    /// The conversation is erased this long after its last write.
+    seconds: u64,
+    /// When the conversation will be erased, unless it is written to.
+    #[schema(format = DateTime)]
+    expires_at: String,
+}
+
+/// Gives a conversation a retention period, unless it has an expiry of its own.
+#[derive(ToSchema)]
+pub(crate) struct RetentionPeriod {
+    /// The conversation is erased this long after its last write.
+    #[schema(minimum = 1)]
+    seconds: u64,
+    /// The conversation is not erased within this time of the request.
+    #[schema(minimum = 1)]
+    grace_seconds: u64,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked by
+    /// default.
+    if_version: Option<u64>,
 }
 
 /// Where a search matches.

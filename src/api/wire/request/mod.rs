@@ -44,7 +44,7 @@ use crate::api::error::{ApiError, BODY_SETTING};
 use crate::api::wire::time;
 use crate::conversation::{
     EventId, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES, NewExpiry, Policy,
-    Put, valid_trigger_ratio,
+    Put, RetentionPeriod, valid_trigger_ratio,
 };
 use crate::formats::Format;
 use crate::formats::date::date;
@@ -527,6 +527,28 @@ fn expiry(seconds: Option<&RawValue>, at: Option<&RawValue>) -> Result<Option<Ne
         (None, Some(due_ms)) => Ok(Some(NewExpiry::At { due_ms })),
         (None, None) => Ok(seconds.or(at).map(|_| NewExpiry::Never)),
     }
+}
+
+/// A retention period, and the `if_version` of its request.
+pub(crate) fn retention_period(bytes: &[u8]) -> Result<(RetentionPeriod, Option<u64>), ApiError> {
+    #[derive(Deserialize)]
+    struct Fields<'a> {
+        #[serde(borrow)]
+        seconds: Option<&'a RawValue>,
+        grace_seconds: Option<&'a RawValue>,
+        if_version: Option<&'a RawValue>,
+    }
+    let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
+    let in_ms = |raw: Option<&RawValue>, field: &str| {
+        let seconds = raw.and_then(positive).filter(|seconds| *seconds <= EXPIRY_SECONDS_MAX);
+        let invalid = || format!("{field} must be a whole number from 1 to {EXPIRY_SECONDS_MAX}");
+        seconds.map(|seconds| seconds * 1_000).ok_or_else(|| ApiError::InvalidRequest(invalid().into()))
+    };
+    let period = RetentionPeriod {
+        after_ms: in_ms(fields.seconds, "seconds")?,
+        grace_ms: in_ms(fields.grace_seconds, "grace_seconds")?,
+    };
+    Ok((period, optional_number(fields.if_version, "if_version")?))
 }
 
 fn positive(raw: &RawValue) -> Option<u64> {

@@ -19,6 +19,7 @@ use crate::commands::guard::Guard;
 use crate::commands::patch_event::PatchEvent;
 use crate::commands::queue::TakeQueued;
 use crate::commands::replies::{BeginReply, ChangeReply};
+use crate::commands::retention_period::RetentionPeriod;
 use crate::commands::rules::Rules;
 use crate::commands::switch::Switch;
 use crate::commands::write::Write;
@@ -96,6 +97,7 @@ const WRITE_CHECKPOINTS: u8 = 80;
 /// The ordinal and the fields of a restored piece, and then its checkpoints.
 const RESTORE_WITH_CHECKPOINTS: u8 = 81;
 const GIVE_UP_SUMMARY: u8 = 104;
+const RETAIN: u8 = 105;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -143,6 +145,7 @@ impl Action {
             Action::GiveUpSummary { .. } => GIVE_UP_SUMMARY,
             Action::Withdraw { .. } => WITHDRAW,
             Action::Overflow { .. } => OVERFLOW,
+            Action::Retain(_) => RETAIN,
         }
     }
 
@@ -227,6 +230,7 @@ impl Action {
             Action::PatchEvent(change) => change.write_to(out),
             Action::TakeQueued(take) => take.write_to(out),
             Action::Withdraw { number } => out.varint(*number),
+            Action::Retain(period) => write_some(out, period, |out, period| period.write_to(out)),
             Action::Overflow { max_tokens } => out.varint(*max_tokens),
             Action::Tombstone | Action::Erase | Action::Expire => {}
         }
@@ -318,6 +322,7 @@ impl Action {
             RELATE => Action::Relate(Relation::read_from(input)?),
             PATCH_EVENT => Action::PatchEvent(PatchEvent::read_from(input)?),
             TAKE_QUEUED => Action::TakeQueued(TakeQueued::read_from(input)?),
+            RETAIN => Action::Retain(read_some(input, RetentionPeriod::read_from)?),
             WITHDRAW => Action::Withdraw { number: input.varint()? },
             RESTORE_QUEUED => {
                 let after = input.optional()?;

@@ -361,6 +361,7 @@ fn read_description(input: &mut Reader) -> Result<Description, CodecError> {
         expires_at_ms: None,
         expires_after_ms: None,
         is_replying: false,
+        retention: None,
         queue: None,
     })
 }

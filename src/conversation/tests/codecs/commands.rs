@@ -221,6 +221,17 @@ pub(super) fn with_checkpoints() -> Conversation {
     real.current().clone()
 }
 
+fn retain() -> Action {
+    Action::Retain(Some(crate::RetentionPeriod { after_ms: 300, grace_ms: 7 }))
+}
+
+pub(super) fn with_retention() -> Conversation {
+    let mut real = Harness::new();
+    real.apply(Action::Put(Put::default()));
+    real.apply(retain());
+    real.current().clone()
+}
+
 /// A record with a copy and a patch.
 pub(super) fn annotated() -> Conversation {
     let mut real = Harness::new();
@@ -323,6 +334,7 @@ pub(super) fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_that_edit())
         .chain(commands_of_protocol_16())
         .chain(commands_with_latest_clock())
+        .chain([("retain", command(retain())), ("cancel_retention", command(Action::Retain(None)))])
         .collect()
 }
 

@@ -83,6 +83,11 @@ impl Pair {
                 self.patch(patch, |patch| Action::PatchUntouched { patch });
                 assert_eq!(self.real.current().updated_at_ms(), before);
             }
+            // The model ignores it, since it must change nothing that the model has.
+            Op::Retain(after_ms) => {
+                let period = after_ms.map(|after_ms| crate::RetentionPeriod { after_ms, grace_ms: 7 });
+                self.real.apply(Action::Retain(period));
+            }
             Op::Append { messages, key, version_off_by } => self.append(messages, key, version_off_by),
             Op::Write { messages, key, version_off_by, patch, close } => {
                 self.write(messages, key, version_off_by, patch, close);

@@ -15,7 +15,7 @@ use crate::store::testing::id;
 pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// How many kinds of entries [`kind_of`] knows.
-pub(super) const KINDS: usize = 35;
+pub(super) const KINDS: usize = 36;
 
 /// A new kind of entry does not compile here until it has a number. [`Traffic`] must then make it.
 pub(super) fn kind_of(entry: &GroupCommand) -> usize {
@@ -58,6 +58,7 @@ pub(super) fn kind_of(entry: &GroupCommand) -> usize {
         Action::TakeQueued(_) => 31,
         Action::Withdraw { .. } => 32,
         Action::Overflow { .. } => 33,
+        Action::Retain(_) => 35,
     }
 }
 
@@ -164,7 +165,7 @@ impl Traffic<'_> {
         let patch = Bytes::from(format!(r#"{{"n":{number}}}"#));
         let at_version = state.version();
         let reply = ReplyId::parse("r").unwrap();
-        match self.rng.below(28) {
+        match self.rng.below(29) {
             0 => Action::Put(Put { expiry: Some(NewExpiry::After { after_ms: 9 }), ..Put::default() }),
             1 => Action::PatchMetadata { patch },
             2 => Action::PatchUntouched { patch },
@@ -239,6 +240,7 @@ impl Traffic<'_> {
             24 => Action::PatchEvent(PatchEvent { seq, at_version, patch, keeps_nulls: false }),
             25 => Action::TakeQueued(TakeQueued { by: None, interrupts: number > 0 }),
             26 => Action::Withdraw { number: state.queued().first().map_or(1, |(queued, _)| queued.number) },
+            27 => Action::Retain((number > 0).then_some(RetentionPeriod { after_ms: number, grace_ms: 9 })),
             _ => Action::Overflow { max_tokens: 1_000 },
         }
     }
