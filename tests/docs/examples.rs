@@ -121,6 +121,16 @@ fn the_shell_examples_print_what_the_pages_show() {
 
 #[tokio::test]
 async fn the_search_guide_finds_its_message() {
+    check_sql("docs/guides/search.md", 2).await;
+}
+
+#[tokio::test]
+async fn the_usage_guide_counts_each_reply_once() {
+    check_sql("docs/guides/usage.md", 7).await;
+}
+
+/// Checks the `sql` examples of a page, once the archive has the events that its `sh` examples make.
+async fn check_sql(page: &str, events: usize) {
     if !can_run_shell_examples() {
         return;
     }
@@ -128,12 +138,12 @@ async fn the_search_guide_finds_its_message() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::in_dir(dir.path()).with_env("FASTPACA_POSTGRES_URL", postgres.url());
     let server = node.with_env("FASTPACA_FLUSH_INTERVAL_MS", "100").start().unwrap();
-    let page = Path::new("docs/guides/search.md");
+    let page = Path::new(page);
     let text = &pages()[page];
     check_shell(&server, dir.path(), page, text);
     let is_archived = async || {
         postgres.sql("SELECT to_regclass('fastpaca.events') IS NOT NULL") == "t"
-            && postgres.sql("SELECT count(*) FROM fastpaca.events") == "2"
+            && postgres.sql("SELECT count(*) FROM fastpaca.events") == events.to_string()
     };
     until("the messages are archived", is_archived).await;
     let examples = examples(text, "sql");
