@@ -2,8 +2,7 @@
 //!
 //! The planner uses zones in three stages:
 //! - It **ignores** them while the active nodes are in fewer than three zones, since no placement could then
-//!   survive the loss of each zone. It also ignores them until the upgrade to protocol 19 is final, since an
-//!   older node drops all zones when it writes the cluster state.
+//!   survive the loss of each zone.
 //! - It **preserves** each group's zones while some active node has no zone, but starts no move to add one.
 //!   Otherwise the rolling restart that sets the zones would pile replicas on a few nodes.
 //! - It **spreads** every group once all active nodes have a zone.
@@ -11,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{ClusterState, GroupPlacement, NodeId, NodeState, REPLICATION, Role};
-use crate::conversation::OLDEST_PROTOCOL;
 use crate::shards::placement::GROUPS;
 use crate::shards::{ZoneObstacle, ZoneStatus};
 
@@ -31,8 +29,7 @@ impl<'a> Zones<'a> {
             state.active().filter_map(|node| Some((node, zone_of(state, node)?))).collect();
         let sizes = count_by_zone(by_node.values().copied());
         let without_zone = state.active().filter(|node| !by_node.contains_key(node)).collect();
-        let is_usable = state.needs >= OLDEST_PROTOCOL && sizes.len() >= REPLICATION;
-        is_usable.then_some(Zones { by_node, sizes, without_zone })
+        (sizes.len() >= REPLICATION).then_some(Zones { by_node, sizes, without_zone })
     }
 
     /// Chooses the nodes of up to `count` voters of a group from `candidates`, which lists the best first.
@@ -115,8 +112,6 @@ pub(super) fn status(state: &ClusterState) -> Option<ZoneStatus> {
     let without_zone: BTreeSet<String> = without_zone.map(|node| state.nodes[&node].name.clone()).collect();
     let obstacle = if groups_at_risk == 0 && without_zone.is_empty() {
         None
-    } else if state.needs < OLDEST_PROTOCOL {
-        Some(ZoneObstacle::UpgradeNotFinal)
     } else if !without_zone.is_empty() {
         Some(ZoneObstacle::NodesWithoutZone(without_zone.into_iter().collect()))
     } else if Zones::of(state).is_none() {

@@ -90,8 +90,6 @@ async fn a_declaration_finishes_earlier_erasures_and_a_returning_archive_is_stil
     };
 
     restart(&mut cluster, [None, None, Some(&url)]);
-    assert!(run(&cluster, DECLARE).unwrap_err().contains("the upgrade is not final"));
-    run(&cluster, ["cluster", "finish-upgrade"]).unwrap();
     assert!(run(&cluster, DECLARE).unwrap_err().contains("node-3 has an archive"));
     cluster.kill(2);
     assert!(run(&cluster, DECLARE).unwrap_err().contains("node-3 cannot be asked"));

@@ -91,7 +91,7 @@ async fn a_grown_cluster_survives_the_loss_of_each_zone() {
     lose_each_zone(&mut cluster, &load).await;
 }
 
-/// One rolling restart upgrades the nodes and sets their zones. That leaves the way back open.
+/// A rolling upgrade and its rollback keep the zones. Neither makes the upgrade final.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it compiles the last release, which takes minutes: `make soak` runs it"]
 async fn an_upgraded_cluster_survives_the_loss_of_each_zone() {
@@ -101,29 +101,21 @@ async fn an_upgraded_cluster_survives_the_loss_of_each_zone() {
     let mut released = Vec::new();
     let mut upgraded = Vec::new();
     for member in &mut cluster.members {
-        upgraded.push(member.node.clone().with_env("FASTPACA_ZONE", zone_of(upgraded.len())));
+        member.node = member.node.clone().with_env("FASTPACA_ZONE", zone_of(upgraded.len()));
+        upgraded.push(member.node.clone());
         member.node = member.node.clone().with_server(&last_release);
         released.push(member.node.clone());
     }
     start(&mut cluster);
     let load = Load::create(&cluster.client(0)).await;
 
-    restart_each_as(&mut cluster, &upgraded, &load).await;
-    cluster.wait_view("showing all zones", |view| column(view, "zone") == ZONES.repeat(2)).await;
-    let view = cluster.view().await.unwrap();
-    assert!(view["upgrade"].is_object() && !is_moving(&view), "{view}");
-    // The initial placement depends on random IDs, and may be spread by chance.
-    let at_risk = cluster.client(0).metric(AT_RISK).await;
-    assert_eq!(view["zones"]["groups_at_risk"].as_f64(), Some(at_risk));
-    assert_eq!(view["zones"]["cause"].as_str(), (at_risk > 0.0).then_some("upgrade_not_final"));
-    eprintln!("{}", cluster_command(&cluster, "status"));
-
-    restart_each_as(&mut cluster, &released, &load).await;
-    restart_each_as(&mut cluster, &upgraded, &load).await;
-    let writers = load.ledger.write(&cluster.client(0), &load.written, 1);
-    cluster_command(&cluster, "finish-upgrade");
-    wait_spread(&cluster, &[128; NODES]).await;
-    writers.stop().await;
+    for nodes in [&upgraded, &released, &upgraded] {
+        wait_spread(&cluster, &[128; NODES]).await;
+        restart_each_as(&mut cluster, nodes, &load).await;
+        cluster.wait_view("showing all zones", |view| column(view, "zone") == ZONES.repeat(2)).await;
+        assert_eq!(cluster.client(0).metric(AT_RISK).await, 0.0);
+    }
+    assert!(cluster.view().await.unwrap()["upgrade"].is_object());
     let Counts { not_applied, unknown, lost, .. } = load.ledger.counts();
     assert_eq!((not_applied, unknown, lost), (0, 0, 0), "every append so far is acknowledged");
     lose_each_zone(&mut cluster, &load).await;

@@ -49,7 +49,7 @@ struct Zones {
     groups_at_risk: u64,
     /// Why the replicas are not fully placed by zone. Null if no group is at risk, and every active node has
     /// a zone.
-    #[schema(pattern = "^(upgrade_not_final|nodes_without_zone|too_few_zones|moving)$")]
+    #[schema(pattern = "^(nodes_without_zone|too_few_zones|moving)$")]
     cause: Option<&'static str>,
     /// The cause and its remedy, in words for an operator. Null if `cause` is null.
     advice: Option<String>,
@@ -186,9 +186,6 @@ impl From<ZoneStatus> for Zones {
 
 fn cause_and_advice(obstacle: ZoneObstacle) -> (&'static str, String) {
     match obstacle {
-        ZoneObstacle::UpgradeNotFinal => {
-            ("upgrade_not_final", "Replicas are placed by zone once the upgrade is final.".to_owned())
-        }
         ZoneObstacle::NodesWithoutZone(names) => (
             "nodes_without_zone",
             format!("Every node needs a zone: set FASTPACA_ZONE on {}.", names.join(", ")),

@@ -15,7 +15,6 @@ use super::super::state::*;
 use super::super::zones;
 use super::zones::assert_spread;
 use super::{record, records};
-use crate::conversation::OLDEST_PROTOCOL;
 use crate::testing::{Rng, for_seeds};
 
 const SEEDS: u64 = 200;
@@ -54,7 +53,6 @@ fn moves_between_zones_are_safe_and_end_spread() {
 fn plans_without_zones_are_those_of_the_release_before_zones() {
     let trace = |seed| {
         let mut world = World::new(seed, GROUPS);
-        world.state.needs = OLDEST_PROTOCOL;
         world.full = [NodeId(2), NodeId(5)].into();
         world.run()
     };
@@ -94,7 +92,6 @@ impl World {
         let mut rng = Rng::new(seed);
         let count = 3 + rng.below(7) as u128;
         let mut world = World::of(rng, count, groups);
-        world.state.needs = OLDEST_PROTOCOL;
         world.zone_pool = world.rng.pick(&ZONE_POOLS).chars().collect();
         (1..=count).for_each(|node| world.draw_zone(NodeId(node)));
         world
@@ -444,7 +441,7 @@ impl World {
 
     fn join(&mut self, name: &str, replace: bool, seen: &Observed) -> bool {
         let node = NodeId(self.nodes + 1);
-        let record = NodeRecord { protocol: (1, OLDEST_PROTOCOL), ..record(name) };
+        let record = record(name);
         let admitted = self.state.admit(node, record, replace, seen).is_ok();
         if admitted {
             self.nodes += 1;

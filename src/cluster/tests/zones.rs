@@ -7,7 +7,6 @@ use super::super::share::share;
 use super::super::state::*;
 use super::super::zones::status;
 use super::{initial_state, record};
-use crate::conversation::OLDEST_PROTOCOL;
 use crate::shards::ZoneObstacle;
 
 #[test]
@@ -32,13 +31,6 @@ fn nothing_moves_before_all_nodes_have_one_of_three_zones() {
         let state = cluster(layout);
         assert_eq!(plan(&state, &Observed::all_well(&state)), None, "{layout}");
     }
-}
-
-#[test]
-fn nothing_moves_before_the_upgrade_is_final() {
-    let state = ClusterState { needs: OLDEST_PROTOCOL - 1, ..cluster("aabbcc") };
-    assert_eq!(plan(&state, &Observed::all_well(&state)), None);
-    assert_eq!(report(&state), (256, Some(ZoneObstacle::UpgradeNotFinal)));
 }
 
 #[test]
@@ -131,7 +123,7 @@ pub(super) fn assert_spread(state: &ClusterState) {
 
 /// Returns a new cluster, whose placement does not consider the zones yet.
 fn cluster(layout: &str) -> ClusterState {
-    let mut state = ClusterState { needs: OLDEST_PROTOCOL, ..initial_state(layout.len() as u128) };
+    let mut state = initial_state(layout.len() as u128);
     for (record, letter) in state.nodes.values_mut().zip(layout.chars()) {
         record.zone = zone(letter);
     }
@@ -144,8 +136,7 @@ fn zone(letter: char) -> Option<String> {
 
 fn join(state: &mut ClusterState, letter: char) -> NodeId {
     let node = NodeId(state.nodes.len() as u128 + 1);
-    let record =
-        NodeRecord { zone: zone(letter), protocol: (1, OLDEST_PROTOCOL), ..record(&format!("n{}", node.0)) };
+    let record = NodeRecord { zone: zone(letter), ..record(&format!("n{}", node.0)) };
     state.admit(node, record, false, &Observed::default()).unwrap();
     node
 }

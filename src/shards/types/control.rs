@@ -127,7 +127,6 @@ pub struct ZoneStatus {
 /// Why the replicas are not fully placed by zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ZoneObstacle {
-    UpgradeNotFinal,
     /// Contains the names of the active nodes that have no zone.
     NodesWithoutZone(Vec<String>),
     /// The active nodes are in fewer than three zones.
