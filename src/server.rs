@@ -436,6 +436,7 @@ fn cluster_settings(config: &Config, node_id: u128, address: SocketAddr) -> Clus
         seeds: config.cluster_seeds.clone(),
         cluster_size: config.cluster_size,
         replace: config.replace,
+        auto_demote: config.auto_demote,
         advertise: config.advertise_addr.clone(),
         listen: address.to_string(),
         comparison_interval: config.reclaim_interval,

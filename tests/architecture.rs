@@ -61,6 +61,8 @@ const LIBRARIES: &[(&str, &[&str])] = &[
 /// Code whose result depends only on its arguments, by directory and by the end of the file's path.
 const PURE_DIRS: &[&str] = &["src/conversation", "src/formats", "src/advise"];
 const PURE_FILES: &[&str] = &[
+    "cluster/demotion/detector.rs",
+    "cluster/demotion/mod.rs",
     "placement.rs",
     "plan.rs",
     "continuous/prune.rs",

@@ -356,6 +356,15 @@ groups:
           summary: "{{ $labels.instance }}: clocks that are 5 seconds or more from those of most nodes above 0"
           description: "Is {{ $value | humanize }}. synchronise the machine's clock with NTP: until then the node uses the time of the others."
           runbook_url: "docs/operations.md#clock_wrong"
+      - alert: FastpacaNodeDemoted
+        expr: "(max_over_time(fastpaca_demoted[2m]) > 0) > 0"
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: demotions of the node above 0"
+          description: "Is {{ $value | humanize }}. `fastpaca cluster status` says why it leads no groups: check its CPU and its network, and take it out of the load balancer while it is slow."
+          runbook_url: "docs/operations.md#node_demoted"
       - alert: FastpacaGroupsWithoutLeaderCritical
         expr: "(257 - sum by (job, cluster, namespace) (fastpaca_group_leaders)) > 0"
         for: 1m
@@ -375,7 +384,7 @@ groups:
           description: "Is {{ $value | humanize }}. look at `fastpaca cluster status`: a node is down, or the network between two of them."
           runbook_url: "docs/operations.md#links"
       - alert: FastpacaLeaderBalance
-        expr: "(max by (job, cluster, namespace) (fastpaca_group_leaders) / avg by (job, cluster, namespace) (fastpaca_group_leaders)) > 1.5"
+        expr: "(max by (job, cluster, namespace) (fastpaca_group_leaders) / avg by (job, cluster, namespace) (fastpaca_group_leaders unless ignoring (reason) fastpaca_demoted > 0)) > 1.5"
         for: 15m
         labels:
           severity: warning

@@ -38,6 +38,8 @@ pub(super) const TASK: u16 = 38;
 /// Returns digests of a replica's conversations, on the bulk lane. See [`super::comparison`]. Since protocol
 /// 17.
 pub(super) const DIGESTS: u16 = 39;
+/// Carries an [`Opinion`](super::demotion::detector::Opinion). The response is empty. Since protocol 20.
+pub(super) const PROBE: u16 = 40;
 
 /// A change may pass through one node that knows the leader of the meta group.
 pub(super) const HOPS_MAX: u8 = 2;

@@ -8,16 +8,19 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::demotion::Evidence;
 use super::last_seen::DEAD_AFTER;
 use super::plan::{Observed, Reachability};
 use super::state::{ClusterState, NodeId, NodeRecord, NodeState, Role};
+use crate::conversation::PROTOCOL_20;
 
 /// Most nodes in a cluster, not counting removed ones.
 pub const NODES_MAX: usize = 64;
 /// Most removed nodes to remember. Beyond that, the one that joined first is forgotten.
 pub const REMOVED_MAX: usize = 64;
 
-/// A change to the cluster state. In JSON, between nodes: `{"kind":"drain","name":"node-1"}`.
+/// A change to the cluster state. In JSON, between nodes: `{"kind":"drain","name":"node-1"}`. The last
+/// three kinds exist since protocol 20, and [`super::demotion`] has their rules.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum StateChange {
@@ -26,6 +29,9 @@ pub enum StateChange {
     Undrain { name: String },
     Remove { name: String },
     Require { protocol: u16 },
+    Demote { name: String, evidence: Option<Evidence>, at_ms: u64 },
+    Undemote { name: String },
+    Reinstate { name: String, at_ms: u64 },
 }
 
 /// As the log says it, such as `drain node-1`.
@@ -39,6 +45,10 @@ impl fmt::Display for StateChange {
             StateChange::Undrain { name } => write!(f, "undrain {name}"),
             StateChange::Remove { name } => write!(f, "remove {name}"),
             StateChange::Require { protocol } => write!(f, "require protocol {protocol}"),
+            StateChange::Demote { name, evidence: None, .. } => write!(f, "demote {name}"),
+            StateChange::Demote { name, .. } => write!(f, "demote {name} automatically"),
+            StateChange::Undemote { name } => write!(f, "undemote {name}"),
+            StateChange::Reinstate { name, .. } => write!(f, "undemote {name}, which has recovered"),
         }
     }
 }
@@ -74,6 +84,8 @@ pub enum Rejection {
     Full,
     #[error("`{0}` is the last active node: nothing could take over what it holds")]
     LastActive(String),
+    #[error("`{0}` cannot be demoted: no other active node is left to lead its groups")]
+    LastLeader(String),
     #[error("`{0}` is up and holds replicas: drain it first and wait until it is empty, or stop it")]
     NotDrained(String),
     #[error("`{name}` cannot be spared: without it, group {group} has no majority of its voters")]
@@ -85,7 +97,7 @@ pub enum Rejection {
 }
 
 impl NodeRecord {
-    fn too_old(&self, needs: u16) -> Rejection {
+    pub(super) fn too_old(&self, needs: u16) -> Rejection {
         Rejection::Older { name: self.name.clone(), speaks: self.protocol.1, needs }
     }
 }
@@ -93,13 +105,21 @@ impl NodeRecord {
 impl ClusterState {
     /// Makes a change. Returns whether anything changed.
     pub fn apply(&mut self, change: &StateChange, seen: &Observed) -> Result<bool, Rejection> {
-        match change {
+        let changed = match change {
             StateChange::Admit { node, record, replace } => self.admit(*node, record.clone(), *replace, seen),
             StateChange::Drain { name } => self.drain(name),
             StateChange::Undrain { name } => self.undrain(name),
             StateChange::Remove { name } => self.remove(name, seen).map(|()| true),
             StateChange::Require { protocol } => self.require(*protocol),
+            StateChange::Demote { name, evidence, at_ms } => self.demote(name, evidence.clone(), *at_ms),
+            StateChange::Undemote { name } => self.undemote(name),
+            StateChange::Reinstate { name, at_ms } => self.reinstate(name, *at_ms),
+        }?;
+        // An older member would hand a demoted node its leaderships back.
+        if self.older_than(PROTOCOL_20).is_some() {
+            self.demotions.nodes.clear();
         }
+        Ok(changed)
     }
 
     /// Keeps out nodes that do not speak this version of the peer protocol. Rejected while any member, also
@@ -220,7 +240,7 @@ impl ClusterState {
         Ok(())
     }
 
-    fn find(&self, name: &str) -> Result<NodeId, Rejection> {
+    pub(super) fn find(&self, name: &str) -> Result<NodeId, Rejection> {
         self.named(name).ok_or_else(|| Rejection::Unknown(name.to_owned()))
     }
 
@@ -231,6 +251,7 @@ impl ClusterState {
 
     fn mark_removed(&mut self, node: NodeId) {
         self.set(node, NodeState::Removed);
+        self.demotions.nodes.remove(&node);
         let removed = |(_, record): &(&NodeId, &NodeRecord)| record.state == NodeState::Removed;
         let oldest = self.nodes.iter().filter(removed).min_by_key(|(_, record)| record.joined_ms);
         let oldest = oldest.map(|(id, _)| *id);

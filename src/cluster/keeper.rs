@@ -18,13 +18,15 @@ use super::document::Document;
 use super::known_state::KnownState;
 use super::membership::{Membership, MembershipStep, next_change};
 use super::settings::NodeParts;
-use super::state::{GroupPlacement, META_GROUP, NodeId, NodeState};
+use super::state::{ClusterState, GroupPlacement, META_GROUP, NodeId, NodeState, ReplicaId};
 use crate::raft::{Group, Members, Node};
 use crate::store::Failure;
 
 /// Most leaderships to transfer concurrently. Each transfer is an election, and the groups have to wait
 /// meanwhile.
 const TRANSFERS_MAX: usize = 4;
+/// The same for a demoted node. Its groups are slow already, and it may get to make only a few rounds.
+const DEMOTED_TRANSFERS_MAX: usize = 32;
 /// Time between two rounds when there is nothing to do.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two rounds while something changes.
@@ -154,10 +156,11 @@ impl Keeper {
         // Another replica can send the snapshot that a damaged message keeps this one from sending.
         let damaged = led.iter().filter(|group| group.store.take_export_damage());
         join_all(damaged.filter_map(|group| Some(group.transfer(group.heir()?)))).await;
-        if to_preferred {
-            self.transfer_to_preferred(&led, document).await;
+        if !to_preferred {
+            return busy;
         }
-        busy
+        let has_transferred = self.transfer_to_preferred(&led, state).await;
+        busy || (has_transferred && state.is_demoted(self.me))
     }
 
     /// Returns the groups that do not have the right members yet, each with its next step. The step is `None`
@@ -259,16 +262,26 @@ impl Keeper {
         }
     }
 
-    /// Transfers leaderships to the preferred leaders. A snapshot that is being sent is finished first, since
-    /// the preferred leader may be unable to send it.
-    async fn transfer_to_preferred(&self, led: &[Arc<Group>], document: &Document) {
-        let transfers = led.iter().filter(|group| group.number() != META_GROUP).filter_map(|group| {
-            let placement = &document.state.groups[usize::from(group.number())];
-            let heir = placement.preferred().filter(|heir| heir.node != self.me)?.id;
-            (group.claims_lead() && group.could_lead(heir) && !group.store.is_exporting())
-                .then(|| group.transfer(heir))
+    /// Transfers some leaderships to nodes that should rather have them. A snapshot that is being sent is
+    /// finished first, since the next leader may be unable to send it. Returns whether there were any.
+    async fn transfer_to_preferred(&self, led: &[Arc<Group>], state: &ClusterState) -> bool {
+        let transfers = led.iter().filter_map(|group| {
+            let heir = self.better_leader(group, state)?;
+            (group.claims_lead() && !group.store.is_exporting()).then(|| group.transfer(heir))
         });
-        join_all(transfers.take(TRANSFERS_MAX)).await;
+        let most = if state.is_demoted(self.me) { DEMOTED_TRANSFERS_MAX } else { TRANSFERS_MAX };
+        !join_all(transfers.take(most)).await.is_empty()
+    }
+
+    /// The replica that should take over a group that is led here, and can do so now: the one that the state
+    /// names or, if this node is demoted, any that is not. The state names none for the meta group.
+    fn better_leader(&self, group: &Group, state: &ClusterState) -> Option<ReplicaId> {
+        let named = state.leader_for(group.number()).filter(|_| group.number() != META_GROUP);
+        let named = named.map(|leader| leader.id).filter(|leader| group.could_lead(*leader));
+        if named.is_some() || !state.is_demoted(self.me) {
+            return named;
+        }
+        group.heir().filter(|heir| !group.is_demoted(*heir))
     }
 }
 

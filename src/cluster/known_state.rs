@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::debug;
+use tracing::{debug, info, warn};
 
 use super::bootstrap::Bootstrap;
 use super::calls::{self, StateRequest, StateResponse};
+use super::demotion::Demotion;
 use super::document::{self, Document, DocumentError};
 use super::last_seen::LastSeen;
 use super::own::markers;
@@ -19,6 +20,7 @@ use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState, Role};
 use super::zones;
 use crate::conversation::OLDEST_PROTOCOL;
+use crate::metrics::DEMOTIONS;
 use crate::shards::Placement;
 
 /// Time between two checks for a newer state, if no replica here reports one.
@@ -210,15 +212,44 @@ impl KnownState {
         self.last_seen.expect_members(&document.state);
         let at_risk = zones::status(&document.state).map_or(0, |zones| zones.groups_at_risk);
         self.parts.node.shared.metrics.groups_at_zone_risk.set(at_risk as i64);
-        let hosts = (0..).zip(&document.state.groups).map(|(group, placement)| {
-            (group, placement.replicas.iter().map(|replica| replica.node.0).collect())
-        });
-        let placement = Arc::new(Placement::new(hosts));
+        self.show_demotions(&document.state);
+        let demoted = Vec::from_iter(document.state.demotions.nodes.keys().map(|node| node.0));
+        self.parts.node.set_demoted(demoted.clone());
+        let hosts = (0..=META_GROUP).map(|group| (group, hosts_in_order(&document.state, group)));
+        let placement = Arc::new(Placement::new(hosts).with_demoted(demoted));
         *published = Instant::now();
         self.document.send_replace(Some(document));
         // Last, since the node may count as ready from then on.
         self.placement.send_replace(placement);
     }
+
+    /// Logs the demotions that begin or end with a new state, and sets this node's metric.
+    fn show_demotions(&self, state: &ClusterState) {
+        let previous = self.document();
+        for (node, record) in state.members() {
+            let before = previous.as_ref().and_then(|previous| previous.state.demotions.nodes.get(&node));
+            let name = &record.name;
+            match state.demotions.nodes.get(&node) {
+                now if now == before => {}
+                Some(now) => warn!(event = "node_demoted", name, reason = now.reason(), "{}", now.detail()),
+                None => info!(event = "node_undemoted", name),
+            }
+        }
+        let own = state.demotions.nodes.get(&self.me).map(Demotion::reason);
+        for (number, reason) in DEMOTIONS.into_iter().enumerate() {
+            self.parts.node.shared.metrics.demoted.of(number).set(i64::from(own == Some(reason)));
+        }
+    }
+}
+
+/// The hosts of a group in the order in which requests try them. That is the order of the state, except that
+/// demoted nodes come last, and a node that leads in place of a demoted one comes first.
+pub(super) fn hosts_in_order(state: &ClusterState, group: u16) -> Vec<u128> {
+    let placement = &state.groups[usize::from(group)];
+    let stand_in = state.leader_for(group).filter(|leader| Some(*leader) != placement.preferred());
+    let mut replicas = placement.replicas.clone();
+    replicas.sort_by_key(|replica| (state.is_demoted(replica.node), Some(*replica) != stand_in));
+    replicas.iter().map(|replica| replica.node.0).collect()
 }
 
 #[cfg(test)]

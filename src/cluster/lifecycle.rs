@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -12,6 +11,7 @@ use super::bootstrap::protocol::Durable;
 use super::calls;
 use super::comparison::Comparisons;
 use super::control::{Control, StatusView, Tasks};
+use super::demotion::prober::Prober;
 use super::keeper::Keeper;
 use super::known_state::KnownState;
 use super::last_seen::LastSeen;
@@ -36,6 +36,7 @@ pub struct Cluster {
     bootstrap: Arc<Bootstrap>,
     known: Arc<KnownState>,
     keeper: Arc<Keeper>,
+    prober: Arc<Prober>,
     control: Arc<Control>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -73,13 +74,13 @@ impl Cluster {
         let tasks = Arc::new(Tasks::new(me, &parts, &upgrade, &comparisons));
         let control = Arc::new(Control::new(me, &parts, &known, &writer, status, &tasks));
         let wiped = Arc::new(Wiped::new(me, &parts, &known));
-        let service =
-            ClusterService::new(Handle::current(), &bootstrap, &known, &reports, &writer, &wiped, &tasks);
+        let prober = Arc::new(Prober::new(&settings, &parts, &known, &writer));
+        let service = ClusterService::new(&bootstrap, &known, &reports, &writer, &wiped, &tasks, &prober);
         let meeting = Meeting::new(me, &parts, settings.seeds, &own, &bootstrap, &known, &writer);
         let leading = Leading::new(&parts, &bootstrap, &known, &last_seen, &reports, &writer);
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let cluster = Cluster { bootstrap, known, keeper, control, stop, tasks };
+        let cluster = Cluster { bootstrap, known, keeper, prober, control, stop, tasks };
 
         // The shards must not keep alive what holds them.
         let weak = Arc::downgrade(&cluster.known);
@@ -93,6 +94,7 @@ impl Cluster {
         cluster.run(last_seen.note_links());
         cluster.run(cluster.known.clone().follow());
         cluster.run(cluster.keeper.clone().keep());
+        cluster.run(cluster.prober.clone().run());
         cluster.run(leading.run());
         cluster.run(upgrade.finalise());
         cluster.run(renew_local_snapshots(parts.node, file));
@@ -112,7 +114,7 @@ impl Cluster {
 
     /// Hands all leaderships to other nodes before this one stops. Gives up after some seconds.
     pub async fn hand_over(&self) {
-        self.keeper.leave().await;
+        tokio::join!(self.prober.leave(), self.keeper.leave());
     }
 
     /// Stops all loops. Links to other nodes stay open.

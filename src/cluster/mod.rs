@@ -5,6 +5,7 @@
 //! - [`change`] is what operators and joining nodes do to it.
 //! - `placement` says where the groups of a new cluster go. [`plan`] moves replicas until they are balanced.
 //! - `zones` has the rules by which the planner spreads each group over failure domains.
+//! - [`demotion`] keeps leaderships away from a slow node. Only its `prober` is not pure.
 //! - [`membership`] brings the members of a group to what the state says.
 //! - [`bootstrap::protocol`] lets nodes that know nothing but addresses agree on one cluster.
 //!
@@ -29,6 +30,7 @@ mod calls;
 pub mod change;
 mod comparison;
 mod control;
+pub mod demotion;
 mod document;
 mod keeper;
 mod known_state;

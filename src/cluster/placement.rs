@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::demotion::Demotions;
 use super::state::{
     ClusterId, ClusterState, GroupPlacement, META_GROUP, NodeId, NodeRecord, REPLICATION, Role,
 };
@@ -11,7 +12,7 @@ impl ClusterState {
     /// change, since nodes of different versions compute it independently when they bootstrap a cluster.
     pub fn initial(cluster: ClusterId, nodes: BTreeMap<NodeId, NodeRecord>) -> ClusterState {
         let groups = initial_placement(&nodes.keys().copied().collect(), META_GROUP);
-        ClusterState { cluster, needs: 0, nodes, groups }
+        ClusterState { cluster, needs: 0, nodes, groups, demotions: Demotions::default() }
     }
 }
 

@@ -9,6 +9,7 @@ use super::bootstrap::Bootstrap;
 use super::bootstrap::protocol::Event;
 use super::calls::{self, ChangeRequest, ChangeResponse, NodeIdentity, StateRequest, StateResponse};
 use super::control::Tasks;
+use super::demotion::prober::Prober;
 use super::known_state::KnownState;
 use super::leading::reports::Reports;
 use super::leading::state_writer::StateWriter;
@@ -27,6 +28,7 @@ pub(super) struct ClusterService {
     writer: Arc<StateWriter>,
     wiped: Arc<Wiped>,
     tasks: Arc<Tasks>,
+    prober: Arc<Prober>,
 }
 
 impl Service for ClusterService {
@@ -39,24 +41,25 @@ impl Service for ClusterService {
 }
 
 impl ClusterService {
-    /// `runtime` is that of requests and Raft.
+    /// Call it within the runtime of requests and Raft.
     pub(super) fn new(
-        runtime: Handle,
         bootstrap: &Arc<Bootstrap>,
         known: &Arc<KnownState>,
         reports: &Arc<Reports>,
         writer: &Arc<StateWriter>,
         wiped: &Arc<Wiped>,
         tasks: &Arc<Tasks>,
+        prober: &Arc<Prober>,
     ) -> ClusterService {
         ClusterService {
-            runtime,
+            runtime: Handle::current(),
             bootstrap: bootstrap.clone(),
             known: known.clone(),
             reports: reports.clone(),
             writer: writer.clone(),
             wiped: wiped.clone(),
             tasks: tasks.clone(),
+            prober: prober.clone(),
         }
     }
 
@@ -89,6 +92,10 @@ impl ClusterService {
             calls::WIPED => calls::encode(&self.wiped.own()),
             calls::TASK => self.tasks.serve(&body).await,
             calls::DIGESTS => self.tasks.comparisons.serve(&body).await,
+            calls::PROBE => {
+                self.prober.heard(NodeId(from.node_id), calls::decode(&body)?);
+                calls::encode(&())
+            }
             _ => Err(Rejected(format!("there is no method {method}"))),
         }
     }

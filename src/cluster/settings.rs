@@ -19,6 +19,8 @@ pub struct ClusterSettings {
     pub cluster_size: usize,
     /// Whether to take over the name of a node whose data is lost.
     pub replace: bool,
+    /// Whether this node helps to demote a slow or flapping one.
+    pub auto_demote: bool,
     /// Address where others reach this node. `None` lets them find out.
     pub advertise: Option<String>,
     /// Listen address. Used until another node has reported the address it sees.

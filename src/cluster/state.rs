@@ -15,6 +15,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::demotion::Demotions;
 use crate::peer::PROTOCOLS;
 pub use crate::shards::placement::META_GROUP;
 
@@ -86,6 +87,8 @@ pub struct ClusterState {
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// By group number. The last one is [`META_GROUP`].
     pub groups: Vec<GroupPlacement>,
+    /// Nodes before protocol 20 drop this field.
+    pub demotions: Demotions,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,6 +200,7 @@ impl ClusterState {
             needs: self.needs,
             nodes: self.nodes.clone(),
             groups: self.groups.iter().map(group).collect(),
+            demotions: self.demotions.clone(),
         };
         serde_json::to_string(&wire).expect("strings, numbers and maps with string keys")
     }
@@ -222,7 +226,8 @@ impl ClusterState {
         };
         let groups = wire.groups.into_iter().map(group).collect::<Result<_, String>>();
         let groups = groups.map_err(BadDocument::Inconsistent)?;
-        let state = ClusterState { cluster: wire.cluster, needs: wire.needs, nodes: wire.nodes, groups };
+        let Wire { cluster, needs, nodes, demotions, .. } = wire;
+        let state = ClusterState { cluster, needs, nodes, groups, demotions };
         state.check().map_err(BadDocument::Inconsistent)?;
         Ok(state)
     }
@@ -298,7 +303,7 @@ impl GroupPlacement {
         self.with(Role::Voter).next()
     }
 
-    fn with(&self, role: Role) -> impl Iterator<Item = Replica> + '_ {
+    pub(super) fn with(&self, role: Role) -> impl Iterator<Item = Replica> + '_ {
         self.replicas.iter().filter(move |replica| replica.role == role).copied()
     }
 }
@@ -325,6 +330,8 @@ struct Wire {
     needs: u16,
     nodes: BTreeMap<NodeId, NodeRecord>,
     groups: Vec<ShortGroup>,
+    #[serde(default, skip_serializing_if = "Demotions::is_empty")]
+    demotions: Demotions,
 }
 
 fn is_zero(number: &u16) -> bool {

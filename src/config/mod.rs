@@ -155,6 +155,7 @@ pub struct Config {
     pub zone: Option<String>,
     pub snapshot_bytes_per_second: Option<u64>,
     pub replace: bool,
+    pub auto_demote: bool,
     /// Set together with `tls_key`, or not at all.
     pub tls_cert: Option<PathBuf>,
     pub tls_key: Option<PathBuf>,
@@ -244,6 +245,7 @@ impl Config {
             zone: None,
             snapshot_bytes_per_second: None,
             replace: false,
+            auto_demote: false,
             tls_cert: None,
             tls_key: None,
             tls_ca: None,

@@ -279,6 +279,15 @@ pub(super) static SETTINGS: &[Setting] = &[
     },
     Setting {
         section: CLUSTER,
+        key: "auto_demote",
+        default: Some("true"),
+        example: "",
+        doc: "Move the leaderships of a slow or flapping node to the others until it has recovered. Give all \
+              nodes the same value. `fastpaca cluster demote` works with either value.",
+        field: |c| Field::Flag(&mut c.auto_demote),
+    },
+    Setting {
+        section: CLUSTER,
         key: "snapshot_bytes_per_second",
         default: None,
         example: "64MiB",

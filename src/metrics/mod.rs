@@ -17,7 +17,7 @@ use prometheus::core::{Collector, Desc, MetricVec, MetricVecBuilder};
 use prometheus::proto::MetricFamily;
 use prometheus::{
     Counter, Encoder, Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
-    Opts, Registry, TextEncoder,
+    IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
 pub(crate) use self::backups::BackupMetrics;
@@ -58,6 +58,8 @@ pub(crate) const MODEL_ERRORS: [&str; 5] = ["other", "overflow", "invalid", "con
 /// What has made a provider accept a request.
 pub(crate) const RECOVERIES: [&str; 8] =
     ["overflow", "same", "strict", "clean", "files", "text", "half", "uncached"];
+/// Why a node is demoted.
+pub(crate) const DEMOTIONS: [&str; 3] = ["operator", "slow", "flapping"];
 /// What a leader sends again, by the numbers of [`Retried`].
 const RETRIED: [&str; 3] = ["entries", "commits", "snapshot"];
 /// Why the archive was not written, by the kinds' numbers.
@@ -116,6 +118,7 @@ macro_rules! metrics {
     (@type StatusClasses) => { StatusClasses };
     (@type BuildInfo) => { IntGauge };
     (@type LaneHistograms) => { Children<Histogram> };
+    (@type Gauges) => { Children<IntGauge> };
     (@type Counters) => { Children<IntCounter> };
     (@make Counter () $name:literal, $help:expr) => { valid(IntCounter::new($name, $help)) };
     (@make Gauge () $name:literal, $help:expr) => { valid(IntGauge::new($name, $help)) };
@@ -129,6 +132,9 @@ macro_rules! metrics {
     };
     (@make Counters ($label:literal, $values:expr) $name:literal, $help:expr) => {
         Family::new(valid(IntCounterVec::new(Opts::new($name, $help), &[$label])), &$values)
+    };
+    (@make Gauges ($label:literal, $values:expr) $name:literal, $help:expr) => {
+        Family::new(valid(IntGaugeVec::new(Opts::new($name, $help), &[$label])), &$values)
     };
     (@make LaneHistograms ($buckets:expr) $name:literal, $help:expr) => {{
         let options = HistogramOpts::new($name, $help).buckets($buckets.to_vec());
@@ -249,6 +255,8 @@ metrics! {
     /// Raft groups that this node leads, including the group of the cluster state (256). All nodes together
     /// lead 257.
     group_leaders: Gauge() = "fastpaca_group_leaders",
+    /// 1 while this node is demoted, by reason. It then leads a group only if no other node can.
+    demoted: Gauges("reason", DEMOTIONS) = "fastpaca_demoted",
     /// Log entries that the slowest replica still has to receive, of the groups that this node leads.
     replica_lag_entries: Gauge() = "fastpaca_replica_lag_entries",
     /// Log entries that replicas lost after they had acknowledged them to this node, because their disks

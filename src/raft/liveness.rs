@@ -1,10 +1,10 @@
 //! What this node knows about the other nodes: which are linked, which respond, which groups they claim to
-//! lead, and which of their replicas are halted.
+//! lead, which of their replicas are halted, and which nodes are demoted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 /// Time between two heartbeats to a node.
@@ -30,6 +30,8 @@ pub(crate) struct Liveness {
     /// Each append and each heartbeat asks for nodes here, and a search among a few costs less than hashing.
     peers: Mutex<BTreeMap<u128, Peer>>,
     news: Notify,
+    /// The nodes that should lead only if no other node can. This node may be among them.
+    demoted: RwLock<Vec<u128>>,
 }
 
 /// What a node says of itself in its heartbeats.
@@ -119,6 +121,15 @@ impl Liveness {
     /// wait for this.
     pub(super) async fn changed(&self) {
         self.news.notified().await;
+    }
+
+    pub(crate) fn set_demoted(&self, nodes: Vec<u128>) {
+        *self.demoted.write() = nodes;
+    }
+
+    /// Allocates nothing while no node is demoted.
+    pub(crate) fn demoted(&self) -> Vec<u128> {
+        self.demoted.read().clone()
     }
 
     pub(crate) fn is_linked(&self, node: u128) -> bool {

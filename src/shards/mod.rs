@@ -68,8 +68,8 @@ pub use self::replies::{Assembler, Begun, ClosedReply, Finished, ReplyError, Rep
 pub use self::routing::placement::{self, Placement};
 pub use self::types::backup::{Cursor, DigestPage, Excerpt, InventoryPage, RestoringCommand};
 pub use self::types::control::{
-    ClusterControl, ClusterStatus, ControlError, LinkStatus, NodeState, NodeStatus, NodeTask, TaskReport,
-    UpgradeStatus, ZoneObstacle, ZoneStatus,
+    ClusterControl, ClusterStatus, ControlError, DemotionStatus, LinkStatus, NodeState, NodeStatus, NodeTask,
+    TaskReport, UpgradeStatus, ZoneObstacle, ZoneStatus,
 };
 pub use self::types::erasures::{
     AskArchive, AskMembers, Erased, ErasurePage, ErasureStatus, ErasuresQuery, MemberReports, Obstacle,

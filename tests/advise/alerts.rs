@@ -54,6 +54,7 @@ const FINE: &[(&str, &str)] = &[
     ("fastpaca_erasure_late_seconds", "0x60"),
     ("fastpaca_groups_halted", "0x60"),
     ("fastpaca_clock_wrong", "0x60"),
+    ("fastpaca_demoted{reason=\"slow\"}", "0x60"),
     ("fastpaca_peer_links_up", "2x60"),
     ("fastpaca_groups_at_zone_risk", "0x60"),
     ("fastpaca_certificate_expiry_timestamp_seconds", "0x60"),
@@ -119,6 +120,10 @@ const CASES: &[(&str, &str, &[&str])] = &[
     ("fastpaca_erasure_late_seconds", "0x30 60x30", &["ErasureLate"]),
     ("fastpaca_groups_halted", "0x30 1x30", &["GroupsHaltedCritical"]),
     ("fastpaca_clock_wrong", "0x30 1x30", &["ClockWrong"]),
+    ("fastpaca_demoted{reason=\"slow\"}", "0x20 1x40", &["NodeDemoted"]),
+    // The node misses a scrape.
+    ("fastpaca_demoted{reason=\"slow\"}", "1x35 stale 1x20", &["NodeDemoted"]),
+    ("fastpaca_demoted{reason=\"slow\"}", "0x35 1x25", &[]),
     ("fastpaca_group_leaders", "60x60", &["GroupsWithoutLeaderCritical"]),
     ("fastpaca_peer_links_up", "1x60", &["Links"]),
     ("fastpaca_groups_at_zone_risk", "64x60", &[]),
@@ -220,6 +225,9 @@ fn prometheus_takes_the_rules_and_every_alert_fires_when_it_should() {
         units.push_str(&unit(Some((series, values)), LEADERS, fire));
     }
     units.push_str(&unit(None, ["200x60", "40x60", "17x60"], &["LeaderBalance"]));
+    let demoted = Some(("fastpaca_demoted{reason=\"slow\"}", "1x60"));
+    units.push_str(&unit(demoted, ["0x60", "140x60", "117x60"], &["NodeDemoted"]));
+    units.push_str(&unit(demoted, ["0x60", "217x60", "40x60"], &["NodeDemoted", "LeaderBalance"]));
     let at_risk = unit(Some(("fastpaca_groups_at_zone_risk", "64x60")), LEADERS, &["ZoneRisk"]);
     units.push_str(&at_risk.replace("eval_time: 40m", "eval_time: 60m"));
     // A rest of an hour is not late. A runner of release 0.8.0 reports none.

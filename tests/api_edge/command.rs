@@ -49,6 +49,8 @@ async fn the_command_shows_and_changes_the_cluster() {
     };
     fails("new", &["remove", "a b/c"], 1, "there is no node called `a b/c`").await;
     fails("new", &["remove", "test"], 1, "last active node").await;
+    fails("new", &["demote", "test"], 1, "no other active node").await;
+    fails("new", &["undemote", "nobody"], 1, "there is no node called `nobody`").await;
     fails("wrong", &["status"], 1, "API key").await;
     fails("new", &["status", "--url", "http://127.0.0.1:1"], 1, "cannot be reached").await;
     fails("new", &["status", "--url", "127.0.0.1"], 2, "no http://HOST:PORT").await;

@@ -33,9 +33,14 @@ pub(super) fn action(signal: Signal, node: &str, observed: &Observed) -> String 
         Signal::DiskUsed | Signal::DiskDays => machine.and_then(reclaiming),
         Signal::FsyncP99 => machine.and_then(disk).or_else(|| starved(node, observed)),
         Signal::ZoneRisk => observed.zone_advice.clone(),
+        Signal::NodeDemoted => observed.demotions.get(node).map(|detail| demoted(detail)),
         _ => None,
     };
     known.unwrap_or_else(|| of(signal).action.to_owned())
+}
+
+fn demoted(detail: &str) -> String {
+    format!("{detail} If it is slow, check its CPU and its network, and take it out of the load balancer")
 }
 
 /// Returns the node's value, or else its cluster's, if it exceeds its limit.

@@ -54,6 +54,12 @@ pub fn cluster_values(asked: &[Asked]) -> Observed {
         observed.values.extend(at_risk.map(|groups| Seen::new(Signal::ZoneRisk, "cluster", Ok(groups))));
         observed.zone_advice = zones["advice"].as_str().map(|advice| advice.trim_end_matches('.').to_owned());
     }
+    for node in views.first().into_iter().flat_map(|view| nodes(view)) {
+        if let (Some(name), Some(detail)) = (node["name"].as_str(), node["demotion"]["detail"].as_str()) {
+            observed.values.push(Seen::new(Signal::NodeDemoted, name, Ok(1.0)));
+            observed.demotions.insert(name.to_owned(), detail.to_owned());
+        }
+    }
     observed
 }
 
@@ -144,9 +150,9 @@ fn groups_without_leader(view: &Value) -> Result<f64, Unseen> {
         .ok_or_else(|| Unseen::Missing("no groups_without_leader in /v1/cluster".to_owned()))
 }
 
-/// Matches the alert: nodes that are down or draining report no leaders.
+/// Matches the alert: nodes that are down or draining report no leaders, and demoted ones are left out.
 fn leader_imbalance(view: &Value) -> f64 {
-    let up = nodes(view).filter(|node| node["link"] != "down");
+    let up = nodes(view).filter(|node| node["link"] != "down" && node["demotion"].is_null());
     let leaders: Vec<f64> = up.filter_map(|node| node["leaders"].as_f64()).collect();
     let mean = leaders.iter().sum::<f64>() / leaders.len().max(1) as f64;
     if mean > 0.0 { leaders.iter().copied().fold(0.0, f64::max) / mean } else { 0.0 }
@@ -191,6 +197,18 @@ mod tests {
         let without_own = json!({"groups": 256, "groups_without_leader": 0, "leaders_by_group": {}});
         assert_eq!(cluster_values(&[responds("a", &without_own)]).values[1].value, Ok(1.0));
         assert!(cluster_values(&[responds("a", &json!({}))]).values[1].value.is_err());
+    }
+
+    #[test]
+    fn a_demoted_node_is_named_and_is_no_imbalance() {
+        let mut demoted = node("c", "active", "up", 0);
+        demoted["demotion"] = json!({"reason": "slow", "detail": "It was late."});
+        let view = view(&[node("a", "active", "up", 150), node("b", "active", "up", 100), demoted]);
+        let observed = cluster_values(&[responds("a:4000", &view), responds("b:4000", &view)]);
+        assert_eq!(values(&observed)[4..], [1.2, 1.0]);
+        let findings = super::super::judge(&observed).findings;
+        let finding = findings.iter().find(|finding| finding.threshold == "node_demoted").unwrap();
+        assert!(finding.of == "c" && finding.action.starts_with("It was late."), "{finding:?}");
     }
 
     #[test]

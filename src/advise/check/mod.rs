@@ -18,6 +18,8 @@ pub use sample::{NodeSamples, Sample};
 pub use values::{machine_of, node_values};
 pub use verdict::{Verdict, judge};
 
+use std::collections::BTreeMap;
+
 use super::rule::Rule;
 use super::thresholds::Signal;
 
@@ -32,6 +34,8 @@ pub struct Observed {
     pub silent: Vec<Down>,
     /// The cluster's own remedy for groups that would not survive the loss of a zone.
     pub zone_advice: Option<String>,
+    /// The cluster's own account of each demoted node, by its name.
+    pub demotions: BTreeMap<String, String>,
 }
 
 /// One observed value.

@@ -76,6 +76,7 @@ fn value(node: &NodeSamples, signal: Signal) -> Option<Result<f64, Unseen>> {
         | Signal::FullBackupLate
         | Signal::ErasuresLost
         | Signal::NodeDown
+        | Signal::NodeDemoted
         | Signal::GroupsWithoutLeader
         | Signal::LinksMissing
         | Signal::RoundTrip

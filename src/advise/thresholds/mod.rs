@@ -38,6 +38,7 @@ pub enum Signal {
     ErasureLate,
     GroupsHalted,
     ClockWrong,
+    NodeDemoted,
     LeaderImbalance,
     GroupsWithoutLeader,
     LinksMissing,

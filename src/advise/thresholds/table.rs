@@ -379,6 +379,20 @@ pub static THRESHOLDS: &[Threshold] = &[
         ..DEFAULTS
     },
     Threshold {
+        signal: Signal::NodeDemoted,
+        id: "node_demoted",
+        title: "demotions of the node",
+        unit: Unit::Count,
+        // Looking back keeps the value while a flapping node misses scrapes.
+        expr: Some("max_over_time(fastpaca_demoted[2m]) > 0"),
+        soon: Some(0.0),
+        minutes: 10,
+        optional: true,
+        action: "`fastpaca cluster status` says why it leads no groups: check its CPU and its network, and take it out of the load balancer while it is slow",
+        source: "its own clients stay slow, and no second node is demoted automatically; a short demotion needs no operator",
+        ..DEFAULTS
+    },
+    Threshold {
         signal: Signal::GroupsWithoutLeader,
         id: "groups_without_leader",
         title: "Raft groups without a leader",
@@ -426,7 +440,8 @@ pub static THRESHOLDS: &[Threshold] = &[
         scope: Scope::Cluster,
         unit: Unit::Ratio,
         expr: Some(
-            "max by (job, cluster, namespace) (fastpaca_group_leaders) / avg by (job, cluster, namespace) (fastpaca_group_leaders)",
+            "max by (job, cluster, namespace) (fastpaca_group_leaders) \
+             / avg by (job, cluster, namespace) (fastpaca_group_leaders unless ignoring (reason) fastpaca_demoted > 0)",
         ),
         soon: Some(1.5),
         minutes: 15,

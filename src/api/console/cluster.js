@@ -103,6 +103,7 @@ function findings(cluster, history, unready) {
       note("bad", `${node.name} is unreachable${since}${node.link_error ? `: ${node.link_error}` : "."}`);
     }
     if (node.state !== "active") note("warn", `${node.name} is ${node.state}.`);
+    if (node.demotion) note("warn", `${node.name} is demoted. ${node.demotion.detail}`);
     if (node.lag >= LAG_NOTED) note("warn", `${node.name} has ${count(node.lag)} committed entries still to apply.`);
   }
   if (unready !== null) note("warn", `${cluster.answered_by} is not ready: ${unready}.`);
@@ -156,9 +157,10 @@ function row(node, cluster) {
     : node.link === "up"
       ? `up ${seconds(node.link_seconds)}`
       : `down ${seconds(node.link_seconds)}`;
+  const state = node.demotion && node.state === "active" ? "demoted" : node.state;
   const cells = [
     [h("span", { class: "cell", "data-colour": String(colour(names, node.name)) }), ` ${node.name}`],
-    h("span", { class: "chip", "data-level": node.state === "active" ? "ok" : "warn" }, node.state),
+    h("span", { class: "chip", "data-level": state === "active" ? "ok" : "warn" }, state),
     h("span", { class: "chip", "data-level": node.link === "up" ? "ok" : "bad", title: node.link_error }, link),
     count(node.leaders),
     count(node.groups),

@@ -1,4 +1,4 @@
-//! For operators: the status of the cluster, and draining and removing nodes.
+//! For operators: the status of the cluster, and draining, demoting and removing nodes.
 
 use std::net::SocketAddr;
 
@@ -86,6 +86,42 @@ pub(crate) fn undrain_doc(_: Dialect) -> Operation {
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
         .takes(body::<schema::NodeName>(), false)
         .responds(200, "Not draining.", body::<Cluster>())
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+pub(crate) async fn demote(
+    State(scope): State<Scope>,
+    _: AcceptsJson,
+    MeantNode(name): MeantNode,
+) -> Result<Response, ApiError> {
+    let control = control(&scope)?;
+    control.demote(&name).await?;
+    status_response(&scope, control).await
+}
+
+pub(crate) fn demote_doc(_: Dialect) -> Operation {
+    describe("demote", "Move a node's leaderships to other nodes. It keeps its replicas, and stays ready")
+        .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
+        .takes(body::<schema::NodeName>(), false)
+        .responds(200, "Demoted. Its leaderships move within seconds.", body::<Cluster>())
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+pub(crate) async fn undemote(
+    State(scope): State<Scope>,
+    _: AcceptsJson,
+    MeantNode(name): MeantNode,
+) -> Result<Response, ApiError> {
+    let control = control(&scope)?;
+    control.undemote(&name).await?;
+    status_response(&scope, control).await
+}
+
+pub(crate) fn undemote_doc(_: Dialect) -> Operation {
+    describe("undemote", "End a node's demotion")
+        .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
+        .takes(body::<schema::NodeName>(), false)
+        .responds(200, "Not demoted.", body::<Cluster>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 

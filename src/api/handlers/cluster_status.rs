@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 use crate::api::wire::time::Timestamps;
 use crate::shards::placement::GROUPS;
 use crate::shards::{
-    ClusterStatus, DiskStatus, LinkStatus, NodeState, NodeStatus, UpgradeStatus, ZoneObstacle, ZoneStatus,
+    ClusterStatus, DemotionStatus, DiskStatus, LinkStatus, NodeState, NodeStatus, UpgradeStatus,
+    ZoneObstacle, ZoneStatus,
 };
 
 #[derive(Serialize, ToSchema)]
@@ -67,6 +68,17 @@ struct Upgrade {
     held_by: Vec<String>,
 }
 
+/// Why a node leads no group while another one can.
+#[derive(Serialize, ToSchema)]
+struct Demotion {
+    #[schema(pattern = "^(operator|slow|flapping)$")]
+    reason: &'static str,
+    #[schema(format = DateTime)]
+    since: String,
+    /// The evidence, and what ends the demotion, in words for an operator.
+    detail: String,
+}
+
 /// The scrubs and repairs of a node.
 #[derive(Serialize, ToSchema)]
 struct Disk {
@@ -97,6 +109,9 @@ struct Node {
     zone: Option<String>,
     #[schema(pattern = "^(joining|active|draining)$")]
     state: &'static str,
+    /// Omitted unless the node is demoted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    demotion: Option<Demotion>,
     /// Whether the responding node has a link to this one.
     #[schema(pattern = "^(up|down)$")]
     link: &'static str,
@@ -157,6 +172,7 @@ impl From<NodeStatus> for Node {
                 NodeState::Active => "active",
                 NodeState::Draining => "draining",
             },
+            demotion: node.demotion.map(Demotion::from),
             link,
             link_seconds: lasting.map(|lasting| lasting.as_secs()),
             link_error,
@@ -168,6 +184,12 @@ impl From<NodeStatus> for Node {
             protocol: vec![node.protocol.0, node.protocol.1],
             disk: node.disk.map(Disk::from),
         }
+    }
+}
+
+impl From<DemotionStatus> for Demotion {
+    fn from(DemotionStatus { reason, since_ms, detail }: DemotionStatus) -> Demotion {
+        Demotion { reason, since: time(since_ms), detail }
     }
 }
 

@@ -38,6 +38,8 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/cluster", Status, Operator, cluster::status).doc(cluster::status_doc),
         route(POST, "/v1/cluster/drain", Operate, Operator, cluster::drain).doc(cluster::drain_doc),
         route(POST, "/v1/cluster/undrain", Operate, Operator, cluster::undrain).doc(cluster::undrain_doc),
+        route(POST, "/v1/cluster/demote", Operate, Operator, cluster::demote).doc(cluster::demote_doc),
+        route(POST, "/v1/cluster/undemote", Operate, Operator, cluster::undemote).doc(cluster::undemote_doc),
         route(DELETE, "/v1/cluster/nodes/{name}", Operate, Operator, cluster::remove_node)
             .doc(cluster::remove_node_doc),
 

@@ -71,8 +71,8 @@ async fn add_history(seen: &mut Vec<Seen>, prometheus: &Client) {
         Ok(values) => {
             for longer in values {
                 // The status of the cluster is newer than this, and complete.
-                let is_cluster =
-                    of(longer.signal).scope == Scope::Cluster || longer.signal == Signal::LinksMissing;
+                let is_cluster = of(longer.signal).scope == Scope::Cluster
+                    || matches!(longer.signal, Signal::LinksMissing | Signal::NodeDemoted);
                 let same =
                     |other: &Seen| other.signal == longer.signal && (other.of == longer.of || is_cluster);
                 let Some(at) = seen.iter().position(same) else {

@@ -45,6 +45,16 @@ enum ClusterCommand {
         /// Name of the node.
         name: String,
     },
+    /// Move a slow node's leaderships to the others. It keeps its replicas.
+    Demote {
+        /// Name of the node.
+        name: String,
+    },
+    /// Let a demoted node lead again.
+    Undemote {
+        /// Name of the node.
+        name: String,
+    },
     /// End the membership of a node that was drained or is lost.
     Remove {
         /// Name of the node.
@@ -75,6 +85,16 @@ pub(crate) async fn run(args: &ClusterArgs, config: &Config) -> Result<String, F
         ClusterCommand::Undrain { name } => {
             client.ask(Method::POST, &format!("{PATH}/undrain?name={}", encoded(name))).await?;
             Ok(format!("{name} is active\n"))
+        }
+        ClusterCommand::Demote { name } => {
+            let path = format!("{PATH}/demote?name={}", encoded(name));
+            // If the slow node leads the meta group, the first attempt may only move that leadership.
+            client.patiently(Method::POST, &path, Bytes::new()).await?;
+            Ok(format!("{name} is demoted: its leaderships move to the other nodes\n"))
+        }
+        ClusterCommand::Undemote { name } => {
+            client.ask(Method::POST, &format!("{PATH}/undemote?name={}", encoded(name))).await?;
+            Ok(format!("{name} may lead again\n"))
         }
         ClusterCommand::Remove { name } => {
             client.ask(Method::DELETE, &format!("{PATH}/nodes/{}", encoded(name))).await?;
@@ -188,6 +208,10 @@ fn table(status: &Value) -> String {
     for node in status["nodes"].as_array().into_iter().flatten() {
         if let Some(why) = node["link_error"].as_str() {
             out.push_str(&format!("\n{}: {}\n", text(&node["name"]), on_one_line(why)));
+        }
+        if node["demotion"].is_object() {
+            let [since, detail] = ["since", "detail"].map(|field| text(&node["demotion"][field]));
+            out.push_str(&format!("\n{}: demoted since {since}. {detail}\n", text(&node["name"])));
         }
         if let Some(damage) = disk_state(&node["disk"]) {
             out.push_str(&format!("\n{}: {damage}\n", text(&node["name"])));

@@ -20,6 +20,8 @@ use super::known_state::KnownState;
 use super::leading::state_writer::{ChangeError, StateWriter};
 use super::settings::NodeParts;
 use super::state::{ClusterState, NodeId, NodeState};
+use crate::clock::now_ms;
+use crate::conversation::PROTOCOL_20;
 use crate::shards::{ClusterControl, ClusterStatus, ControlError, NodeTask, Shards, TaskReport};
 
 /// How long to wait until this node sees a change. The change is made in any case.
@@ -52,6 +54,14 @@ impl ClusterControl for Control {
 
     fn undrain<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>> {
         Box::pin(self.set_draining(name, false))
+    }
+
+    fn demote<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>> {
+        Box::pin(self.set_demoted(name, true))
+    }
+
+    fn undemote<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>> {
+        Box::pin(self.set_demoted(name, false))
     }
 
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>> {
@@ -105,6 +115,23 @@ impl Control {
         };
         self.change(change).await?;
         self.wait_until_seen(|state| state.named(name).is_none_or(|node| state.is(node, wanted))).await;
+        Ok(())
+    }
+
+    async fn set_demoted(&self, name: &str, demoted: bool) -> Result<(), ControlError> {
+        // An older leader of the meta group could not read the change.
+        self.shards.check_known(PROTOCOL_20).map_err(|why| ControlError::Unavailable(why.to_string()))?;
+        let change = if demoted {
+            StateChange::Demote { name: name.to_owned(), evidence: None, at_ms: now_ms() }
+        } else {
+            StateChange::Undemote { name: name.to_owned() }
+        };
+        self.change(change).await?;
+        self.wait_until_seen(|state| {
+            let demotion = state.named(name).and_then(|node| state.demotions.nodes.get(&node));
+            demotion.map_or(!demoted, |demotion| demoted && demotion.evidence.is_none())
+        })
+        .await;
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use crate::cluster::zones;
 use crate::peer::{LinkInfo, LinkState, Peers};
 use crate::raft::Node;
 use crate::shards::placement::GROUPS;
-use crate::shards::{self, ClusterStatus, LinkStatus, NodeStatus, Shards, UpgradeStatus};
+use crate::shards::{self, ClusterStatus, DemotionStatus, LinkStatus, NodeStatus, Shards, UpgradeStatus};
 
 /// The cluster as this node sees it.
 pub(in crate::cluster) struct StatusView {
@@ -71,6 +71,11 @@ impl StatusView {
                 address: record.address.clone(),
                 zone: record.zone.clone(),
                 state: self.standing(id, record),
+                demotion: state.demotions.nodes.get(&id).map(|demotion| DemotionStatus {
+                    reason: demotion.reason(),
+                    since_ms: demotion.since_ms,
+                    detail: demotion.detail(),
+                }),
                 link: if id == self.me { LinkStatus::Here } else { link_to(id, &links) },
                 groups: report.map_or_else(placed, |report| report.hosted as usize),
                 leaders: leaders.iter().filter(|(group, leader)| **group < GROUPS && **leader == id).count(),
@@ -110,6 +115,7 @@ impl StatusView {
             address,
             zone,
             state: shards::NodeState::Joining,
+            demotion: None,
             link: LinkStatus::Here,
             groups: 0,
             leaders: 0,

@@ -140,6 +140,7 @@ impl Leading {
             |(node, _): &(NodeId, &NodeRecord)| self.last_seen.reachability(*node) == Reachability::Dead;
         let lost = document.state.members().filter(lost).count();
         let heirs = group.voters().into_iter().filter(|(replica, _)| group.could_lead(*replica));
+        let heirs = heirs.filter(|(_, node)| !document.state.is_demoted(NodeId(*node)));
         let heirs = heirs.filter_map(|(replica, node)| {
             let Report { reached, .. } = reports.get(&NodeId(node))?;
             let lacked = document.state.members().filter(|(node, _)| !reached.contains(node)).count();

@@ -1,8 +1,10 @@
 //! Makes changes to the cluster state, here or on the node that leads the meta group.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::reports::Reports;
@@ -19,6 +21,10 @@ use crate::shards::{Shards, WriteError};
 
 /// How many times to try a change when the state was changed by someone else meanwhile.
 const CONFLICTS_MAX: usize = 16;
+/// How long a node that is to be demoted waits for another one to lead the meta group.
+const STEP_ASIDE_MAX: Duration = Duration::from_secs(3);
+/// How often it checks for that.
+const STEP_ASIDE_POLL: Duration = Duration::from_millis(10);
 
 /// Why a change to the cluster state was not made, or why that is unknown.
 #[derive(Debug, thiserror::Error)]
@@ -92,6 +98,11 @@ impl StateWriter {
         change: StateChange,
         hops_left: u8,
     ) -> Result<(), ChangeError> {
+        if let StateChange::Demote { name, .. } = &change
+            && self.known.document().is_some_and(|document| document.state.named(name) == Some(self.me))
+        {
+            self.step_aside().await;
+        }
         let leader = self.node.group(META_GROUP).and_then(|group| group.leader());
         match leader {
             Some(leader) if leader == self.me.0 => self.change_here(&change).await,
@@ -107,6 +118,20 @@ impl StateWriter {
                 }
             }
         }
+    }
+
+    /// Hands over the lead of the meta group, if this node has it and another one can take it. A slow node
+    /// may be unable to write its own demotion, because its lease ends before it is renewed.
+    async fn step_aside(&self) {
+        let Some(group) = self.node.group(META_GROUP).filter(|group| group.is_leader()) else { return };
+        let Some(heir) = group.heir() else { return };
+        group.transfer(heir).await;
+        let succeeded = async {
+            while group.leader().is_none_or(|leader| leader == self.me.0) {
+                sleep(STEP_ASIDE_POLL).await;
+            }
+        };
+        let _ = timeout(STEP_ASIDE_MAX, succeeded).await;
     }
 
     fn any_member(&self) -> Option<NodeId> {

@@ -57,6 +57,7 @@ impl LoneNode {
             seeds: Vec::new(),
             cluster_size: 1,
             replace: false,
+            auto_demote: true,
             advertise: None,
             listen: "127.0.0.1:0".into(),
             comparison_interval: PATIENCE,

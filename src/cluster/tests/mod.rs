@@ -4,6 +4,7 @@
 
 mod bootstrap_sim;
 mod changes;
+mod demotion;
 mod golden;
 pub(super) mod lone;
 mod plan_sim;

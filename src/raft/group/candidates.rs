@@ -24,15 +24,24 @@ pub(in crate::raft) fn voters(metrics: &RaftMetrics<TypeConfig>) -> impl Iterato
 /// The position of a replica in the election order, and how many replicas are in that order. The leader is
 /// not in it. The order rotates from group to group, so that the survivors share the leaderships of a lost
 /// node. The rotation has no short period: placement has one, and the two could cancel each other.
+/// Replicas on `demoted` nodes come after all others.
 pub(in crate::raft) fn rank(
     metrics: &RaftMetrics<TypeConfig>,
     group: u16,
     replica: ReplicaId,
+    demoted: &[u128],
 ) -> (u32, usize) {
     let leader = leader_replica(metrics);
     let stands = |id: &&ReplicaId| leader != Some(**id) || **id == replica;
-    let rivals = voters(metrics).filter(stands).count();
-    let position = voters(metrics).filter(stands).filter(|id| **id < replica).count();
-    let rotation = (usize::from(group.wrapping_mul(GOLDEN_STEP)) * rivals) >> u16::BITS;
-    (((position + rotation) % rivals.max(1)) as u32, rivals)
+    let rivals = || voters(metrics).filter(stands);
+    let count = rivals().count();
+    let rotation = (usize::from(group.wrapping_mul(GOLDEN_STEP)) * count) >> u16::BITS;
+    let rotated = |id: ReplicaId| (rivals().filter(|other| **other < id).count() + rotation) % count.max(1);
+    if demoted.is_empty() {
+        return (rotated(replica) as u32, count);
+    }
+    let membership = metrics.membership_config.membership();
+    let is_demoted = |id| membership.get_node(&id).is_some_and(|host| demoted.contains(&host.node_id));
+    let order = |id: ReplicaId| (is_demoted(id), rotated(id));
+    (rivals().filter(|other| order(**other) < order(replica)).count() as u32, count)
 }

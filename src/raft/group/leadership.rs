@@ -126,10 +126,15 @@ impl Group {
             && self.has_caught_up(replica)
     }
 
-    /// The voter that is the best one to take over the lead right now.
+    /// The voter that is the best one to take over the lead right now. A demoted one is the last resort.
     pub fn heir(&self) -> Option<ReplicaId> {
         let heirs = self.voters().into_keys().filter(|replica| self.could_lead(*replica));
-        heirs.min_by_key(|replica| self.lag_of(*replica))
+        heirs.min_by_key(|replica| (self.is_demoted(*replica), self.lag_of(*replica)))
+    }
+
+    /// Whether a voter is on a demoted node.
+    pub fn is_demoted(&self, voter: ReplicaId) -> bool {
+        self.voters().get(&voter).is_some_and(|node| self.node.liveness.demoted().contains(node))
     }
 
     /// Asks another voter to take over the lead. This may be repeated, even if that voter leads already.
@@ -175,7 +180,7 @@ impl Group {
     /// gets entries immediately.
     pub(in crate::raft) fn is_spare(&self, replica: ReplicaId) -> bool {
         let metrics = self.metrics.borrow_watched();
-        let (rank, rivals) = rank(&metrics, self.number(), replica);
+        let (rank, rivals) = rank(&metrics, self.number(), replica, &self.node.liveness.demoted());
         if rank as usize + 1 != rivals {
             return false;
         }
@@ -363,6 +368,15 @@ mod tests {
         cluster.leader().write(0, put()).await;
         come(&[]).await;
         cluster.heal(other as usize - 1);
+        come(&[spare]).await;
+        liveness.set_demoted(vec![other.into()]);
+        come(&[other]).await;
+        assert_eq!(group.heir(), Some(spare));
+        liveness.set_linked(spare.into(), false);
+        assert!(spares().is_empty());
+        assert_eq!(group.heir(), Some(other), "a demoted node is the last heir");
+        liveness.assume_alive(spare.into());
+        liveness.set_demoted(Vec::new());
         come(&[spare]).await;
         liveness.set_linked(other.into(), false);
         assert!(spares().is_empty());

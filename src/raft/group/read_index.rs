@@ -250,8 +250,11 @@ async fn ask_together(groups: &[Option<Arc<Group>>], rounds: &mut [Option<Round>
             batch.positions.push(at);
         }
     }
-    // Three voters have a majority without any one node. Leave out an unresponsive node if there is one.
-    let spare = batches.keys().copied().min_by_key(|node| here.liveness.is_responsive(*node));
+    // Three voters have a majority without any one node. Leave out an unresponsive node if there is one, or
+    // else a demoted one.
+    let demoted = here.liveness.demoted();
+    let usefulness = |node: &u128| (here.liveness.is_responsive(*node), !demoted.contains(node));
+    let spare = batches.keys().copied().min_by_key(usefulness);
     let spare = spare.and_then(|node| batches.remove_entry(&node));
     let ask = |(node, batch): (u128, Batch)| async move {
         let confirmed = here.network.confirm_all(node, &batch.requests).await;

@@ -83,6 +83,10 @@ impl Heartbeats {
         self.ready.store(ready, Ordering::Relaxed);
     }
 
+    pub(crate) fn is_ready(&self) -> bool {
+        self.ready.load(Ordering::Relaxed)
+    }
+
     /// Sets the members of the cluster besides this node. Only their clocks count.
     pub(crate) fn set_other_members(&self, members: BTreeSet<u128>) {
         self.clocks.lock().set_other_members(members);
@@ -250,7 +254,7 @@ impl Heartbeats {
         let is_healing = self.slots.healing().next().is_some();
         let wants_none =
             leaving || is_stuck || is_healing || !self.journal.has_space() || self.journal.hangs();
-        let unready = !self.ready.load(Ordering::Relaxed);
+        let unready = !self.is_ready();
         let flags = (u8::from(wants_none) * LEAVING) | (u8::from(unready) * UNREADY);
         let own = self.compare_clocks().own;
         let mut out = vec![VERSION, flags | (u8::from(own.is_confirmed) * CLOCK_CONFIRMED)];

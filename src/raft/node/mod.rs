@@ -405,6 +405,21 @@ impl Node {
         self.heartbeats.show_ready(ready);
     }
 
+    /// What [`Node::show_ready`] was last told.
+    pub fn is_ready(&self) -> bool {
+        self.heartbeats.is_ready()
+    }
+
+    /// Whether another node responds to heartbeats soon enough to keep its leaderships.
+    pub fn is_responsive(&self, node: u128) -> bool {
+        self.context.liveness.is_responsive(node)
+    }
+
+    /// Sets the nodes whose replicas are the last to lead, and the first that a majority does without.
+    pub fn set_demoted(&self, nodes: Vec<u128>) {
+        self.context.liveness.set_demoted(nodes);
+    }
+
     /// Sets the members that vote in any group, whose majority confirms the time.
     pub fn set_members(&self, members: impl Iterator<Item = u128>) {
         self.heartbeats.set_other_members(members.filter(|node| *node != self.node_id()).collect());

@@ -79,9 +79,10 @@ impl Attached {
         stream::unfold(placement, async |mut placement| Some((placement.changed().await.ok()?, placement)))
     }
 
-    /// The node to ask first if this one does not host the group.
+    /// The node to ask first if this one does not host the group. Never a demoted node.
     pub(super) fn remembered_node(&self, group: u16) -> Option<u128> {
-        self.remembered.lock().get(&group).copied()
+        let node = self.remembered.lock().get(&group).copied();
+        node.filter(|node| !self.placement.borrow().is_demoted(*node))
     }
 
     /// The node that leads a group, as far as this one knows. `None` if the group has no other host.

@@ -17,22 +17,35 @@ pub const META_GROUP: u16 = GROUPS;
 
 /// The nodes that host each group, by their permanent ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Placement(BTreeMap<u16, Vec<u128>>);
+pub struct Placement {
+    hosts: BTreeMap<u16, Vec<u128>>,
+    demoted: Vec<u128>,
+}
 
 impl Placement {
     /// `hosts` has each group with its nodes, the preferred leader first.
     pub fn new(hosts: impl IntoIterator<Item = (u16, Vec<u128>)>) -> Self {
-        Self(hosts.into_iter().collect())
+        Self { hosts: hosts.into_iter().collect(), demoted: Vec::new() }
+    }
+
+    /// Names the demoted nodes, which should be the last of each group's hosts.
+    pub fn with_demoted(self, demoted: Vec<u128>) -> Self {
+        Self { demoted, ..self }
+    }
+
+    /// Whether a node is probably slow, and leads a group only if no other node can.
+    pub fn is_demoted(&self, node: u128) -> bool {
+        self.demoted.contains(&node)
     }
 
     /// Whether it is still unknown which nodes host which groups.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.hosts.is_empty()
     }
 
     /// The nodes that host a group, the preferred leader first. Empty if the group is not placed.
     pub fn hosts(&self, group: u16) -> &[u128] {
-        self.0.get(&group).map_or(&[], Vec::as_slice)
+        self.hosts.get(&group).map_or(&[], Vec::as_slice)
     }
 }
 

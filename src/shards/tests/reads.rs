@@ -275,6 +275,20 @@ async fn a_read_does_not_wait_for_a_missing_conversation() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_demoted_node_is_not_asked_although_it_was_the_last_known_leader() {
+    let cluster = Cluster::new(4, |_| vec![1, 2, 3]);
+    let id = id("chat");
+    cluster.create(&id).await;
+    cluster.say(4, &id, "through node 1").await.unwrap();
+    cluster.group(&id).is_led_by(2_u128);
+    let placement = Placement::new([(group_of(&id), vec![2, 3, 1])]).with_demoted(vec![1]);
+    cluster.placement.send_replace(placement.into());
+    let retries = cluster.metrics(4).routing_retries_total.get();
+    assert_eq!(cluster.node(4).version(&id, FRESH).await.unwrap(), Some(1));
+    assert_eq!(cluster.metrics(4).routing_retries_total.get(), retries);
+}
+
 /// An empty replica that is still receiving its state must not report conversations as missing.
 #[tokio::test(start_paused = true)]
 async fn a_replica_without_its_state_is_not_read() {

@@ -21,6 +21,10 @@ pub trait ClusterControl: Send + Sync + 'static {
     fn drain<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
     /// Cancels a drain.
     fn undrain<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
+    /// Moves a node's leaderships to the others, until [`ClusterControl::undemote`].
+    fn demote<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
+    /// Ends a demotion, also an automatic one.
+    fn undemote<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
     /// Removes a node from the cluster for good.
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
     /// Has the members do a task. Returns their reports by their names.
@@ -154,6 +158,7 @@ pub struct NodeStatus {
     pub address: String,
     pub zone: Option<String>,
     pub state: NodeState,
+    pub demotion: Option<DemotionStatus>,
     pub link: LinkStatus,
     /// Conversation groups it hosts. If it does not respond, those that it should host.
     pub groups: usize,
@@ -167,6 +172,17 @@ pub struct NodeStatus {
     pub protocol: (u16, u16),
     /// `None` if it does not respond, or is of release 0.3.0.
     pub disk: Option<DiskStatus>,
+}
+
+/// Why a node leads no group while another one can.
+#[derive(Debug, Clone)]
+pub struct DemotionStatus {
+    /// `operator`, `slow` or `flapping`.
+    pub reason: &'static str,
+    /// A Unix time in milliseconds.
+    pub since_ms: u64,
+    /// The evidence, and what ends the demotion, in words for an operator.
+    pub detail: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

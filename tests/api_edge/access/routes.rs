@@ -28,6 +28,8 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /v1/cluster", &["operator backup"]),
     ("POST /v1/cluster/drain", &["operator"]),
     ("POST /v1/cluster/undrain", &["operator"]),
+    ("POST /v1/cluster/demote", &["operator"]),
+    ("POST /v1/cluster/undemote", &["operator"]),
     ("DELETE /v1/cluster/nodes/{name}", &["operator"]),
     ("GET /v1/erasures/{erasure}", &[READERS, "other"]),
     ("GET /v1/conversations", &[READERS, "other backup prefix"]),

@@ -127,7 +127,10 @@ impl Elections {
             self.suspicious[usize::from(number)].store(is_lost, Ordering::Relaxed);
             return if is_lost { Election::Near } else { Election::Far };
         }
-        let rank = || rank(&group.metrics().borrow_watched(), number, group.replica()).0;
+        let rank = || {
+            let demoted = self.liveness.demoted();
+            rank(&group.metrics().borrow_watched(), number, group.replica(), &demoted).0
+        };
         let is_due = timer.tick(now, number, rank, leadership, &self.liveness);
         self.suspicious[usize::from(number)].store(timer.is_suspicious(), Ordering::Relaxed);
         if is_due {
