@@ -1,6 +1,7 @@
 //! The faults of a cluster under load, and how each is repaired.
 
 use crate::damaged::{Harm, newest_segment, scrub_until_whole, sealed_files};
+use crate::demotion::led;
 use crate::run::group_of;
 use fastpaca::peer::PROTOCOLS;
 use reqwest::Method;
@@ -69,6 +70,9 @@ pub(crate) enum Fault {
     ReplaceSlowly(usize),
     /// SIGKILL, then a new start with this damage near the end of the journal.
     KillAndDamage(Target, Harm),
+    /// The node is demoted. Once it leads nothing, the next node is killed, so that majorities need the
+    /// demoted one.
+    DemoteAndKillNext(Target),
     /// Each node in turn is stopped gracefully and started again.
     RollingRestart,
     /// The node is stopped gracefully and started again as the next version.
@@ -178,6 +182,14 @@ impl Nemesis {
                 harm.apply(&segment, at as u64).expect("nobody else changes it");
                 node
             }
+            Fault::DemoteAndKillNext(target) => {
+                let node = self.choose(target).await;
+                let name = self.cluster.members[node].name.clone();
+                self.operate(node, "/v1/cluster/demote").await;
+                self.cluster.wait_view("led by the others", |view| led(view, &name) == Some(0)).await;
+                self.cluster.kill((node + 1) % self.cluster.members.len());
+                node
+            }
             Fault::RollingRestart => {
                 self.restart_each();
                 0
@@ -207,6 +219,10 @@ impl Nemesis {
                 self.cluster.wait_view("at rest", |view| !is_moving(view)).await;
             }
             Fault::KillAll => self.cluster.start_all(),
+            Fault::DemoteAndKillNext(_) => {
+                self.cluster.start_all();
+                self.operate(node, "/v1/cluster/undemote").await;
+            }
             Fault::Pause(_) => self.cluster.resume(node),
             Fault::Isolate(_) | Fault::Deafen(_) | Fault::Mute(_) | Fault::Lossy { .. } => {
                 self.cluster.network.as_ref().expect("the shape has hosts").heal();
@@ -246,6 +262,11 @@ impl Nemesis {
         let node = self.choose(target).await;
         act(&mut self.cluster, node);
         node
+    }
+
+    /// Repeats an operator's request to a node until it succeeds.
+    async fn operate(&self, node: usize, path: &str) {
+        self.cluster.client(node).ask_until(Method::POST, path, None, Response::is_success).await;
     }
 
     async fn choose(&mut self, target: Target) -> usize {

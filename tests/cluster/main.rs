@@ -13,6 +13,7 @@ mod clocks;
 mod compared;
 mod copies;
 mod damaged;
+mod demotion;
 mod disaster;
 mod erased;
 mod fault;

@@ -85,6 +85,11 @@ async fn nodes_that_stand_still() {
     scenario("stopped", ON_LOOPBACK, &faults).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_killed_while_another_is_demoted() {
+    scenario("demoted", ON_LOOPBACK, &[Fault::DemoteAndKillNext(Target::Leader)]).await;
+}
+
 /// Packets are only delayed if the kernel has netem. Otherwise the test prints that they are not.
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_loss_and_delay() {
@@ -158,6 +163,7 @@ async fn random_faults() {
         Fault::Kill(Target::Any),
         Fault::Kill(Target::Leader),
         Fault::KillAll,
+        Fault::DemoteAndKillNext(Target::Any),
         Fault::Pause(Target::Any),
         Fault::Isolate(Target::Any),
         Fault::Deafen(Target::Any),
