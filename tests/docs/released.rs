@@ -5,6 +5,7 @@
 //!
 //!     cargo test --test docs keep_this_manual -- --ignored
 
+use std::collections::HashSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ const REWORDED: [&str; 3] = [
     "manual-0.5.0.txt/docs/api/recall.md",
 ];
 
-/// The pages of each release.
+/// The pages of each release. A page is left out if another release has the same `sh` examples and output.
 fn manuals() -> Vec<Vec<(PathBuf, String)>> {
     let files = fs::read_dir(root().join("tests/released")).unwrap().map(|entry| entry.unwrap().path());
     let is_manual = |path: &PathBuf| path.file_name().unwrap().to_string_lossy().starts_with("manual-");
@@ -42,8 +43,17 @@ fn manuals() -> Vec<Vec<(PathBuf, String)>> {
         let pages = text.split("\n=== ").skip(1).map(|page| page.split_once('\n').unwrap());
         pages.map(|(page, text)| (Path::new(path.file_name().unwrap()).join(page), text.to_owned())).collect()
     };
-    let manuals: Vec<_> = files.filter(is_manual).map(pages_of).collect();
+    let mut paths: Vec<PathBuf> = files.filter(is_manual).collect();
+    paths.sort();
+    let mut manuals: Vec<Vec<(PathBuf, String)>> = paths.into_iter().map(pages_of).collect();
     assert!(manuals.len() >= 2);
+    let mut seen = HashSet::new();
+    for pages in manuals.iter_mut().rev() {
+        pages.retain(|(_, text)| {
+            let examples = examples(text, "sh");
+            seen.insert(String::from_iter(examples.iter().map(|it| format!("{}{:?}", it.code, it.shown))))
+        });
+    }
     manuals
 }
 
@@ -56,10 +66,13 @@ fn failures(server: &Process, dir: &Path, page: &Path, text: &str, change: &str)
 
 #[test]
 fn the_shell_examples_of_every_release_print_what_its_pages_showed() {
-    for pages in manuals().iter().filter(|_| can_run_shell_examples()) {
+    if !can_run_shell_examples() {
+        return;
+    }
+    let mut checked = 0;
+    for pages in &manuals() {
         let dir = tempfile::tempdir().unwrap();
         let server = start_server(dir.path());
-        let mut checked = 0;
         for (page, text) in pages {
             if REWORDED.iter().any(|name| page.ends_with(name)) {
                 assert_eq!(failures(&server, dir.path(), page, text, ""), [""; 0]);
@@ -67,8 +80,8 @@ fn the_shell_examples_of_every_release_print_what_its_pages_showed() {
                 checked += check_shell(&server, dir.path(), page, text);
             }
         }
-        assert!(checked > 30, "only {checked} examples were found");
     }
+    assert!(checked > 150, "only {checked} examples were found");
 }
 
 /// Their output has other seqs then, so they only have to succeed.
