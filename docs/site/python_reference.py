@@ -1,8 +1,11 @@
 """Prints the reference of the Python package in Markdown, from its signatures and docstrings.
 
+Each key of `**options` or of another `TypedDict` is described once, below the class that defines it, and its users link
+there. Where a shared key means something else, an entry under `Args:` replaces that link.
+
 Fails if a public option has no description. An option is a parameter that has a default or is keyword-only, which needs
-an entry under `Args:`, or a key of `**options`, which needs a docstring below it. Where a shared key means
-something else, an entry under `Args:` replaces that docstring.
+an entry under `Args:`, or a key of `**options`, which needs a docstring below it. Also fails if a public method of an
+adapter has no docstring.
 """
 
 import re
@@ -18,8 +21,10 @@ Kind = griffe.ParameterKind
 STARS = {Kind.var_positional: "*", Kind.var_keyword: "**"}
 LINE_MAX = 85
 
-# The full names of the options that have no description.
+# The full names of the options and methods that have no description.
 undescribed: set[str] = set()
+# The classes whose keys the reference describes, by their headings.
+keyed_classes: dict[str, griffe.Class] = {}
 
 
 def resolved(item: griffe.Object | griffe.Alias) -> griffe.Object:
@@ -43,13 +48,32 @@ def entry(term: str, description: str) -> str:
     return f"- {term}: {' '.join(description.split())}"
 
 
-def key_entries(typed_dict: griffe.Class, overrides: dict[str, str]) -> Iterator[str]:
+def heading_of(typed_dict: griffe.Class) -> str:
+    """The class's name. If another class has that name already, its module's name comes first."""
+    is_taken = keyed_classes.get(typed_dict.name, typed_dict) is not typed_dict
+    heading = f"{typed_dict.module.name.lstrip('_')}.{typed_dict.name}" if is_taken else typed_dict.name
+    keyed_classes[heading] = typed_dict
+    return heading
+
+
+def key_entries(typed_dict: griffe.Class, overrides: dict[str, str], *, has_own_keys: bool) -> Iterator[str]:
+    """Describes the overridden keys, and with `has_own_keys` those that the class defines. Links to the others."""
+    linked: dict[str, list[str]] = {}
     for name, key in members(typed_dict).items():
-        assert isinstance(key, griffe.Attribute)
-        if description := overrides.get(name, key.docstring.value if key.docstring else ""):
+        assert isinstance(key, griffe.Attribute) and isinstance(key.parent, griffe.Class)
+        if name not in overrides and not (has_own_keys and key.parent is typed_dict):
+            linked.setdefault(heading_of(key.parent), []).append(f"`{name}`")
+        elif description := overrides.get(name, key.docstring.value if key.docstring else ""):
             yield entry(f"`{name}` (`{key.annotation}`)", description)
         else:
             undescribed.add(key.path)
+    for heading, names in linked.items():
+        yield f"- {', '.join(names)}: see [{heading}](#{heading.lower().replace('.', '')})."
+
+
+def typed_dict_section(typed_dict: griffe.Class) -> str:
+    keys = "\n".join(key_entries(typed_dict, {}, has_own_keys=True))
+    return section(f"### {heading_of(typed_dict)}", "", typed_dict) + "\n\n" + keys
 
 
 def unpacked(function: griffe.Function, parameter: griffe.Parameter) -> griffe.Class | None:
@@ -67,7 +91,7 @@ def parameter_entries(function: griffe.Function, descriptions: dict[str, str]) -
     for each in function.parameters:
         is_option = each.default is not None or each.kind is Kind.keyword_only
         if options := unpacked(function, each):
-            yield from key_entries(options, descriptions)
+            yield from key_entries(options, descriptions, has_own_keys=False)
         elif description := descriptions.get(each.name):
             yield entry(f"`{each.name}`", description)
         elif is_option and each.kind not in STARS:
@@ -140,9 +164,10 @@ def class_sections(item: griffe.Class, twin: griffe.Class | None, *, is_adapter:
     for name, member in sorted(found.items()):
         if twin and not member.is_function:
             member = members(twin).get(name, member)
-        # An adapter's methods without a docstring are the hooks that its framework calls.
-        if name.startswith("_") or (not member.docstring and (is_adapter or not member.is_function)):
+        if name.startswith("_") or not (member.docstring or member.is_function):
             continue
+        if is_adapter and not member.docstring:
+            undescribed.add(member.path)
         if isinstance(member, griffe.Function):
             code = signature(name, member)
         else:
@@ -158,7 +183,7 @@ def module_sections(module: griffe.Module) -> Iterator[str]:
         if name.startswith("Async"):
             continue
         if isinstance(item, griffe.Class) and is_typed_dict(item):
-            types.append(section(f"### {name}", "", item) + "\n\n" + "\n".join(key_entries(item, {})))
+            heading_of(item)
         elif isinstance(item, griffe.Class):
             twin = exports.get(f"Async{name}")
             yield from class_sections(
@@ -171,12 +196,24 @@ def module_sections(module: griffe.Module) -> Iterator[str]:
     yield from types
 
 
-if __name__ == "__main__":
-    package = griffe.load("fastpaca", search_paths=[SOURCE], allow_inspection=False)
+def sections(package: griffe.Module) -> Iterator[str]:
     for module in [package, *(package[name] for name in ADAPTERS)]:
         assert isinstance(module, griffe.Module)
-        for text in module_sections(module):
-            # The manual's tests would run code that is marked `python`.
-            print("\n" + text.replace("```python", "```py"))
+        yield from module_sections(module)
+    # Describing a class can add the classes that it inherits keys from.
+    described: dict[str, str] = {}
+    while missing := keyed_classes.keys() - described.keys():
+        described |= {heading: typed_dict_section(keyed_classes[heading]) for heading in sorted(missing)}
+    yield "## Options and results"
+    yield "These are dictionaries. Pass the keys of a method's `**options` as keyword arguments."
+    yield from (described[heading] for heading in sorted(described))
+
+
+if __name__ == "__main__":
+    package = griffe.load("fastpaca", search_paths=[SOURCE], allow_inspection=False)
+    assert isinstance(package, griffe.Module)
+    for text in sections(package):
+        # The manual's tests would run code that is marked `python`.
+        print("\n" + text.replace("```python", "```py"))
     if undescribed:
-        sys.exit("\n  ".join(["These options of the Python package need a description:", *sorted(undescribed)]))
+        sys.exit("\n  ".join(["These names of the Python package need a description:", *sorted(undescribed)]))
