@@ -1,6 +1,6 @@
 //! The line that begins a conversation in an export: its id, settings and times.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -15,6 +15,11 @@ use crate::formats::json::fields_of;
 /// policy too. The budget fits the context of most models, and a read can name its own.
 const DEFAULT_SETTINGS: [(&str, &str); 2] =
     [("policy", r#"{"strategy":"auto"}"#), ("token_budget", "100000")];
+
+const SLIDING_EXPIRY_OVER: &str = "has expired, so the cluster erases it at once. To keep it, import it again \
+    with --include-erased, and --drop-expiry or --restart-expiry";
+const FIXED_EXPIRY_OVER: &str = "has expired, so the cluster erases it at once. To keep it, import it again \
+    with --include-erased and --drop-expiry";
 
 /// A line that begins a conversation. It has no other field: an event may also have a field `conversation`,
 /// but always has others.
@@ -56,6 +61,11 @@ pub(super) struct ConversationFields<'a> {
     /// The ID of the transcript's last message, if lines name their parents.
     pub(super) leaf: Option<String>,
     pub(super) queued: Option<&'a RawValue>,
+    /// Set by `fastpaca backups export` if the conversation was erased, or has expired.
+    pub(super) erased_at: Option<IgnoredAny>,
+    /// Set by `fastpaca backups export`, which cannot export them.
+    #[serde(default)]
+    pub(super) had_checkpoints: bool,
     /// Only read to reject them.
     #[serde(alias = "events")]
     messages: Option<Vec<IgnoredAny>>,
@@ -152,9 +162,37 @@ impl<'a> ConversationFields<'a> {
     }
 
     /// When the conversation expires, as a field of a request.
-    pub(super) fn expiry(&self) -> Option<String> {
+    pub(super) fn expiry(&self, options: &Options) -> Option<String> {
         let fields = [("expires_in_seconds", self.expires_in_seconds), ("expires_at", self.expires_at)];
-        fields.into_iter().find_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)))
+        let field = fields.into_iter().find_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)));
+        field.filter(|_| !options.drop_expiry)
+    }
+
+    /// Returns the fields of each request that sets the expiry, or the date of the last change.
+    pub(super) fn times(&self, options: &Options) -> Vec<String> {
+        let updated_at = written(self.updated_at).filter(|_| !self.is_deleted());
+        let updated_at = updated_at.map(|at| format!(r#""updated_at":{at}"#));
+        let restarts = options.restart_expiry && self.expires_in_seconds.is_some();
+        match (self.expiry(options), updated_at) {
+            // In one request, `expires_in_seconds` counts from `updated_at`.
+            (Some(expiry), Some(at)) if !restarts => vec![format!("{at},{expiry}")],
+            (expiry, updated_at) => expiry.into_iter().chain(updated_at).collect(),
+        }
+    }
+
+    /// Returns a warning if the cluster will erase the conversation as soon as its [times](Self::times) are
+    /// set.
+    pub(super) fn expiry_warning(&self, options: &Options) -> Option<&'static str> {
+        self.expiry(options)?;
+        let (due, warning) = match self.expires_in_seconds {
+            Some(_) if options.restart_expiry || self.is_deleted() => return None,
+            Some(seconds) => {
+                let lifetime = SignedDuration::from_secs(seconds.get().parse().ok()?);
+                (self.updated()?.checked_add(lifetime).ok()?, SLIDING_EXPIRY_OVER)
+            }
+            None => (dates::read(self.expires_at?.get()).ok()??, FIXED_EXPIRY_OVER),
+        };
+        (due <= Timestamp::now()).then_some(warning)
     }
 }
 

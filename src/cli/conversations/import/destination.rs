@@ -19,7 +19,7 @@ use crate::formats::json::{fields_of, get_field};
 pub(super) struct Options {
     /// Put this before the ID of each conversation.
     #[arg(long)]
-    prefix: Option<String>,
+    pub(super) prefix: Option<String>,
     /// Set `user` in the metadata of each conversation.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub(super) user: Option<String>,
@@ -32,6 +32,12 @@ pub(super) struct Options {
     /// Import conversations again although they were erased here, or have expired.
     #[arg(long, conflicts_with = "erasures")]
     include_erased: bool,
+    /// Count each conversation's `expires_in_seconds` from now, instead of from its last change.
+    #[arg(long)]
+    pub(super) restart_expiry: bool,
+    /// Import the conversations without their `expires_in_seconds` and `expires_at`.
+    #[arg(long, conflicts_with = "restart_expiry")]
+    pub(super) drop_expiry: bool,
 }
 
 impl Options {

@@ -26,6 +26,7 @@ pub(super) async fn import(destination: &mut Destination<'_>, input: &mut Input)
     while let Some(line) = input.next()? {
         let fields = fields_in(&line)?;
         let id = destination.options.id(&fields.id()?);
+        let had_checkpoints = fields.had_checkpoints;
         let result = if checked.trees.contains_key(&line.number) {
             import_tree(destination, &id, &line, input).await
         } else {
@@ -34,6 +35,7 @@ pub(super) async fn import(destination: &mut Destination<'_>, input: &mut Input)
         if let (Err(Stopped::Unfit(why)), 1) = (&result, checked.conversations) {
             return Err(format!("{}: {why}", on_one_line(&id)));
         }
+        report.without_checkpoints += u64::from(had_checkpoints && result.is_ok());
         bar.suspend(|| report.add(&format!("line {}: {id}", line.number), result))?;
         // It may have stopped before its last event.
         while next_line(input)?.is_some() {}

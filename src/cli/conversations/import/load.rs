@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::beginning::{ConversationFields, written};
+use super::beginning::ConversationFields;
 use super::destination::{Destination, Existing, Options};
 use super::marker::{IMPORTED, IMPORTING, Marker, checksums, merge_metadata};
 use super::merge::{Merge, Sides};
@@ -123,8 +123,10 @@ impl<'a, M> Load<'a, M> {
         }
         if merge.stays_at.is_none() {
             marker.end_seq = end_seq;
-            let updated_at = written(fields.updated_at).map(|at| format!(r#""updated_at":{at}"#));
-            self.put(updated_at.into_iter().chain(fields.expiry()).collect()).await?;
+            for times in fields.times(self.options) {
+                self.change(Method::PUT, "", &times).await?;
+            }
+            self.done.warnings.extend(fields.expiry_warning(self.options));
         } else if marker.end_seq == merge.end_seq || earlier.is_none() && !merge.is_newer && !merge.has_own {
             // The transcript is still the one that an import has left.
             marker.end_seq = end_seq;

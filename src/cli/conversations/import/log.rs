@@ -8,7 +8,7 @@ use http::Method;
 use indicatif::ProgressBar;
 use tokio::time::sleep;
 
-use super::beginning::{ConversationFields, written};
+use super::beginning::ConversationFields;
 use super::copies::CopiedLines;
 use super::destination::Destination;
 use super::event::{Comparison, compared_with, dated, has_unread_date, is_result, with_readable_date};
@@ -24,6 +24,10 @@ use crate::cli::conversations::queue;
 use crate::cli::input::{Input, Line};
 use crate::cli::responses::{Conversation, parse};
 
+/// A conversation that begins at version 0 again looks like the erased one to a list of erasures.
+const ERASURE_FORGOTTEN: &str = "was erased, but this cluster does not remember that. So a restore that applies \
+    the erasure leaves the conversation out again: import it with --prefix instead";
+
 /// A conversation that exists and is ready for its events.
 pub(super) struct Begun<'a> {
     pub(super) client: &'a Client,
@@ -35,9 +39,13 @@ pub(super) struct Begun<'a> {
     /// Whether it was changed here after the export.
     pub(super) is_newer: bool,
     edits: Edits,
-    /// What to set after the import, as fields of a request: when it was last changed before it was
-    /// exported, and when it ends.
+    /// What to set after the import: see [`ConversationFields::times`].
     times: Vec<String>,
+    expiry_warning: Option<&'static str>,
+    /// Whether it was exported from a backup after its erasure.
+    was_erased: bool,
+    /// Whether it was created under its erased ID, in a cluster that does not remember the erasure.
+    is_erasure_forgotten: bool,
     /// Whether to delete it after the import, because it was exported as deleted.
     is_deleted: bool,
     /// The list of its queued messages.
@@ -66,7 +74,7 @@ impl<'a> Begun<'a> {
         // The last change of a deleted one is that an earlier import has deleted it.
         if let Some(newer) = newer.filter(|newer| !is_deleted || newer.status != "tombstoned") {
             let differs = metadata.as_ref().is_some_and(|metadata| metadata != newer.metadata());
-            let own = [("metadata", differs), ("expiry", settings.expiry().is_some())];
+            let own = [("metadata", differs), ("expiry", settings.expiry(options).is_some())];
             let own = own.into_iter().filter(|(_, differs)| *differs);
             kept.extend(
                 own.map(|(what, _)| format!("its own {what}, because it was changed after the export")),
@@ -85,9 +93,8 @@ impl<'a> Begun<'a> {
             response => response,
         };
         let Conversation { version, last_seq, token_budget, created_at, .. } = parse(&response?, &path)?;
-        let updated_at = written(settings.updated_at).filter(|_| !is_deleted);
-        let updated_at = updated_at.map(|at| format!(r#""updated_at":{at}"#));
-        let times = updated_at.into_iter().chain(settings.expiry()).filter(|_| newer.is_none()).collect();
+        let times = if newer.is_none() { settings.times(options) } else { Vec::new() };
+        let was_erased = settings.erased_at.is_some();
         let generation = Generation { created_at, version };
         Ok(Begun {
             client,
@@ -98,6 +105,9 @@ impl<'a> Begun<'a> {
             is_newer: newer.is_some(),
             edits: settings.take_edits(),
             times,
+            expiry_warning: settings.expiry_warning(options).filter(|_| newer.is_none()),
+            was_erased,
+            is_erasure_forgotten: was_erased && version == 0 && options.prefix.is_none(),
             is_deleted,
             queued: settings.queued.map(|list| list.get().to_owned()),
             kept,
@@ -111,6 +121,10 @@ impl<'a> Begun<'a> {
         let mut kept = self.kept.clone();
         let mut edits = self.edits.edits.as_slice();
         if known == 0 && self.last_seq > 0 {
+            if self.was_erased {
+                let why = "another conversation has taken its ID since the erasure: import it with --prefix";
+                return Err(Stopped::Unfit(why.to_owned()));
+            }
             if edits.iter().any(Edit::rewinds) {
                 let why = "it has other events, so the file's `taken_back` does not fit: change the id";
                 return Err(Stopped::Unfit(why.to_owned()));
@@ -124,6 +138,7 @@ impl<'a> Begun<'a> {
         }
         let mut imported = self.append(lines, known, edits, bar).await?;
         imported.kept.splice(..0, kept);
+        imported.warnings.extend(self.is_erasure_forgotten.then_some(ERASURE_FORGOTTEN));
         Ok(imported)
     }
 
@@ -202,7 +217,7 @@ impl<'a> Begun<'a> {
                 "the file ends before event #{seq}, which a rewind or a summary follows"
             )));
         }
-        let imported = Imported { appended: run.done, ..target.finish().await.map_err(unfinished)? };
+        let mut imported = Imported { appended: run.done, ..target.finish().await.map_err(unfinished)? };
         if known < self.last_seq {
             // It has events of its own, so its times and its end are its own too.
             return Ok(imported);
@@ -213,9 +228,8 @@ impl<'a> Begun<'a> {
                 sent => sent?,
             };
         }
-        if !self.times.is_empty() {
-            self.set_times(target.version).await?;
-        }
+        self.set_times(target.version).await?;
+        imported.warnings.extend(self.expiry_warning);
         if self.is_deleted {
             match self.client.patiently(Method::DELETE, &path_of(&self.id), Bytes::new()).await {
                 // With 404, its time was over already.
@@ -228,12 +242,16 @@ impl<'a> Begun<'a> {
 
     /// Sets the time of the last change to that of before the export, so that lists keep their order, and
     /// when the conversation ends. If another client has changed it since `version`, its times stay.
-    async fn set_times(&self, version: u64) -> Result<(), ClientError> {
-        let body = format!(r#"{{{},"if_version":{version}}}"#, self.times.join(","));
-        match self.client.patiently(Method::PUT, &path_of(&self.id), body.into()).await {
-            Ok(_) | Err(ClientError::Rejected { status: 409, .. }) => Ok(()),
-            Err(error) => Err(error),
+    async fn set_times(&self, mut version: u64) -> Result<(), ClientError> {
+        let path = path_of(&self.id);
+        for times in &self.times {
+            let body = format!(r#"{{{times},"if_version":{version}}}"#);
+            match self.client.patiently(Method::PUT, &path, body.into()).await {
+                Err(ClientError::Rejected { status: 409, .. }) => break,
+                response => version = parse::<Conversation>(&response?, &path)?.version,
+            }
         }
+        Ok(())
     }
 
     /// Returns how many of the events an earlier import has already appended: the log then begins with them.

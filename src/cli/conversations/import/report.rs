@@ -22,6 +22,8 @@ pub(super) struct Imported {
     pub(super) kept: Vec<String>,
     /// Why some of its messages were not stored.
     pub(super) unfinished: Option<&'static str>,
+    /// Why it may not last, although it was stored.
+    pub(super) warnings: Vec<&'static str>,
 }
 
 /// Why a conversation was not stored to its end.
@@ -77,6 +79,8 @@ pub(super) struct Report {
     /// How many could not be read or stored.
     failed: u64,
     pub(super) left_out: LeftOut,
+    /// How many had graph checkpoints, which the file lacks.
+    pub(super) without_checkpoints: u64,
 }
 
 impl Report {
@@ -85,12 +89,13 @@ impl Report {
     pub(super) fn add(&mut self, chat: &str, result: Result<Imported, Stopped>) -> Result<(), String> {
         let tell = |text: &str| remark(&on_one_line(&format!("{chat} {text}")));
         match result {
-            Ok(Imported { appended, edited, removed, is_updated, kept, unfinished }) => {
+            Ok(Imported { appended, edited, removed, is_updated, kept, unfinished, warnings }) => {
                 self.edited += edited;
                 self.removed += removed;
                 self.updated += u64::from(is_updated);
                 self.kept += u64::from(!kept.is_empty());
                 kept.iter().for_each(|what| tell(&format!("keeps {what}")));
+                warnings.into_iter().for_each(tell);
                 if let Some(why) = unfinished {
                     self.failed += 1;
                     tell(&format!("is not imported in full: {why}"));
@@ -125,6 +130,10 @@ impl Report {
     pub(super) fn finish(self, is_json: bool) -> Result<String, Failed> {
         for (kind, count) in &self.left_out.0 {
             remark(&format!("left out {kind}: {count}"));
+        }
+        if self.without_checkpoints > 0 {
+            let chats = counted(self.without_checkpoints, "chat");
+            remark(&format!("warning: the file lacks the graph checkpoints of {chats}"));
         }
         let text = if is_json { self.json() } else { self.text() };
         if self.failed == 0 {
