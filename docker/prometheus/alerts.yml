@@ -312,7 +312,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: conversations with a damaged message that no replica in reach has above 0"
-          description: "Is {{ $value | humanize }}. replace no node: start those that are down, list the conversations with `fastpaca scrub`, and run `fastpaca repair --from-backup`."
+          description: "Is {{ $value | humanize }}. replace no node: start those that are down, list the conversations with `fastpaca scrub`, and run `fastpaca repair --from DESTINATION`."
           runbook_url: "docs/operations.md#lost_messages"
       - alert: FastpacaReplicasDifferCritical
         expr: "(fastpaca_differing_conversations) > 0"
@@ -465,7 +465,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: erasures that the backups record, but the cluster has lost above 0"
-          description: "Is {{ $value | humanize }}. run `fastpaca backups reapply-erasures DESTINATION`."
+          description: "Is {{ $value | humanize }}. find out whether volumes were rolled back; `fastpaca backups reapply-erasures DESTINATION --dry-run` lists the erasures."
           runbook_url: "docs/operations.md#erasures_lost"
       - alert: FastpacaNodeDown
         expr: "up{job=\"fastpaca\"} == 0"

@@ -3,7 +3,7 @@
 //!
 //! Reading order: `file` is the format on disk, `walk` checks that the contents are complete and in order,
 //! and `take` writes a backup. `survey` restores one in memory, and `erased` keeps a restore from bringing
-//! back what was erased.
+//! back what was erased. `pick` finds the conversations that an operator exports from a backup.
 //! An incremental backup compares an `inventory` with the previous one, and is read as part of a `chain`.
 //! `local` writes a backup of a cluster that has lost its quorum, with the help of an `earlier` one.
 //! `continuous` takes backups in rounds, and manages their files in a destination.
@@ -17,6 +17,7 @@ pub(crate) mod expiries;
 pub(crate) mod file;
 mod inventory;
 pub(crate) mod local;
+pub(crate) mod pick;
 pub(crate) mod repair;
 pub(crate) mod survey;
 pub(crate) mod take;

@@ -62,6 +62,8 @@ async fn damaged_conversations_are_named_and_all_others_are_saved() {
     succeeds(asking(&server, &["export", "--all", "-o"]).arg(file("export")));
     let complete = fs::read(file("export")).unwrap();
     succeeds(asking(&server, &["backup"]).arg(file("nightly")));
+    fs::create_dir(file("destination")).unwrap();
+    succeeds(asking(&server, &["backups", "run", "--once"]).arg(file("destination")));
     // After a restart, no message is cached.
     server.stop();
     let server = node.start().unwrap();
@@ -95,7 +97,9 @@ async fn damaged_conversations_are_named_and_all_others_are_saved() {
 
     // A rescue takes the damaged messages from the earlier backup, and keeps the later writes.
     Client::of(&server).append("late", "later").await.expect(201);
-    let mut rescue = asking(&server, &["backup", "--json", "--local", "--fill-from"]);
-    let summary = json_of(&succeeds(rescue.args([file("nightly"), file("rescue")])));
-    assert!(summary["conversations"] == 4 && summary["versions"] == 1_012, "{summary}");
+    for earlier in ["nightly", "destination"] {
+        let mut rescue = asking(&server, &["backup", "--json", "--local", "--fill-from"]);
+        let summary = json_of(&succeeds(rescue.args([file(earlier), file(&format!("from-{earlier}"))])));
+        assert!(summary["conversations"] == 4 && summary["versions"] == 1_012, "{summary}");
+    }
 }

@@ -10,10 +10,10 @@ use support::{small_node, test_dir};
 use crate::run::{asking, fails, fed, given, json_of, succeeds, text};
 
 /// This program from util-linux runs a command with a terminal.
-const SCRIPT: &str = "/usr/bin/script";
+pub(crate) const SCRIPT: &str = "/usr/bin/script";
 
 /// Runs the command at a terminal.
-fn at_terminal(server: &Process, command: &str) -> Command {
+pub(crate) fn at_terminal(server: &Process, command: &str) -> Command {
     let command = format!("{} {command}", env!("CARGO_BIN_EXE_fastpaca"));
     let mut script = program(SCRIPT);
     script.args(["-qec", &command, "/dev/null"]).env("FASTPACA_URL", server.url(""));

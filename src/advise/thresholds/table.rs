@@ -314,7 +314,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         expr: Some("fastpaca_lost_conversations"),
         now: Some(0.0),
         minutes: 5,
-        action: "replace no node: start those that are down, list the conversations with `fastpaca scrub`, and run `fastpaca repair --from-backup`",
+        action: "replace no node: start those that are down, list the conversations with `fastpaca scrub`, and run `fastpaca repair --from DESTINATION`",
         source: "reads that need such a message fail, and erasures may wait for its file",
         ..DEFAULTS
     },
@@ -555,8 +555,8 @@ pub static THRESHOLDS: &[Threshold] = &[
         now: Some(0.0),
         minutes: 0,
         optional: true,
-        action: "run `fastpaca backups reapply-erasures DESTINATION`",
-        source: "erased data is readable again, usually after a rollback of volumes",
+        action: "find out whether volumes were rolled back; `fastpaca backups reapply-erasures DESTINATION --dry-run` lists the erasures",
+        source: "after a rollback of volumes, erased data is readable again; otherwise a restore would omit live chats",
         ..DEFAULTS
     },
 ];

@@ -4,20 +4,23 @@
 //!
 //! - Erasures that the cluster remembers, and that would be in no list after the round has pruned.
 //! - [Lost](lost) erasures whose lists are all older than the new backup's chain. That chain contains the
-//!   erased data, and will outlive those lists.
+//!   erased data, and will outlive those lists. A [withdrawn](crate::backup::erased::withdrawn) erasure does
+//!   not count as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
 
 use super::super::erased::list::List;
 use super::super::erased::lost::{self, Finding, Presence};
+use super::super::erased::withdrawn::Withdrawals;
 use super::super::erased::{Erased, Erasure, ErasureSet};
 use super::super::inventory::{Entry, Inventory};
 use super::catalog::Catalog;
 use super::destination::Destination;
-use super::name::{Kind, Name};
+use super::name::{Kind, Name, random_id};
 use crate::backup::BackupError;
 use crate::client::rescue::Rescue;
 use crate::conversation::RestoredErasure;
@@ -34,6 +37,21 @@ pub(crate) async fn add_erasures(destination: &Destination, erased: &mut Erased)
         added.map_err(|why| damaged(&name, why))?;
     }
     Ok(())
+}
+
+/// Stores a list that withdraws some erasures, and lets others apply again.
+pub(crate) async fn store_decision(
+    destination: &Destination,
+    withdrawn: &ErasureSet,
+    reinstated: &ErasureSet,
+) -> Result<(), BackupError> {
+    let catalog = destination.list_used().await?;
+    let number = catalog.next_number();
+    let cluster = catalog.owner().unwrap_or_default();
+    let name =
+        Name { number, time: Timestamp::now(), cluster, kind: Kind::Erasures, id: random_id(), parent: None };
+    let text = List::deciding(number, withdrawn, reinstated).text();
+    destination.upload(&name, &mut text.as_bytes(), text.len() as u64).await
 }
 
 fn download(
@@ -54,6 +72,7 @@ fn damaged(list: &Name, why: String) -> BackupError {
 pub(super) struct Ledger {
     lists: BTreeSet<Name>,
     erasures: BTreeMap<RestoredErasure, Listed>,
+    withdrawals: Withdrawals,
     /// Erasures that are not lost, each with the state in which the conversation with its ID was checked.
     cleared: BTreeSet<(RestoredErasure, Entry)>,
 }
@@ -94,7 +113,9 @@ impl Ledger {
     }
 
     fn add(&mut self, name: Name, bytes: Vec<u8>) -> Result<(), String> {
-        for (erasure, group) in set_of(&List::parse(bytes)?.erasures)? {
+        let list = List::parse(bytes)?;
+        self.withdrawals.add(&list)?;
+        for (erasure, group) in set_of(&list.erasures)? {
             let listed = self.erasures.entry(erasure).or_insert(Listed { group, number: 0 });
             listed.number = listed.number.max(name.number);
         }
@@ -121,6 +142,7 @@ impl Ledger {
         let mut possible = ErasureSet::new();
         for (erasure, listed) in &self.erasures {
             if !remembered.contains_key(erasure)
+                && !self.withdrawals.contains(erasure)
                 && let Some(entry) = inventory.get(&erasure.id)
                 && !self.cleared.contains(&(*erasure, *entry))
             {

@@ -280,8 +280,9 @@ impl Runner {
         self.monitor.observe(&catalog, Some(name.cluster));
         let lost_erasures = (lost > 0).then(|| {
             format!(
-                "the cluster has lost {lost} erasures, so erased data is readable again: run `fastpaca backups \
-                 reapply-erasures {}`",
+                "the cluster has lost {lost} erasures, so erased data is readable again, unless a copy of the \
+                 cluster has made them: list them with `fastpaca backups reapply-erasures {} --dry-run`, and see \
+                 erasures_lost in docs/operations.md",
                 text::argument(&self.destination.to_string())
             )
         });

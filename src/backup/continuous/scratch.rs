@@ -65,6 +65,10 @@ impl Scratch {
         self.dir.path().join(name.to_string())
     }
 
+    pub(crate) fn subdirectory(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
     /// Removes all files but the copy of one backup.
     pub(crate) fn clear_except(&mut self, kept: Option<Name>) -> Result<(), BackupError> {
         let lock = self.dir.path().join(LOCK);

@@ -14,7 +14,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::super::file::Header;
-use super::{Erasure, Remembered, forgotten_after, lines, parse, remembered};
+use super::withdrawn::Decision;
+use super::{Erasure, ErasureSet, Remembered, forgotten_after, lines, parse, remembered};
 use crate::backup::BackupError;
 use crate::client::missing::Missing;
 use crate::client::rescue::Rescue;
@@ -44,6 +45,9 @@ pub(crate) struct End {
     /// What was erased up to this time may be missing.
     #[serde(default)]
     pub(super) forgotten_ms: u64,
+    /// Set if an operator has written the list, to withdraw erasures or to undo that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) decision: Option<Decision>,
 }
 
 impl End {
@@ -71,7 +75,15 @@ pub(crate) async fn of_cluster(client: &Client, since: Timestamp) -> Result<List
     let Remembered { erasures, forgotten_ms, .. } = remembered(&rescue).await?;
     let missing = Missing::of_groups(rescue.lost(|_| true));
     let forgotten_until = forgotten_after(forgotten_ms, since);
-    let end = End { erasures: erasures.len(), missing, forgotten_until, cluster_id, taken_at, forgotten_ms };
+    let end = End {
+        erasures: erasures.len(),
+        missing,
+        forgotten_until,
+        cluster_id,
+        taken_at,
+        forgotten_ms,
+        decision: None,
+    };
     Ok(List { erasures, end })
 }
 
@@ -93,11 +105,22 @@ pub(crate) fn text_for_backup(
         cluster_id: header.cluster_id.clone(),
         taken_at: header.begun_at.clone(),
         forgotten_ms,
+        decision: None,
     };
     text_of(erasures, &end)
 }
 
 impl List {
+    /// Returns the list with this number that withdraws some erasures, and lets others apply again.
+    pub(crate) fn deciding(number: u64, withdrawn: &ErasureSet, reinstated: &ErasureSet) -> List {
+        let lines = |set: &ErasureSet| Vec::from_iter(set.iter().map(|(it, group)| Erasure::new(*group, it)));
+        let decision = Some(Decision { number, withdrawn: lines(withdrawn) });
+        List {
+            erasures: lines(reinstated),
+            end: End { erasures: reinstated.len(), decision, ..End::default() },
+        }
+    }
+
     pub(super) fn read(path: &Path) -> Result<List, String> {
         List::parse(fs::read(path).map_err(|error| error.to_string())?)
     }

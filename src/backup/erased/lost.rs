@@ -37,6 +37,8 @@ pub(crate) struct Finding {
     pub(crate) entry: inventory::Entry,
     pub(crate) erasure: RestoredErasure,
     pub(crate) presence: Presence,
+    /// Whether the conversation has a message that was stored after the erasure.
+    pub(crate) is_used_since: bool,
 }
 
 /// Returns a finding for each of these erasures whose ID is in use. Groups that cannot be read are given up.
@@ -52,9 +54,11 @@ pub(crate) async fn find(rescue: &Rescue<'_>, erasures: &ErasureSet) -> Result<V
                 continue;
             }
             let history = History::read(rescue, &id).await?;
+            let newest_ms = history.as_ref().and_then(|history| history.events.values().max());
             for erasure in of_id {
                 let presence = history.as_ref().map_or(Presence::Unknown, |history| history.judge(&erasure));
-                findings.push(Finding { id: id.clone(), entry, erasure, presence });
+                let is_used_since = newest_ms.is_some_and(|newest_ms| *newest_ms > erasure.at_ms);
+                findings.push(Finding { id: id.clone(), entry, erasure, presence, is_used_since });
             }
         }
     }

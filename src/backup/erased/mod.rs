@@ -13,13 +13,16 @@
 //! `reach` decides which saved conversation an erasure is about, and `redactions` which message. `inherited`
 //! passes the erasures on to the restored cluster, and `undone` reports what a restore cannot know.
 //! `lost` finds the erased data that a rollback has brought back into a running cluster.
+//! An operator can overrule an erasure: `withdrawn` does so for all restores, and `recovery` for one export.
 
 mod inherited;
 pub(crate) mod list;
 pub(crate) mod lost;
 mod reach;
+mod recovery;
 mod redactions;
 mod undone;
+pub(crate) mod withdrawn;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -116,11 +119,11 @@ impl Erasure {
     }
 }
 
-fn milliseconds(time: Timestamp) -> u64 {
+pub(crate) fn milliseconds(time: Timestamp) -> u64 {
     time.as_millisecond().max(0).unsigned_abs()
 }
 
-fn timestamp(ms: u64) -> Timestamp {
+pub(crate) fn timestamp(ms: u64) -> Timestamp {
     Timestamp::from_millisecond(ms.cast_signed()).unwrap_or(Timestamp::MAX)
 }
 

@@ -16,6 +16,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
 use super::list::{End, List};
+use super::withdrawn::Withdrawals;
 use super::{Applied, CONCURRENCY, Erasure, ErasureSet, milliseconds, of_group};
 use crate::archive::ArchivedErasure;
 use crate::backup::BackupError;
@@ -34,6 +35,7 @@ pub(crate) struct Erased {
     pub(super) entries: BTreeMap<RestoredErasure, Entry>,
     /// The last line of each list, by the name of its file.
     pub(super) lists: BTreeMap<String, End>,
+    pub(crate) withdrawals: Withdrawals,
     /// What was erased up to this time may be missing.
     pub(super) forgotten_ms: u64,
     /// For each group of the target cluster, the position up to which its erasures are known.
@@ -64,7 +66,7 @@ pub(super) enum Source {
 
 /// Whether an erasure is about a conversation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Reach {
+pub(super) enum Reach {
     Not,
     /// It would be in doubt, but the cluster had forgotten the erasure when the conversation was created.
     Forgotten,
@@ -109,6 +111,11 @@ impl Source {
         lists.into_iter().flatten().map(String::as_str)
     }
 
+    /// Only an erasure that no other source than lists has can be withdrawn.
+    fn has_withdrawn(&self, erasure: &RestoredErasure, withdrawals: &Withdrawals) -> bool {
+        matches!(self, Source::Lists(_)) && withdrawals.contains(erasure)
+    }
+
     pub(super) fn list(name: &str) -> Source {
         Source::Lists(Arc::new([name.to_owned()].into()))
     }
@@ -128,14 +135,23 @@ impl Erased {
 
     /// Adds the erasures of a list.
     pub(crate) fn add_list(&mut self, name: String, list: List) -> Result<(), String> {
-        self.add(&list.erasures, &Source::list(&name)).map_err(|error| format!("{name}: {error}"))?;
-        self.lists.insert(name, list.end);
+        let added = self.withdrawals.add(&list).and_then(|()| self.add(&list.erasures, &Source::list(&name)));
+        added.map_err(|error| format!("{name}: {error}"))?;
+        if list.end.decision.is_some() {
+            self.entries.retain(|erasure, entry| !entry.source.has_withdrawn(erasure, &self.withdrawals));
+        } else {
+            self.lists.insert(name, list.end);
+        }
         Ok(())
     }
 
-    /// Returns the warnings about incomplete lists. A command prints them once it has added all lists.
+    /// Returns the warnings about incomplete lists and withdrawn erasures. A command prints them once it has
+    /// added all lists.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.lists.iter().flat_map(|(name, end)| end.warnings(name))
+        let count = self.withdrawals.to_set().len();
+        let withdrawn =
+            (count > 0).then(|| format!("note: {count} erasures are withdrawn, and do not apply"));
+        self.lists.iter().flat_map(|(name, end)| end.warnings(name)).chain(withdrawn)
     }
 
     pub(crate) fn into_set(self) -> ErasureSet {
@@ -207,6 +223,9 @@ impl Erased {
     }
 
     fn insert(&mut self, erasure: RestoredErasure, group: Option<u16>, source: Source) {
+        if source.has_withdrawn(&erasure, &self.withdrawals) {
+            return;
+        }
         match self.entries.entry(erasure) {
             Slot::Vacant(slot) => _ = slot.insert(Entry { group, source, is_due: false }),
             Slot::Occupied(mut slot) => {
@@ -291,7 +310,7 @@ impl Erased {
         }
     }
 
-    fn reach(&self, erasure: &RestoredErasure, entry: &Entry, saved: &Saved) -> Reach {
+    pub(super) fn reach(&self, erasure: &RestoredErasure, entry: &Entry, saved: &Saved) -> Reach {
         if erasure.identity == Some(NOBODY) {
             return Reach::Not;
         }

@@ -47,6 +47,12 @@ pub(crate) struct ExportArgs {
     /// Every conversation with this ID prefix.
     #[arg(long, conflicts_with = "ids")]
     prefix: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OutputArgs {
     /// Write each copy of a message as a reference to its original, which makes edited conversations much
     /// smaller. Release 0.3.0 cannot import that.
     #[arg(long)]
@@ -67,34 +73,39 @@ pub(crate) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Fa
     let is_listed = args.ids.is_empty();
     let total =
         if is_listed && progress::is_seen() { Some(Amount::of(listing()).await?.events) } else { None };
-    let mut export = Export {
-        rescue: &rescue,
-        out: Out::to(args.output.as_deref())?,
-        bar: progress::counting("exporting", total),
-        is_single: args.ids.len() == 1,
-        is_compact: args.compact,
-        missing: Missing::default(),
-        spool_dir: SpoolDir::choose(config),
-    };
+    let mut export = Export::begin(&rescue, &args.output, total, config)?;
+    export.is_single = args.ids.len() == 1;
     if is_listed {
         let mut pages = listing();
         while let Some(page) = pages.next().await? {
             for described in page {
-                export.add(&described).await?;
+                export.add(&described, "").await?;
             }
         }
         export.missing.groups = rescue.lost(|_| true);
     }
     for id in &args.ids {
-        match describe(&rescue, id).await {
-            Ok(described) => export.add(&described).await?,
-            Err(error) => export.leave_out(id, Stopped::At(FailedAt::Node(error))).await?,
-        }
+        export.add_named(id, "").await?;
     }
-    let Export { out, bar, missing, .. } = export;
-    bar.finish_and_clear();
-    missing.check(out.finish(missing.is_empty())?)?;
+    export.finish()?;
     Ok(String::new())
+}
+
+/// Exports conversations by their IDs, each with further fields for its first line. `missing` is what the
+/// caller has left out already.
+pub(in crate::cli) async fn with_fields(
+    client: &Client,
+    conversations: impl Iterator<Item = (&str, String)>,
+    missing: Missing,
+    output: &OutputArgs,
+    config: &Config,
+) -> Result<(), Failed> {
+    let rescue = Rescue::begin(client).await?;
+    let mut export = Export { missing, ..Export::begin(&rescue, output, None, config)? };
+    for (id, fields) in conversations {
+        export.add_named(id, &fields).await?;
+    }
+    export.finish()
 }
 
 async fn describe(rescue: &Rescue<'_>, id: &str) -> Result<Described, ClientError> {
@@ -116,15 +127,48 @@ struct Export<'a> {
     spool_dir: SpoolDir,
 }
 
-impl Export<'_> {
-    async fn add(&mut self, described: &Described) -> Result<(), String> {
+impl<'a> Export<'a> {
+    fn begin(
+        rescue: &'a Rescue<'a>,
+        output: &OutputArgs,
+        total_events: Option<u64>,
+        config: &Config,
+    ) -> Result<Export<'a>, String> {
+        Ok(Export {
+            rescue,
+            out: Out::to(output.output.as_deref())?,
+            bar: progress::counting("exporting", total_events),
+            is_single: false,
+            is_compact: output.compact,
+            missing: Missing::default(),
+            spool_dir: SpoolDir::choose(config),
+        })
+    }
+
+    fn finish(self) -> Result<(), Failed> {
+        let Export { out, bar, missing, .. } = self;
+        bar.finish_and_clear();
+        missing.check(out.finish(missing.is_empty())?)
+    }
+
+    async fn add_named(&mut self, id: &str, fields: &str) -> Result<(), String> {
+        match describe(self.rescue, id).await {
+            Ok(described) => self.add(&described, fields).await,
+            Err(error) => self.leave_out(id, Stopped::At(FailedAt::Node(error))).await,
+        }
+    }
+
+    /// `fields` are added to the conversation's description. Each follows a comma.
+    async fn add(&mut self, described: &Described, fields: &str) -> Result<(), String> {
         let mut held = self.spool_dir.spool(MEMORY_BYTES_MAX);
         let temporary = |error: io::Error| format!("a temporary file: {error}");
         let mut write = |line: &[u8]| match self.is_single {
             true => self.out.write(line),
             false => held.write_all(line).map_err(|error| error.to_string()),
         };
-        if let Err(stopped) = one(self.rescue, described, self.is_compact, &mut write, &self.bar).await {
+        if let Err(stopped) =
+            one(self.rescue, described, fields, self.is_compact, &mut write, &self.bar).await
+        {
             return self.leave_out(&described.conversation.id, stopped).await;
         }
         held.rewind().map_err(temporary)?;
@@ -173,6 +217,7 @@ impl From<ClientError> for Stopped {
 async fn one(
     rescue: &Rescue<'_>,
     described: &Described,
+    fields: &str,
     is_compact: bool,
     write: &mut impl FnMut(&[u8]) -> Result<(), String>,
     bar: &ProgressBar,
@@ -182,7 +227,7 @@ async fn one(
     let described = queue.newer.as_ref().unwrap_or(described);
     let Conversation { id, version, last_seq, .. } = &described.conversation;
     let edits = Edits::of(async |path| rescue.get(path).await, id, *version).await?;
-    let begun = beginning(described, &edits, &queue.field)
+    let begun = beginning(described, fields, &edits, &queue.field)
         .and_then(|line| write(show::line(line.as_bytes()).as_bytes()));
     begun.map_err(|error| Stopped::At(FailedAt::Here(error)))?;
     let mut references = References::of(if is_compact { &edits.edits } else { &[] });
@@ -215,7 +260,7 @@ async fn one(
 }
 
 /// The line that begins a conversation.
-fn beginning(described: &Described, edits: &Edits, queued: &str) -> Result<String, String> {
+fn beginning(described: &Described, added: &str, edits: &Edits, queued: &str) -> Result<String, String> {
     let more = edits.fields().map_err(|error| error.to_string())?;
     let fields = described.text.get().strip_suffix('}').ok_or("the conversation is no object")?;
     // Only listings end with these fields, and they are about the moment.
@@ -224,7 +269,7 @@ fn beginning(described: &Described, edits: &Edits, queued: &str) -> Result<Strin
         last.and_then(|last| str::strip_suffix(fields, &last)).unwrap_or(fields)
     };
     let fields = ["replying", "queue"].into_iter().fold(fields, without);
-    Ok(format!(r#"{{"conversation":{fields}{more}{queued}}}}}"#))
+    Ok(format!(r#"{{"conversation":{fields}{added}{more}{queued}}}}}"#))
 }
 
 /// Which side caused a failure.
@@ -317,7 +362,7 @@ mod tests {
         let described = r#"{"id":"a","status":"active","version":3,"last_seq":3,"token_budget":1,
             "policy":{"strategy":"manual"},"created_at":"1","updated_at":"2"}"#;
         let described = serde_json::from_str(described).expect("a conversation");
-        let exported = one(&rescue, &described, false, &mut |_| Ok(()), &ProgressBar::hidden()).await;
+        let exported = one(&rescue, &described, "", false, &mut |_| Ok(()), &ProgressBar::hidden()).await;
         assert!(matches!(exported, Err(Stopped::Erased)));
         let asked = asked.lock();
         assert!(

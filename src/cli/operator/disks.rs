@@ -9,7 +9,9 @@ use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use http::Method;
 use serde_json::Value;
+use tokio::task::coop::consume_budget;
 
+use super::backup::continuous::{AtArgs, ScratchArgs, fetch, unless_stopped};
 use super::cluster::disk_state;
 use crate::backup::chain::Link;
 use crate::backup::repair::offer_piece;
@@ -40,10 +42,18 @@ pub(crate) struct ScrubArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("how").required(true).args(["from_backup", "give_up"])))]
+#[command(group(ArgGroup::new("how").required(true).args(["from", "from_backup", "give_up"])))]
+#[command(mut_arg("at", |at| at.conflicts_with_all(["from_backup", "give_up"])))]
 pub(crate) struct RepairArgs {
     #[command(flatten)]
     node: NodeArgs,
+    /// Take the lost messages from a destination of `fastpaca backups run`. Nothing else changes.
+    #[arg(long, value_name = "DESTINATION")]
+    from: Option<String>,
+    #[command(flatten)]
+    at: AtArgs,
+    #[command(flatten)]
+    scratch: ScratchArgs,
     /// Take the lost messages from these backups, full or incremental. Nothing else changes.
     #[arg(long, value_name = "PATH", num_args = 1..)]
     from_backup: Vec<PathBuf>,
@@ -64,11 +74,22 @@ pub(crate) async fn scrub(args: &ScrubArgs, config: &Config) -> Result<String, F
 
 pub(crate) async fn repair(args: &RepairArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    if args.from_backup.is_empty() {
-        return give_up_all(&client, &args.give_up).await;
+    if let Some(destination) = &args.from {
+        let repairing = async {
+            let fetched = fetch(destination, &args.at, &args.scratch, config).await?;
+            repair_from(&client, &fetched.paths).await
+        };
+        unless_stopped(repairing).await
+    } else if args.from_backup.is_empty() {
+        give_up_all(&client, &args.give_up).await
+    } else {
+        repair_from(&client, &args.from_backup).await
     }
-    offer(&client, &args.from_backup).await?;
-    report(&client, &until_idle(&client, "repairing").await?).await
+}
+
+async fn repair_from(client: &Client, backups: &[PathBuf]) -> Result<String, Failed> {
+    offer(client, backups).await?;
+    report(client, &until_idle(client, "repairing").await?).await
 }
 
 /// Runs a task on every member.
@@ -104,6 +125,8 @@ async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
     for mut file in files {
         let bar = progress::bytes("reading", file.size());
         while let Some(excerpt) = file.next()? {
+            // Lets the caller notice a signal.
+            consume_budget().await;
             bar.set_position(file.offset());
             if !reports.values().any(|report| report.lost.contains_key(&excerpt.id)) {
                 continue;

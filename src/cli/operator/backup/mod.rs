@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
-use self::continuous::ScratchArgs;
+use self::continuous::{AtArgs, ScratchArgs, fetch, unless_stopped};
 use crate::backup::chain::Chain;
 use crate::backup::continuous::erasures::add_erasures;
 use crate::backup::continuous::select::At;
@@ -25,7 +25,7 @@ use crate::backup::survey::Survey;
 use crate::backup::walk::{Sum, Walk};
 use crate::cli::client::NodeArgs;
 use crate::cli::show::on_one_line;
-use crate::cli::{Failed, progress, remark, show};
+use crate::cli::{EXIT_USAGE, Failed, progress, remark, show};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
@@ -42,15 +42,27 @@ pub(crate) struct BackupArgs {
     /// After a lost majority: save what the reachable nodes still have, and report what may be missing.
     #[arg(long)]
     local: bool,
-    /// Take a group from this earlier backup if it has no readable replica, or only an older one. Repeat it
-    /// for a chain.
-    #[arg(long, value_name = "BACKUP", requires = "local")]
+    /// Take a group from this earlier backup if it has no readable replica, or only an older one. Name a
+    /// destination of `fastpaca backups run`, or repeat the option for each file of a chain.
+    #[arg(long, value_name = "BACKUP|DESTINATION", requires = "local")]
     fill_from: Vec<PathBuf>,
+    #[command(flatten)]
+    at: AtArgs,
+    #[command(flatten)]
+    scratch: ScratchArgs,
     #[command(subcommand)]
     command: Option<BackupCommand>,
     /// Print a summary in JSON.
     #[arg(long, global = true)]
     json: bool,
+}
+
+impl BackupArgs {
+    /// Returns `--fill-from` if it names a destination instead of files.
+    fn destination(&self) -> Option<&str> {
+        let [only] = &self.fill_from[..] else { return None };
+        only.to_str().filter(|text| only.is_dir() || text.contains("://"))
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -109,7 +121,18 @@ pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
             if path.exists() {
                 return Err(format!("{}: exists already, and is left as it is", path.display()).into());
             }
-            if args.local {
+            if let Some(destination) = args.destination() {
+                let saving = async {
+                    let fetched = fetch(destination, &args.at, &args.scratch, config).await?;
+                    save::run_local(&client, path, &fetched.paths, args.json).await
+                };
+                unless_stopped(saving).await?;
+            } else if args.at.at.is_some() {
+                return Err(Failed {
+                    why: "--at needs a destination in --fill-from".to_owned(),
+                    code: EXIT_USAGE,
+                });
+            } else if args.local {
                 save::run_local(&client, path, &args.fill_from, args.json).await?;
             } else {
                 save::run(&client, path, args.since.as_deref(), args.json).await?;
@@ -122,10 +145,7 @@ pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
 /// Returns the text to print.
 pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    let mut erased = Erased::of_files(&args.erasures)?;
-    for destination in &args.erasures_from {
-        add_erasures(&continuous::open(destination)?, &mut erased).await?;
-    }
+    let erased = read_erasures(&args.erasures, &args.erasures_from).await?;
     let expiries = Expiries { restart: args.restart_expiry };
     if let Some(from) = &args.from {
         return continuous::restore(client, from, args, erased, expiries, config).await;
@@ -134,6 +154,15 @@ pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<Strin
         [] => super::archive::restore(client, args.cluster, erased, expiries, config).await?,
         paths => restore::run(client, paths, erased, expiries, config).await?,
     })
+}
+
+/// Reads the operator's own lists of erasures, and those of these destinations.
+async fn read_erasures(lists: &[PathBuf], destinations: &[String]) -> Result<Erased, Failed> {
+    let mut erased = Erased::of_files(lists)?;
+    for destination in destinations {
+        add_erasures(&continuous::open(destination)?, &mut erased).await?;
+    }
+    Ok(erased)
 }
 
 fn verify(paths: &[PathBuf], json: bool) -> Result<(), Failed> {

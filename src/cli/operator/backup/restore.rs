@@ -15,7 +15,7 @@ use tokio::task::{JoinError, JoinSet};
 
 use crate::archive::{self, RestoreError};
 use crate::backup::chain::Chain;
-use crate::backup::erased::{Erased, Restored, Verdict};
+use crate::backup::erased::{Applied, Erased, Restored, Verdict};
 use crate::backup::expiries::Expiries;
 use crate::backup::file::Reader;
 use crate::backup::local::Gaps;
@@ -68,6 +68,52 @@ struct Target {
     erased: Erased,
 }
 
+/// Writes conversations to a cluster concurrently, and repeats their redactions.
+pub(super) struct Writers {
+    senders: Vec<mpsc::Sender<Job>>,
+    workers: JoinSet<Result<Written, String>>,
+}
+
+/// The totals of the restored conversations, and the rejected ones with their reasons.
+type Written = (Sum, Vec<(ConversationId, String)>);
+
+impl Writers {
+    /// `is_empty`: no earlier restore can have written to the cluster.
+    pub(super) fn start(client: Arc<Client>, erased: Erased, is_empty: bool) -> Writers {
+        let target = Arc::new(Target { client, erased });
+        let mut writers = Writers { senders: Vec::new(), workers: JoinSet::new() };
+        for _ in 0..WORKERS {
+            let (sender, receiver) = mpsc::channel(WAITING);
+            writers.senders.push(sender);
+            writers.workers.spawn(work(target.clone(), receiver, is_empty));
+        }
+        writers
+    }
+
+    /// Returns `false` if a worker has ended with an error, which [`Self::finish`] reports.
+    pub(super) async fn send(&self, id: ConversationId, excerpt: Excerpt) -> bool {
+        let sender = &self.senders[usize::from(group_of(&id)) % WORKERS];
+        for job in jobs(id, excerpt) {
+            if sender.send(job).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    pub(super) async fn finish(self) -> Result<Written, String> {
+        let Writers { senders, mut workers } = self;
+        drop(senders);
+        let (mut restored, mut rejected) = Written::default();
+        while let Some(worked) = workers.join_next().await {
+            let (sum, failed) = ended(worked)?;
+            restored += sum;
+            rejected.extend(failed);
+        }
+        Ok((restored, rejected))
+    }
+}
+
 /// Returns the text to print. `erased` has the operator's lists.
 pub(super) async fn run(
     client: Client,
@@ -91,19 +137,12 @@ pub(super) async fn run(
         erased.pass_over(&ConversationId::parse(id).map_err(|error| error.to_string())?);
     }
     erased.restore_erasures(&client).await?;
-    let target = Arc::new(Target { client, erased });
-    let mut senders = Vec::new();
-    let mut workers = JoinSet::new();
-    for _ in 0..WORKERS {
-        let (sender, receiver) = mpsc::channel(WAITING);
-        senders.push(sender);
-        workers.spawn(work(target.clone(), receiver, is_empty));
-    }
+    let writers = Writers::start(client, erased, is_empty);
     let mut chain = Chain::open(paths)?;
     let bar = progress::bytes("restoring", chain.size());
     let mut omitted = Omitted::default();
     let mut replay = Replay::default();
-    'all: while let Some(mut excerpt) = chain.next()? {
+    while let Some(mut excerpt) = chain.next()? {
         bar.set_position(chain.offset());
         let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
         let is_last = excerpt.next.is_none();
@@ -135,21 +174,12 @@ pub(super) async fn run(
                 piece.expiry = piece.expiry.map(|expiry| expiries.renew(expiry));
             })?;
         }
-        let sender = &senders[usize::from(group_of(&id)) % WORKERS];
-        for job in jobs(id, excerpt) {
-            if sender.send(job).await.is_err() {
-                // The worker has ended with an error, which is reported below.
-                break 'all;
-            }
+        if !writers.send(id, excerpt).await {
+            break;
         }
     }
-    drop(senders);
-    let mut restored = Sum::default();
-    while let Some(worked) = workers.join_next().await {
-        let (sum, failed) = ended(worked)?;
-        restored += sum;
-        omitted.failed.extend(failed);
-    }
+    let (restored, rejected) = writers.finish().await?;
+    omitted.failed.extend(rejected.iter().map(|(id, why)| format!("{id}: {why}")));
     bar.finish_and_clear();
     missing.name_all();
     let lacks =
@@ -159,25 +189,31 @@ pub(super) async fn run(
 
 /// Adds the erasures at the end of the backup, and those that its cluster's archive has received since.
 async fn add_erasures(chain: &Chain, erased: &mut Erased, config: &Config) -> Result<Restored, String> {
-    let header = chain.header();
-    let begun_at: Timestamp = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
-    let end = Reader::open(chain.path())?.read_erased(erased)?;
-    erased.lack_until(end.forgotten_ms.unwrap_or(begun_at.as_millisecond().unsigned_abs()));
-    let mut with_archive = false;
+    let (mut restored, applied) = add_saved_erasures(chain, erased)?;
     // A salvaged backup may not know its cluster.
-    if let (Some(url), Ok(cluster)) = (&config.postgres_url, cluster_id(&header.cluster_id)) {
+    if let (Some(url), Ok(cluster)) = (&config.postgres_url, cluster_id(&restored.cluster_id)) {
         match archive::erasures(url.expose(), cluster).await {
             Ok(erasures) => {
-                erased.add_later_archive(&erasures, &end.applied);
-                with_archive = true;
+                erased.add_later_archive(&erasures, &applied);
+                restored.with_archive = true;
             }
             Err(why) => remark(&format!("warning: the erasures in the archive are not applied: {why}")),
         }
     }
+    Ok(restored)
+}
+
+/// Adds the erasures at the end of the backup. Also returns how far the backup had read each group's log.
+pub(super) fn add_saved_erasures(chain: &Chain, erased: &mut Erased) -> Result<(Restored, Applied), String> {
+    let header = chain.header();
+    let begun_at: Timestamp = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
+    let end = Reader::open(chain.path())?.read_erased(erased)?;
+    erased.lack_until(end.forgotten_ms.unwrap_or(begun_at.as_millisecond().unsigned_abs()));
     let may_lack_writes =
         header.local.as_ref().is_some_and(Gaps::may_lack_writes) || !header.doubts.is_empty();
     let complete_until = (!may_lack_writes).then_some(begun_at);
-    Ok(Restored { name: "the backup", cluster_id: header.cluster_id.clone(), complete_until, with_archive })
+    let cluster_id = header.cluster_id.clone();
+    Ok((Restored { name: "the backup", cluster_id, complete_until, with_archive: false }, end.applied))
 }
 
 /// Surveys the whole backup, judges its conversations by the erasures, and compares the cluster's contents
@@ -262,12 +298,7 @@ fn id_of(described: Option<Described>) -> Option<String> {
 }
 
 /// Writes the commands in the order in which they arrive. The commands of one conversation are consecutive.
-/// Returns the totals of the restored conversations, and the rejected ones with their reasons.
-async fn work(
-    target: Arc<Target>,
-    mut jobs: mpsc::Receiver<Job>,
-    is_empty: bool,
-) -> Result<(Sum, Vec<String>), String> {
+async fn work(target: Arc<Target>, mut jobs: mpsc::Receiver<Job>, is_empty: bool) -> Result<Written, String> {
     let mut restored = Sum::default();
     let mut failed = Vec::new();
     let mut current = Sum::default();
@@ -287,7 +318,7 @@ async fn work(
                 if let Some(reached) = command.after {
                     target.erased.redact_events(&target.client, id, reached).await?;
                 }
-                failed.push(format!("{id}: {why}"));
+                failed.push((id.clone(), why));
                 current = Sum::default();
                 rejected = Some(id.clone());
                 continue;

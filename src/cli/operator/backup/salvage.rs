@@ -32,12 +32,15 @@ pub(crate) struct SalvageArgs {
     /// Also leave out what these lists name. `fastpaca erasures --since` writes such a file. May be repeated.
     #[arg(long, value_name = "FILE")]
     erasures: Vec<PathBuf>,
+    /// Also apply the erasures that this destination of `fastpaca backups run` has recorded. May be repeated.
+    #[arg(long, value_name = "DESTINATION")]
+    erasures_from: Vec<String>,
 }
 
 /// Prints its result itself, since an incomplete backup has both a result and an error.
 pub(crate) async fn run(args: &SalvageArgs, config: &Config) -> Result<String, Failed> {
-    let SalvageArgs { data_dir, path, erasures } = args;
-    let listed = Erased::of_files(erasures)?;
+    let SalvageArgs { data_dir, path, erasures, erasures_from } = args;
+    let listed = super::read_erasures(erasures, erasures_from).await?;
     listed.warnings().for_each(|warning| remark(&warning));
     let parent = check_paths(data_dir, path)?;
     let scratch = tempfile::Builder::new().prefix("fastpaca-salvage-").tempdir_in(parent);

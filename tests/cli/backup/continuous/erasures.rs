@@ -1,17 +1,29 @@
 //! No restore from a destination brings back erased data, whichever backup it selects.
 
 use std::fs;
+use std::path::Path;
 
 use support::files::copy_dir;
+use support::skip::skip;
+use support::{small_node, test_dir};
 
 use super::{DAY, Destination, HOUR, MINUTE, Server, exits};
-use crate::run::{asking, json_of, succeeds};
+use crate::run::{asking, given, json_of, succeeds, text};
+use crate::terminal::{SCRIPT, at_terminal};
 
 impl Server {
-    fn copy_volume(&mut self) {
+    pub(super) fn copy_volume(&mut self) {
         self.process.stop();
         copy_dir(self.node.data_dir(), &self.dir.path().join("copy"));
         self.process = self.node.start().unwrap();
+    }
+
+    /// Starts a second server on the copy of the volume.
+    fn start_copy(&self) -> Server {
+        let dir = test_dir();
+        let node = small_node(&dir);
+        copy_dir(&self.dir.path().join("copy"), node.data_dir());
+        Server { process: node.start().unwrap(), node, dir }
     }
 
     fn roll_back(&mut self) {
@@ -135,4 +147,85 @@ async fn a_damaged_list_stops_a_restore_but_no_backup() {
     exits(&mut restore, 1, "Move it out");
     fs::remove_file(list).unwrap();
     exits(&mut restore, 0, "left out as erased: 1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn erasures_of_a_copy_are_withdrawn_and_all_others_keep_applying() {
+    let Some(mut destination) = Destination::new() else { return };
+    let mut production = Server::start();
+    for id in ["a", "b", "erased", "other", "redacted"] {
+        production.say(id, "hello").await;
+    }
+    destination.stores("full", 0, &production);
+    production.copy_volume();
+    let staging = production.start_copy();
+    for path in ["a?erase=true", "b?erase=true", "other?erase=true", "redacted/events/1"] {
+        staging.delete(path).await;
+    }
+    destination.stores("recent", MINUTE, &staging);
+    production.delete("erased?erase=true").await;
+    production.say("a", "more").await;
+    let url = production.url();
+    let said = exits(&mut destination.round_after(MINUTE, &url), 3, "has lost 4 erasures");
+    assert!(said.contains("--dry-run"), "{said}");
+
+    let files = destination.files();
+    let said =
+        exits(&mut destination.command("backups reapply-erasures --dry-run", &url), 0, "would apply 4");
+    assert!(said.contains("a: erased at ") && said.contains("redacted: event 1 redacted at "), "{said}");
+    assert_eq!(said.matches("has newer messages").count(), 1, "{said}");
+    exits(&mut destination.command("backups withdraw-erasures --all --dry-run", &url), 0, "would withdraw 4");
+    let mut withdraw = destination.command("backups withdraw-erasures", &url);
+    exits(withdraw.arg("erased"), 3, "erased: no list has an erasure of data that is still in the cluster");
+    let spare = destination.restored(&[]);
+    exits(&mut destination.command("backups withdraw-erasures --all", &spare.url()), 1, "does not own");
+    assert_eq!(spare.chats().await, ["redacted: -"]);
+    assert_eq!(destination.files(), files);
+
+    exits(withdraw.args(["a", "b", "redacted"]), 3, "withdrew 3 erasures");
+    let live = ["a: hello, more", "b: hello", "redacted: hello"];
+    assert_eq!(destination.restored(&[]).chats().await, live);
+    assert_eq!(
+        destination.restored(&["--at", "1"]).chats().await,
+        ["a: hello", "b: hello", "redacted: hello"]
+    );
+    exits(destination.command("backups withdraw-erasures --undo", &url).arg("b"), 0, "reinstated 1");
+
+    // The lists of the copy and the withdrawal are pruned.
+    for _ in 0..3 {
+        exits(&mut destination.round_after(20 * DAY, &url), 3, "has lost 2 erasures");
+    }
+    assert!(destination.files().iter().all(|file| file["number"].as_u64() > Some(5)));
+    assert_eq!(destination.restored(&[]).chats().await, [live[0], live[2]]);
+    exits(&mut destination.command("backups withdraw-erasures --all", &url), 0, "withdrew 2");
+    destination.stores("full", 20 * DAY, &production);
+    assert_eq!(production.chats().await.len(), 4);
+    assert_eq!(destination.restored(&[]).chats().await, production.chats().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_terminal_is_asked_before_erasures_are_applied_again_or_withdrawn() {
+    if !Path::new(SCRIPT).exists() {
+        return skip("Install script from util-linux.");
+    }
+    let Some(mut destination) = Destination::new() else { return };
+    let mut server = Server::start();
+    server.say("private", "hello").await;
+    server.copy_volume();
+    server.delete("private?erase=true").await;
+    destination.stores("full", 0, &server);
+    server.roll_back();
+
+    let typed = |words: &str, keys: &str| {
+        let command = format!("backups {words} {}", destination.dir.path().display());
+        let output = given(at_terminal(&server.process, &command), keys.as_bytes());
+        (output.status.success(), text(&output.stdout))
+    };
+    let (done, said) = typed("withdraw-erasures --all", "n\n");
+    assert!(!done && said.contains("private: erased at") && said.contains("nothing was changed"), "{said}");
+    let (done, said) = typed("reapply-erasures", "n\n");
+    assert!(!done && said.contains("Erase 1 conversations and redact 0 messages for good?"), "{said}");
+    assert_eq!(server.chats().await, ["private: hello"]);
+    let (done, said) = typed("reapply-erasures", "y\n");
+    assert!(done && said.contains("private: erased again"), "{said}");
 }

@@ -3,6 +3,8 @@
 mod bucket;
 mod erasures;
 mod faults;
+mod files;
+mod recovery;
 mod retention;
 mod runner;
 mod s3;
@@ -26,6 +28,8 @@ use crate::run::{command, json_of, succeeds, text};
 const MINUTE: i64 = 60;
 const HOUR: i64 = 3_600;
 const DAY: i64 = 86_400;
+/// The URL for a command that needs no server.
+const NOWHERE: &str = "http://127.0.0.1:0";
 
 /// A single node.
 struct Server {

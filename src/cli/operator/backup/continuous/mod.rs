@@ -1,22 +1,29 @@
 //! `fastpaca backups` and `fastpaca restore --from`: the commands over a destination of
 //! [continuous backups](crate::backup::continuous). `schedule` repeats and logs the rounds of a runner.
 
+mod download;
+mod export;
 mod list;
+mod period;
 mod prune;
 mod reapply;
 mod restore;
 mod schedule;
 mod scratch;
+mod selected;
+mod temporary_node;
+mod verify;
+mod withdraw;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(super) use self::restore::restore;
-pub(super) use self::scratch::ScratchArgs;
+pub(in crate::cli) use self::scratch::ScratchArgs;
+pub(in crate::cli) use self::selected::{AtArgs, fetch};
 use crate::backup::continuous::adopt;
 use crate::backup::continuous::catalog::DAY;
 use crate::backup::continuous::destination::Destination;
@@ -58,14 +65,15 @@ enum BackupsCommand {
         scratch: ScratchArgs,
     },
     /// Erase and redact again what a rollback of the cluster's volumes has brought back.
-    ReapplyErasures {
-        /// A destination of `fastpaca backups run`.
-        #[arg(required_unless_present = "erasures")]
-        destination: Option<String>,
-        /// Apply this list, which `fastpaca erasures --since` wrote. May be repeated.
-        #[arg(long, value_name = "FILE")]
-        erasures: Vec<PathBuf>,
-    },
+    ReapplyErasures(reapply::ReapplyArgs),
+    /// Keep restores from applying erasures that were made in a copy of the cluster.
+    WithdrawErasures(withdraw::WithdrawArgs),
+    /// Write conversations of a backup as `fastpaca export` does, also erased ones. Needs no server.
+    Export(export::ExportArgs),
+    /// Copy the files of one backup, and all lists of erasures, to a directory. Needs no server.
+    Download(download::DownloadArgs),
+    /// Read the stored files, and restore their conversations in memory. Needs no server.
+    Verify(verify::VerifyArgs),
 }
 
 #[derive(Debug, Args)]
@@ -112,9 +120,11 @@ pub(crate) async fn run(args: &BackupsArgs, config: &Config) -> Result<String, F
                 .await?
                 .print()
         }
-        BackupsCommand::ReapplyErasures { destination, erasures } => {
-            reapply::run(&client()?, destination.as_deref(), erasures).await
-        }
+        BackupsCommand::ReapplyErasures(args) => reapply::run(args, &client()?).await,
+        BackupsCommand::WithdrawErasures(args) => withdraw::run(args, &client()?).await,
+        BackupsCommand::Export(args) => unless_stopped(export::run(args, config)).await,
+        BackupsCommand::Download(args) => unless_stopped(download::run(args)).await,
+        BackupsCommand::Verify(args) => unless_stopped(verify::run(args, config)).await,
     }
 }
 
@@ -157,7 +167,9 @@ pub(super) fn stop_signal() -> impl Future<Output = Result<(), String>> {
 }
 
 /// Runs `work`, and fails if a signal arrives first.
-async fn unless_stopped<T, E: From<String>>(work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+pub(in crate::cli) async fn unless_stopped<T, E: From<String>>(
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
     tokio::select! {
         biased;
         stopped = stop_signal() => stopped.and(Err("interrupted".to_owned())).map_err(E::from),

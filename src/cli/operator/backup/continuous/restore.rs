@@ -1,33 +1,16 @@
 //! `fastpaca restore --from`: selects a backup, downloads its chain, and restores it with all erasures.
 //!
-//! It never writes to the destination, so a drill is safe. It uses an older backup only on request.
-
-use std::str::FromStr;
+//! It never writes to the destination, so a drill is safe.
 
 use super::super::RestoreArgs;
-use super::{open, unless_stopped};
-use crate::backup::continuous::catalog::Catalog;
+use super::selected::Selected;
+use super::unless_stopped;
 use crate::backup::continuous::erasures::add_erasures;
-use crate::backup::continuous::name::{Kind, Name};
-use crate::backup::continuous::select::{At, select};
 use crate::backup::erased::Erased;
 use crate::backup::expiries::Expiries;
 use crate::cli::client::Client;
-use crate::cli::{Failed, arguments, quorum, remark, show};
+use crate::cli::{Failed, quorum, remark, show};
 use crate::config::Config;
-
-const SEE_LIST: &str = "Choose a backup from `fastpaca backups list`, and pass its number to --at";
-
-impl FromStr for At {
-    type Err = &'static str;
-
-    fn from_str(given: &str) -> Result<At, Self::Err> {
-        let at = given.parse().map(At::Number).or_else(|_| arguments::time(given).map(At::Time));
-        at.map_err(
-            |_| "it must be a backup's number, a day, or a time with its offset, such as 2031-07-01T08:00Z",
-        )
-    }
-}
 
 /// Returns the text to print. `erased` has the operator's own lists.
 pub(in crate::cli) async fn restore(
@@ -38,24 +21,15 @@ pub(in crate::cli) async fn restore(
     expiries: Expiries,
     config: &Config,
 ) -> Result<String, Failed> {
-    let destination = open(from)?;
     let restoring = async {
-        let catalog = destination.list_used().await?;
-        let backup =
-            select(&catalog, args.at).map_err(|what| format!("{destination} has no {what}. {SEE_LIST}"))?;
-        let chain = catalog.chain(&backup).ok_or_else(|| {
-            format!(
-                "backup {} cannot be restored, because a file of its chain is missing. {SEE_LIST}",
-                backup.number
-            )
-        })?;
-        announce(&catalog, &backup);
+        let selected = Selected::of(from, args.at).await?;
+        let advice = format!(". To resume after an interruption, use --at {}", selected.backup.number);
+        selected.announce("restoring", &advice);
         // A wrong URL or key should not cost a whole download.
         quorum::cluster_id(&client).await?;
-        let scratch = args.scratch.create(config)?;
-        let paths = destination.download_chain(&catalog, &chain, &scratch).await?;
-        add_erasures(&destination, &mut erased).await?;
-        super::super::restore::run(client, &paths, erased, expiries, config).await
+        let fetched = selected.fetch(args.scratch.create(config)?).await?;
+        add_erasures(&selected.destination, &mut erased).await?;
+        Ok::<_, Failed>(super::super::restore::run(client, &fetched.paths, erased, expiries, config).await?)
     };
     let text = unless_stopped(restoring).await?;
     remark(&format!(
@@ -63,17 +37,4 @@ pub(in crate::cli) async fn restore(
         show::argument(from)
     ));
     Ok(text)
-}
-
-fn announce(catalog: &Catalog, backup: &Name) {
-    let Name { number, time, cluster, .. } = backup;
-    remark(&format!(
-        "restoring backup {number} of cluster {cluster:032x}, begun at {time}. To resume after an interruption, \
-         use --at {number}"
-    ));
-    for Name { number, time, .. } in catalog.of_kind(Kind::Incomplete).filter(|later| later > backup) {
-        remark(&format!(
-            "note: backup {number}, begun at {time}, is newer but incomplete. --at {number} selects it"
-        ));
-    }
 }
