@@ -151,6 +151,14 @@ def the_runner_follows_the_nodes() -> None:
     assert monitor["podMetricsEndpoints"][0]["port"] == container["ports"][0]["name"]
 
 
+def retention_runs_only_on_request() -> None:
+    assert "CronJob/chat-expire" not in render()
+    job = render(retention={"after": "90d", "exceptMetadata": ["pinned=true"]})["CronJob/chat-expire"]
+    [container] = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    options = ["--after=90d", "--grace=7d", "--except-metadata=pinned=true", "--url=http://chat:4000"]
+    assert container["args"] == ["expire", *options]
+
+
 def values_take_effect() -> None:
     values: dict[str, Any] = {
         "image": "example/server:1",
@@ -434,6 +442,7 @@ if __name__ == "__main__":
     values_take_effect()
     zones_are_set_only_on_request(sys.argv[1])
     the_runner_follows_the_nodes()
+    retention_runs_only_on_request()
     mistakes_are_rejected()
     with parent_chart() as app:
         values_remove_defaults_and_extend_lists(app)

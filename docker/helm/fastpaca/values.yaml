@@ -78,6 +78,18 @@ backups:
   # Annotations of the pod. It does not inherit those of the nodes.
   podAnnotations: {}
 
+# A retention period, which a CronJob sets with `fastpaca expire`. Removing it cancels no period: run `fastpaca expire --cancel`.
+retention:
+  # How long after its last write a conversation is erased, such as 90d. Empty: no CronJob.
+  after: ""
+  # No conversation is erased within this time of getting its period.
+  grace: 7d
+  # Which conversations get the period. Both lists have entries such as plan=free.
+  prefix: ""
+  metadata: []
+  exceptMetadata: []
+  schedule: "@daily"
+
 monitoring:
   # Scrape the nodes and the backup runner. Needs the Prometheus Operator.
   podMonitor: false
