@@ -57,8 +57,8 @@ impl Conversation {
         self.generation.expiry.filter(|expiry| !waits(expiry)).map(|expiry| expiry.due_ms)
     }
 
-    /// Sets the application's expiry, which replaces a retention period. `at_ms` is the time of the last write.
-    /// Returns whether anything changed.
+    /// Sets the application's expiry, which replaces a retention period. `at_ms` is the time of the last
+    /// write. Returns whether anything changed.
     pub(crate) fn set_expiry(&mut self, expiry: Option<NewExpiry>, at_ms: u64) -> bool {
         let Some(expiry) = expiry else { return false };
         let before = self.expiry();

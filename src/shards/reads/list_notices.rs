@@ -88,8 +88,8 @@ async fn listen(node: Shards, source: u128, mut query: NoticeQuery) {
 }
 
 impl Attached {
-    /// Responds to another node once lists have changed, or after [`NOTICE_WAIT_MAX`]. Fails if this node could
-    /// miss a change that the query asks for.
+    /// Responds to another node once lists have changed, or after [`NOTICE_WAIT_MAX`]. Fails if this node
+    /// could miss a change that the query asks for.
     pub(in crate::shards) async fn serve_notice(&self, query: NoticeQuery) -> Result<Notice, String> {
         let lists = self.local.lists();
         if !query.keys.iter().all(|key| lists.keys().contains(key)) {

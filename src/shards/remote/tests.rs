@@ -228,6 +228,7 @@ fn a_plain_description_keeps_its_first_encoding() {
         expires_after_ms: None,
         is_replying: false,
         queue: None,
+        retention: None,
     };
     let of_generation = Description { first_version: 1, expires_at_ms: Some(6), ..plain.clone() };
     let outcome = |description: Description| Outcome::Settled { created: true, changed: true, description };

@@ -26,7 +26,7 @@ pub(in crate::shards) struct Attached {
     pub links: Arc<dyn Links>,
     pub(super) indexes: Indexes,
     pub(super) rounds: Rounds,
-    /// Notified when a list may have changed without waking its waiting listings. Each of those has a receiver.
+    /// Notified when a list may have changed without waking its waiting listings. Each has a receiver.
     pub list_doubts: watch::Sender<()>,
     placement: watch::Receiver<Arc<Placement>>,
     /// For each group not hosted here: the node that last led it, or that last had a version others lacked.

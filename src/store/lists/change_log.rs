@@ -55,8 +55,8 @@ impl ChangeLog {
         }
     }
 
-    /// Returns the lists that conversations of these groups have changed since a position. Without a position,
-    /// reports a gap. Starts to record, if necessary.
+    /// Returns the lists that conversations of these groups have changed since a position. Without a
+    /// position, reports a gap. Starts to record, if necessary.
     pub(crate) fn since(&self, position: Option<u64>, groups: &BTreeSet<u16>) -> ChangedLists {
         let mut recording = self.recording.lock();
         let Recording { first, changes, unread_checks } = recording.get_or_insert_with(|| Recording {
