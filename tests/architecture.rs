@@ -65,7 +65,7 @@ const PURE_FILES: &[&str] = &[
     "cluster/demotion/mod.rs",
     "placement.rs",
     "plan.rs",
-    "continuous/prune.rs",
+    "src/backup/continuous/prune.rs",
     "route.rs",
     "state.rs",
     "change.rs",
