@@ -172,7 +172,9 @@ async fn a_key_and_its_tokens_share_a_limit_on_streams() {
     let (key, of_user) = (secret("leaky"), token("leaky", json!({"conversation": "a"})));
     let backend = node.client(&key);
     backend.create("a").await;
-    let first = socket(node.server.address, "a/stream", &key).await;
+    let first = backend.raw(Method::GET, "/v1/conversations/a/stream").header("accept", "text/event-stream");
+    let first = first.send().await.unwrap();
+    assert_eq!(first.status(), 200);
     let _second = socket(node.server.address, "a/stream", &of_user).await;
     for caller in [&key, &of_user] {
         assert!(node.client(caller).get(POLL).await.fails(429, "rate_limited").starts_with("This key"));
