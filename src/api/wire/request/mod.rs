@@ -542,7 +542,7 @@ pub(crate) fn retention_period(bytes: &[u8]) -> Result<(RetentionPeriod, Option<
     let in_ms = |raw: Option<&RawValue>, field: &str| {
         let seconds = raw.and_then(positive).filter(|seconds| *seconds <= EXPIRY_SECONDS_MAX);
         let invalid = || format!("{field} must be a whole number from 1 to {EXPIRY_SECONDS_MAX}");
-        seconds.map(|seconds| seconds * 1_000).ok_or_else(|| ApiError::InvalidRequest(invalid().into()))
+        seconds.map(|seconds| seconds * 1_000).ok_or_else(|| ApiError::InvalidRequest(invalid()))
     };
     let period = RetentionPeriod {
         after_ms: in_ms(fields.seconds, "seconds")?,
