@@ -87,3 +87,10 @@ pub(super) fn measuring_seconds<const LEAST: u64>(given: &str) -> Result<u64, St
     let seconds = Some(seconds(given)?).filter(|seconds| (LEAST..=3_600).contains(seconds));
     seconds.ok_or_else(|| format!("it must be from {LEAST} to 3600 seconds"))
 }
+
+/// An unset variable of the shell gives an empty `--prefix`.
+pub(super) fn warn_if_empty(prefix: Option<&str>) {
+    if prefix == Some("") {
+        super::remark("--prefix is empty, so it selects every conversation");
+    }
+}

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::{EXIT_USAGE, Failed, remark};
-pub(super) use crate::client::*;
+use crate::client::{Client, ClientError};
 use crate::config::Config;
 
 /// Which node is asked: the options of every command that asks one.

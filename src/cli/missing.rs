@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::show::on_one_line;
 use super::{EXIT_INCOMPLETE, Failed, remark};
-pub(super) use crate::client::missing::Missing;
+use crate::client::missing::Missing;
 
 impl Missing {
     /// Prints a line to standard error for each conversation, and one for all groups with the same reason.

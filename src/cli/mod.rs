@@ -8,7 +8,6 @@ mod arguments;
 mod client;
 mod conversations;
 mod input;
-mod listing;
 mod missing;
 mod operator;
 mod reference;
@@ -24,7 +23,6 @@ use clap::{Parser, Subcommand};
 use futures_util::FutureExt;
 
 use self::advise::AdviseArgs;
-use self::client::ClientError;
 use self::conversations::{
     append, compact, delete, erase, events, expire, export, fork, get, import, list, put, reply, rewind,
     switch, window,
@@ -33,11 +31,9 @@ use self::operator::token::{self, TokenArgs};
 use self::operator::{archive, backup, cluster, disks, health, run_as, welcome};
 use self::reference::{CompletionsArgs, ManArgs};
 use crate::backup::BackupError;
-#[cfg(test)]
-use crate::client::testing;
-use crate::client::{quorum, rescue, responses};
+use crate::client::ClientError;
 use crate::config::{self, ConfigError, LoadedConfig, LogFormat, Origin, ProcessEnvironment};
-use crate::{logging, progress, server, trace, version};
+use crate::{logging, server, trace, version};
 
 /// A wrong option or setting. The same code that clap uses.
 const EXIT_USAGE: u8 = 2;

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::client::ClientError;
-use super::responses::{
+use crate::client::ClientError;
+use crate::client::responses::{
     Conversation, Described, LeftOut, Message, SentRange, SentResponse, TextPart, WindowResponse, parse,
 };
 use crate::formats::date::date;

@@ -12,7 +12,7 @@ use super::{Failed, Format, Outcome, history, written};
 use crate::advise::check::{Lasting, Observed, Seen, Unseen, judge, report};
 use crate::advise::thresholds::{Level, Scope, Signal, of};
 use crate::cli::arguments::measuring_seconds;
-use crate::cli::client::Client;
+use crate::client::Client;
 use crate::config::Config;
 
 const COULD_NOT_TELL: u8 = 3;

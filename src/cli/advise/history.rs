@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::advise::check::{DAYS_MAX, Lasting, Seen, Unseen};
 use crate::advise::thresholds::{Scope, Signal, THRESHOLDS, Threshold, Worse};
 use crate::advise::today::History;
-use crate::cli::client::{Client, ClientError};
+use crate::client::{Client, ClientError};
 
 /// Seconds between two evaluations of an expression, within the time that its threshold asks for.
 const STEP_SECONDS: u64 = 15;

@@ -13,7 +13,7 @@ use super::{EXIT_USAGE, Failed};
 use crate::advise::check::{
     Asked, NodeSamples, Observed, Sample, Seen, Unseen, cluster_values, machine_of, node_values,
 };
-use crate::cli::client::{Client, ClientError};
+use crate::client::{Client, ClientError};
 use crate::config::Config;
 
 /// Most nodes. All of them are asked at the same time.

@@ -12,9 +12,9 @@ use crate::advise::document::{Document, Section};
 use crate::advise::today::{ConversationSizes, Input, Today, message_tokens, options_in};
 use crate::advise::workload::{Given, Workload};
 use crate::cli::arguments::measuring_seconds;
-use crate::cli::client::Client;
 use crate::cli::remark;
-use crate::cli::responses::Page;
+use crate::client::Client;
+use crate::client::responses::Page;
 use crate::config::LoadedConfig;
 
 /// Number of conversations whose size is read.

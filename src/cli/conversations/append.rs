@@ -10,11 +10,13 @@ use super::batches::{Appended, Batch, Batches, Run, rejected};
 use super::import::event::with_readable_date;
 use super::recognise;
 use crate::cli::arguments::{MetadataArgs, field, number};
-use crate::cli::client::{Client, NodeArgs, path_of};
+use crate::cli::client::NodeArgs;
 use crate::cli::input::{Input, Line, read_text, standard_input};
-use crate::cli::{Failed, progress, remark, show};
+use crate::cli::{Failed, remark, show};
+use crate::client::{Client, path_of};
 use crate::config::Config;
 use crate::formats::json::get_field;
+use crate::progress;
 use crate::text::with_line_feeds;
 
 #[derive(Debug, Args)]

@@ -10,10 +10,10 @@ use http::Method;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::cli::client::{ATTEMPTS_MAX, Client, ClientError, path_of};
 use crate::cli::input::Line;
-use crate::cli::responses::{Conversation, parse};
 use crate::cli::show;
+use crate::client::responses::{Conversation, parse};
+use crate::client::{ATTEMPTS_MAX, Client, ClientError, path_of};
 
 /// Most events of a batch, and most bytes of them. Every server accepts that much. A longer line is sent
 /// alone.
@@ -295,7 +295,7 @@ fn key(id: &str, first: u64, repetition: u64, events: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::testing::node_with;
+    use crate::client::testing::node_with;
 
     #[tokio::test]
     async fn events_for_one_conversation_never_get_into_a_later_one() {

@@ -7,9 +7,10 @@ use http::Method;
 use serde_json::{Value, json, value::RawValue};
 
 use super::summarise::PlanArgs;
-use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::client::NodeArgs;
 use crate::cli::input::{read_text, standard_input};
 use crate::cli::{Failed, show};
+use crate::client::path_of;
 use crate::config::Config;
 use crate::formats::json::{get_field, items, string};
 

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use clap::Args;
 use http::Method;
 
-use crate::cli::client::{NodeArgs, path_of};
-use crate::cli::responses::Conversation;
+use crate::cli::client::NodeArgs;
 use crate::cli::{Failed, show};
+use crate::client::path_of;
+use crate::client::responses::Conversation;
 use crate::config::Config;
 
 #[derive(Debug, Args)]

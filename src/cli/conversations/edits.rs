@@ -5,8 +5,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::cli::client::{ClientError, path_of};
-use crate::cli::responses::parse;
+use crate::client::responses::parse;
+use crate::client::{ClientError, path_of};
 use crate::conversation::Gaps;
 
 /// The response to `GET .../edits`.

@@ -13,11 +13,12 @@ use tokio::time::sleep;
 use super::delete::is_confirmed;
 use super::event_name::EventName;
 use crate::cli::arguments::{pair, time};
-use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
-use crate::cli::listing::Listing;
+use crate::cli::client::NodeArgs;
 use crate::cli::operator::backup::erasures;
-use crate::cli::responses::parse;
 use crate::cli::{Failed, remark, show};
+use crate::client::listing::Listing;
+use crate::client::responses::parse;
+use crate::client::{Client, ClientError, path_of};
 use crate::config::Config;
 
 /// How often to ask whether an erasure is done. That can take hours.

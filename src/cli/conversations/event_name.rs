@@ -6,8 +6,8 @@ use std::fmt;
 use serde::Deserialize;
 
 use crate::cli::Failed;
-use crate::cli::client::{Client, ClientError, encoded, path_of};
 use crate::cli::show::on_one_line;
+use crate::client::{Client, ClientError, encoded, path_of};
 
 #[derive(Clone, Copy)]
 pub(super) enum EventName<'a> {

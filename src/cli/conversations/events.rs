@@ -7,10 +7,11 @@ use http::StatusCode;
 use serde_json::value::RawValue;
 use tokio::time::sleep;
 
-use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
-use crate::cli::listing::Unsearched;
-use crate::cli::responses::{Conversation, FoundEvents, parse};
+use crate::cli::client::NodeArgs;
 use crate::cli::{Failed, show};
+use crate::client::listing::Unsearched;
+use crate::client::responses::{Conversation, FoundEvents, parse};
+use crate::client::{Client, ClientError, encoded, path_of};
 use crate::config::Config;
 use crate::formats::json::get_field;
 

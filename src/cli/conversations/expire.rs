@@ -14,11 +14,12 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::cli::arguments::{pair, seconds};
-use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
-use crate::cli::listing::{self, Listing, warn_if_empty};
-use crate::cli::responses::parse;
+use crate::cli::arguments::{pair, seconds, warn_if_empty};
+use crate::cli::client::NodeArgs;
 use crate::cli::{Failed, show};
+use crate::client::listing::{self, Listing};
+use crate::client::responses::parse;
+use crate::client::{Client, ClientError, path_of};
 use crate::config::Config;
 
 const DAY_SECONDS: u64 = 86_400;

@@ -18,16 +18,18 @@ use super::edits::Edits;
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::queue::Exported;
 use super::references::References;
-use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
-use crate::cli::listing::{Amount, Listing, warn_if_empty};
-use crate::cli::missing::Missing;
-use crate::cli::rescue::Rescue;
-use crate::cli::responses::{Conversation, Described, parse};
+use crate::cli::arguments::warn_if_empty;
+use crate::cli::client::NodeArgs;
 use crate::cli::spool::SpoolDir;
-use crate::cli::{Failed, progress, show};
+use crate::cli::{Failed, show};
+use crate::client::listing::{Amount, Listing};
+use crate::client::missing::Missing;
+use crate::client::rescue::Rescue;
+use crate::client::responses::{Conversation, Described, parse};
+use crate::client::{Client, ClientError, path_of};
 use crate::config::Config;
-use crate::files;
 use crate::formats::json::get_field;
+use crate::{files, progress};
 
 /// A longer conversation waits in a temporary file until it is whole.
 const MEMORY_BYTES_MAX: usize = 64 << 20;
@@ -351,7 +353,7 @@ impl Out {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::testing::{NO_RESPONSE, node_with};
+    use crate::client::testing::{NO_RESPONSE, node_with};
 
     #[tokio::test]
     async fn an_export_ends_if_a_shorter_conversation_takes_the_id() {

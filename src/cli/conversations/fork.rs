@@ -4,9 +4,10 @@ use clap::Args;
 use http::Method;
 use serde_json::json;
 
-use crate::cli::client::{ClientError, NodeArgs, path_of};
-use crate::cli::responses::{Conversation, parse};
+use crate::cli::client::NodeArgs;
 use crate::cli::{Failed, show};
+use crate::client::responses::{Conversation, parse};
+use crate::client::{ClientError, path_of};
 use crate::config::Config;
 
 #[derive(Debug, Args)]

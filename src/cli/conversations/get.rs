@@ -4,8 +4,9 @@ use bytes::Bytes;
 use clap::Args;
 use http::Method;
 
-use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::client::NodeArgs;
 use crate::cli::{Failed, show};
+use crate::client::path_of;
 use crate::config::Config;
 
 #[derive(Debug, Args)]

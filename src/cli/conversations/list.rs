@@ -4,10 +4,10 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, ValueEnum};
 
-use crate::cli::arguments::{number, pair};
+use crate::cli::arguments::{number, pair, warn_if_empty};
 use crate::cli::client::NodeArgs;
-use crate::cli::listing::{Listing, warn_if_empty};
 use crate::cli::{Failed, show};
+use crate::client::listing::Listing;
 use crate::config::Config;
 
 #[derive(Debug, Args)]

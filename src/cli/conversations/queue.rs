@@ -7,9 +7,9 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::cli::client::{Client, ClientError, path_of};
-use crate::cli::rescue::Rescue;
-use crate::cli::responses::{Described, parse};
+use crate::client::rescue::Rescue;
+use crate::client::responses::{Described, parse};
+use crate::client::{Client, ClientError, path_of};
 use crate::formats::json::{get_field, items};
 
 /// How often to try for a queue and a description of the same version.

@@ -14,9 +14,10 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::cli::arguments::MetadataArgs;
-use crate::cli::client::{NodeArgs, encoded, path_of};
-use crate::cli::responses::parse;
+use crate::cli::client::NodeArgs;
 use crate::cli::{Failed, remark, show};
+use crate::client::responses::parse;
+use crate::client::{encoded, path_of};
 use crate::config::Config;
 use crate::formats::reply::ReplyFormat;
 use crate::text::{self, Encoding};

@@ -5,8 +5,9 @@ use http::Method;
 use serde_json::Value;
 
 use crate::cli::arguments::field;
-use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::client::NodeArgs;
 use crate::cli::{Failed, show};
+use crate::client::path_of;
 use crate::config::Config;
 
 #[derive(Debug, Args)]

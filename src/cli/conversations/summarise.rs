@@ -10,9 +10,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cli::arguments::number;
-use crate::cli::client::{Client, ClientError, path_of};
-use crate::cli::responses::parse;
 use crate::cli::{Failed, remark, show};
+use crate::client::responses::parse;
+use crate::client::{Client, ClientError, path_of};
 
 /// How often in a row a summary may be stale. Each one has cost a call of the model.
 const STALE_MAX: u32 = 5;

@@ -6,9 +6,10 @@ use clap::builder::PossibleValuesParser;
 use http::Method;
 
 use crate::cli::arguments::number;
-use crate::cli::client::{NodeArgs, path_of};
-use crate::cli::responses::{SentResponse, parse};
+use crate::cli::client::NodeArgs;
 use crate::cli::{Failed, show};
+use crate::client::path_of;
+use crate::client::responses::{SentResponse, parse};
 use crate::config::Config;
 use crate::formats::Format;
 

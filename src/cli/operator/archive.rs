@@ -12,11 +12,13 @@ use super::restoring::Omitted;
 use crate::archive::{self, ArchivedErasure, Log, RestoreError, Restored, Target};
 use crate::backup::erased::{self, Erased};
 use crate::backup::expiries::Expiries;
-use crate::cli::client::{Client, NodeArgs};
-use crate::cli::listing::Listing;
-use crate::cli::{Failed, progress, quorum, remark};
+use crate::cli::client::NodeArgs;
+use crate::cli::{Failed, remark};
+use crate::client::listing::Listing;
+use crate::client::{Client, quorum};
 use crate::config::Config;
 use crate::conversation::{ConversationId, Expiry, Saved};
+use crate::progress;
 use crate::shards::DigestPage;
 
 const NO_URL: &str = "FASTPACA_POSTGRES_URL is not set";

@@ -8,10 +8,11 @@ use serde_json::Value;
 
 use super::can_stop::{self, CanStopArgs};
 use super::disks::{delegate, errors};
-use crate::cli::client::{ATTEMPTS_APART, Client, NodeArgs, encoded};
-use crate::cli::quorum::{Availability, STATUS_PATH as PATH};
+use crate::cli::client::NodeArgs;
 use crate::cli::show::on_one_line;
 use crate::cli::{Failed, show};
+use crate::client::quorum::{Availability, STATUS_PATH as PATH};
+use crate::client::{ATTEMPTS_APART, Client, encoded};
 use crate::config::Config;
 
 /// How often the status is read until it must show that an upgrade is final.

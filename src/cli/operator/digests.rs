@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::cli::client::{Client, ClientError, encoded};
+use crate::client::{Client, ClientError, encoded};
 use crate::conversation::ConversationId;
 use crate::shards::DigestPage;
 

@@ -15,11 +15,13 @@ use super::backup::continuous::{AtArgs, ScratchArgs, fetch, unless_stopped};
 use super::cluster::disk_state;
 use crate::backup::chain::Link;
 use crate::backup::repair::offer_piece;
-use crate::cli::client::{Client, NodeArgs, encoded};
-use crate::cli::quorum::STATUS_PATH;
+use crate::cli::client::NodeArgs;
 use crate::cli::show::{number, on_one_line};
-use crate::cli::{EXIT_INCOMPLETE, Failed, progress, remark, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
+use crate::client::quorum::STATUS_PATH;
+use crate::client::{Client, encoded};
 use crate::config::Config;
+use crate::progress;
 use crate::shards::TaskReport;
 
 /// How often the nodes are asked whether they have finished.

@@ -8,8 +8,8 @@ use http::Method;
 use serde::Deserialize;
 
 use crate::cli::client::NodeArgs;
-use crate::cli::responses::parse;
 use crate::cli::{Failed, show};
+use crate::client::responses::parse;
 use crate::config::Config;
 
 /// A node that takes longer counts as unhealthy.

@@ -12,10 +12,10 @@ use crate::archive::RestoreError;
 use crate::backup::RESTORE_PATH;
 use crate::backup::erased::Verdict;
 use crate::backup::expiries::Expiries;
-use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
 use crate::cli::remark;
-use crate::cli::responses::parse;
 use crate::cli::show::on_one_line;
+use crate::client::responses::parse;
+use crate::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
 use crate::conversation::ConversationId;
 
 /// The server cannot tell such a token or base from one that was made after the restore.
@@ -113,7 +113,7 @@ pub(crate) async fn send_piece(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::testing::{NO_RESPONSE, node_with};
+    use crate::client::testing::{NO_RESPONSE, node_with};
 
     #[tokio::test]
     async fn a_piece_whose_response_got_lost_is_restored() {

@@ -2,8 +2,8 @@
 
 use std::path;
 
-use crate::cli::client::url_of;
 use crate::cli::show;
+use crate::client::url_of;
 use crate::config::Config;
 use crate::version;
 

@@ -15,9 +15,10 @@ use crate::advise::trial::text::{Random, append_body};
 use crate::advise::units::bytes;
 use crate::advise::workload::Workload;
 use crate::cli::advise::nodes::{Nodes, read_metrics};
-use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, encoded, path_of};
-use crate::cli::responses::Page;
-use crate::cli::{EXIT_USAGE, Failed, progress, remark};
+use crate::cli::{EXIT_USAGE, Failed, remark};
+use crate::client::responses::Page;
+use crate::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, encoded, path_of};
+use crate::progress;
 
 /// Every id begins with this.
 const PREFIX: &str = "load-test-";

@@ -16,7 +16,7 @@ use crate::advise::factors::Factors;
 use crate::advise::trial::text::{Random, append_body};
 use crate::advise::trial::{Arrival, Arrivals, BODIES, Latencies, Reached, Requests, Traffic};
 use crate::cli::advise::nodes::Nodes;
-use crate::cli::client::{Client, ClientError, Lines, path_of};
+use crate::client::{Client, ClientError, Lines, path_of};
 use crate::platform::process_cpu_time;
 
 /// Most concurrent requests. Further ones wait, and the wait counts as part of their latency.

@@ -9,9 +9,9 @@ use serde_json::value::RawValue;
 
 use super::report::Stopped;
 use crate::backup::erased::Erased;
-use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::put::SettingsArgs;
 use crate::cli::remark;
+use crate::client::{Client, ClientError, path_of};
 use crate::conversation::ConversationId;
 use crate::formats::json::{fields_of, get_field};
 

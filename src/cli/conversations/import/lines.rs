@@ -14,9 +14,10 @@ use super::products;
 use super::report::{Imported, Report, Stopped};
 use crate::cli::conversations::recognise;
 use crate::cli::input::{Input, InputPosition, Line};
+use crate::cli::remark;
 use crate::cli::show::on_one_line;
-use crate::cli::{progress, remark};
 use crate::conversation::ConversationId;
+use crate::progress;
 
 pub(super) async fn import(destination: &mut Destination<'_>, input: &mut Input) -> Result<Report, String> {
     let checked = check(input, destination.options).map_err(|error| explained(error, input))?;

@@ -15,14 +15,14 @@ use super::event::{Comparison, compared_with, dated, has_unread_date, is_result,
 use super::lines::EventLines;
 use super::repeat::Target;
 use super::report::{Imported, Stopped};
-use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, path_of};
 use crate::cli::conversations::batches::{Appended, Batch, Batches, Generation, Run};
 use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::conversations::events::{NDJSON, RANGE_PATIENCE};
 use crate::cli::conversations::export::FailedAt;
 use crate::cli::conversations::queue;
 use crate::cli::input::{Input, Line};
-use crate::cli::responses::{Conversation, parse};
+use crate::client::responses::{Conversation, parse};
+use crate::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, path_of};
 
 /// A conversation that begins at version 0 again looks like the erased one to a list of erasures.
 const ERASURE_FORGOTTEN: &str = "was erased, but this cluster does not remember that. So a restore that applies \

@@ -14,9 +14,9 @@ use super::copies::Copies;
 use super::event::digest;
 use super::log::Begun;
 use super::report::Imported;
-use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
-use crate::cli::responses::parse;
+use crate::client::responses::parse;
+use crate::client::{Client, ClientError, path_of};
 use crate::conversation::Gaps;
 
 /// The conversation in which edits are repeated.

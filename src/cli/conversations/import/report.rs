@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 
 use serde_json::json;
 
-use crate::cli::client::ClientError;
 use crate::cli::conversations::batches::Appended;
 use crate::cli::show::{self, on_one_line};
 use crate::cli::{EXIT_INCOMPLETE, Failed, remark};
+use crate::client::ClientError;
 
 /// What the import of one conversation has done.
 #[derive(Default)]

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use serde::Deserialize;
 
 use super::event::{id_of, text_digest_of};
-use crate::cli::client::{Client, ClientError, encoded};
 use crate::cli::conversations::edits::{Edit, Edits, Kind};
 use crate::cli::conversations::events::{NDJSON, RANGE_PATIENCE};
+use crate::client::{Client, ClientError, encoded};
 use crate::conversation::Gaps;
 use crate::formats::date::date;
 use crate::formats::json::get_field;

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 
 use crate::backup::erased::{list, why_forgotten};
-use crate::cli::client::Client;
 use crate::cli::{EXIT_INCOMPLETE, Failed, show};
+use crate::client::Client;
 
 /// Fails afterwards if the list may lack something that was erased since then.
 pub(in crate::cli) async fn print(client: &Client, since: Timestamp) -> Result<(), Failed> {

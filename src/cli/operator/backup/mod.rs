@@ -25,8 +25,9 @@ use crate::backup::survey::Survey;
 use crate::backup::walk::{Sum, Walk};
 use crate::cli::client::NodeArgs;
 use crate::cli::show::on_one_line;
-use crate::cli::{EXIT_USAGE, Failed, progress, remark, show};
+use crate::cli::{EXIT_USAGE, Failed, remark, show};
 use crate::config::Config;
+use crate::progress;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]

@@ -11,9 +11,9 @@ use clap::Args;
 use crate::backup::erased::{Erased, Erasure};
 use crate::backup::file::{End, Header, Writer};
 use crate::backup::walk::Walk;
-use crate::cli::missing::Missing;
 use crate::cli::show::on_one_line;
-use crate::cli::{EXIT_INCOMPLETE, Failed, progress, remark, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
+use crate::client::missing::Missing;
 use crate::cluster::DurableFile;
 use crate::config::Config;
 use crate::conversation::{ConversationId, IdDigest, Saved};
@@ -21,7 +21,7 @@ use crate::raft::{Loss, Salvage, SalvagedGroup};
 use crate::shards::placement::{GROUPS, META_GROUP};
 use crate::shards::{Cursor, Excerpt, ReadError, SalvagedHistory, Unavailable};
 use crate::store::StoreError;
-use crate::{archive, cluster, files, raft};
+use crate::{archive, cluster, files, progress, raft};
 
 #[derive(Debug, Args)]
 pub(crate) struct SalvageArgs {

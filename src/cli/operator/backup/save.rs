@@ -8,9 +8,9 @@ use super::summary;
 use crate::backup::file::Header;
 use crate::backup::local::{self, Gaps};
 use crate::backup::take::{Taken, follow, partial_path, take};
-use crate::cli::client::Client;
-use crate::cli::rescue::Rescue;
-use crate::cli::{EXIT_INCOMPLETE, Failed, quorum, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, show};
+use crate::client::rescue::Rescue;
+use crate::client::{Client, quorum};
 
 pub(super) async fn run(
     client: &Client,

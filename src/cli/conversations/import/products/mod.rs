@@ -30,9 +30,9 @@ use super::destination::{Destination, Options};
 use super::load::Load;
 use super::report::{Imported, LeftOut, Report, Stopped};
 use super::tree::{Node, Tree};
-use crate::cli::progress;
 use crate::cli::show::on_one_line;
 use crate::formats::Format;
+use crate::progress;
 
 pub(super) const NAMES: &str = "ChatGPT, Claude, LibreChat and Open WebUI";
 /// How the ID begins that Claude and LibreChat give as the parent of a first message.

@@ -13,8 +13,8 @@ use crate::backup::BackupError;
 use crate::backup::continuous::destination::Destination;
 use crate::backup::continuous::name::{Kind, Name};
 use crate::backup::take::partial_path;
-use crate::cli::{Failed, progress};
-use crate::files;
+use crate::cli::Failed;
+use crate::{files, progress};
 
 #[derive(Debug, Args)]
 pub(super) struct DownloadArgs {

@@ -21,14 +21,14 @@ use crate::backup::continuous::erasures::add_erasures;
 use crate::backup::erased::{Erased, timestamp};
 use crate::backup::pick::{Picked, Picks, Selection};
 use crate::backup::survey::edited;
-use crate::cli::arguments::pair;
-use crate::cli::client::Client;
+use crate::cli::arguments::{pair, warn_if_empty};
 use crate::cli::conversations::export::{self, OutputArgs};
-use crate::cli::listing::warn_if_empty;
 use crate::cli::show::on_one_line;
-use crate::cli::{Failed, progress, remark};
+use crate::cli::{Failed, remark};
+use crate::client::Client;
 use crate::config::Config;
 use crate::conversation::{ConversationId, Expiry};
+use crate::progress;
 
 #[derive(Debug, Args)]
 #[command(group(

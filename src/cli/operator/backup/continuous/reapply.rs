@@ -14,11 +14,11 @@ use super::open;
 use crate::backup::continuous::erasures::add_erasures;
 use crate::backup::erased::lost::{self, Finding, Presence};
 use crate::backup::erased::{Erased, timestamp};
-use crate::cli::client::{Client, path_of};
 use crate::cli::conversations::delete::is_confirmed;
-use crate::cli::missing::Missing;
-use crate::cli::rescue::Rescue;
 use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
+use crate::client::missing::Missing;
+use crate::client::rescue::Rescue;
+use crate::client::{Client, path_of};
 use crate::conversation::RestoredErasure;
 
 /// Most erasures that the question names.

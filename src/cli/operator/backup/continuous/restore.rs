@@ -8,8 +8,8 @@ use super::unless_stopped;
 use crate::backup::continuous::erasures::add_erasures;
 use crate::backup::erased::Erased;
 use crate::backup::expiries::Expiries;
-use crate::cli::client::Client;
-use crate::cli::{Failed, quorum, remark, show};
+use crate::cli::{Failed, remark, show};
+use crate::client::{Client, quorum};
 use crate::config::Config;
 
 /// Returns the text to print. `erased` has the operator's own lists.

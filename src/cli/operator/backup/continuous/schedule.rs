@@ -14,7 +14,8 @@ use crate::backup::continuous::catalog::HOUR;
 use crate::backup::continuous::name::Kind;
 use crate::backup::continuous::round::{Mode, Plan, Runner, Stored};
 use crate::cli::Failed;
-use crate::cli::client::{Client, NodeArgs};
+use crate::cli::client::NodeArgs;
+use crate::client::Client;
 use crate::config::Config;
 use crate::logging;
 

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::cli::client::Client;
 use crate::cli::remark;
+use crate::client::Client;
 use crate::config::{self, Config, MIB, Secret};
 use crate::server::{self, Server};
 use crate::tokens::EstimatorSpec;

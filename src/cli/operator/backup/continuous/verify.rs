@@ -24,8 +24,9 @@ use crate::backup::erased::list::List;
 use crate::backup::expiries::Expiries;
 use crate::backup::file::Reader;
 use crate::backup::survey::Survey;
-use crate::cli::{EXIT_INCOMPLETE, Failed, progress, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, show};
 use crate::config::Config;
+use crate::progress;
 
 /// The ID in the header of each backup that was read, by the ID in its name.
 type HeaderIds = HashMap<u64, Uuid>;

@@ -15,12 +15,12 @@ use crate::backup::continuous::destination::Destination;
 use crate::backup::continuous::erasures::{add_erasures, store_decision};
 use crate::backup::erased::lost::{self, Finding, Presence};
 use crate::backup::erased::{self, Erased, ErasureSet};
-use crate::cli::client::Client;
 use crate::cli::conversations::delete::is_confirmed;
-use crate::cli::missing::Missing;
 use crate::cli::operator::archive::cluster_id;
-use crate::cli::rescue::Rescue;
-use crate::cli::{EXIT_INCOMPLETE, Failed, quorum, remark, show};
+use crate::cli::{EXIT_INCOMPLETE, Failed, remark, show};
+use crate::client::missing::Missing;
+use crate::client::rescue::Rescue;
+use crate::client::{Client, quorum};
 use crate::conversation::{ConversationId, IdDigest};
 
 const NOT_WITHDRAWN: &str = "it has no withdrawn erasure";
