@@ -27,7 +27,7 @@ use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::body::require_no_encoding;
 use crate::api::wire::media_type;
 use crate::api::wire::request::chunk_too_large;
-use crate::conversation::{ConversationId, EndReply, ReplyId, ReplyInfo, ReplyStatus};
+use crate::conversation::{ConversationId, EndReply, Guard, ReplyId, ReplyInfo, ReplyStatus};
 use crate::formats::json::{get_field, items};
 use crate::formats::json_check;
 use crate::formats::receipt::in_chunk;
@@ -115,7 +115,7 @@ impl Pipe {
         let note = error.or(inlet.is_done.then(|| Signal::Done.to_chunk())).map(Bytes::from);
         let writer = self.writer.number;
         let end = || EndReply { writer, next: Some(next), failed, events: None, note: note.clone() };
-        self.retried(|| async { Ok(app.shards.end_reply(id, reply, end()).await?) }).await
+        self.retried(|| async { Ok(app.shards.end_reply(id, reply, Guard::default(), end()).await?) }).await
     }
 
     /// Returns the number after the last chunk.

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use super::assembler::{error_signal, report_of_failure};
 use super::writer::Writer;
-use super::{ReplyName, pipe, read};
+use super::{ReplyName, find, pipe, read};
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
@@ -23,7 +23,7 @@ use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::query::Query;
 use crate::api::wire::request::{self, Begin, End};
 use crate::api::wire::response;
-use crate::conversation::{BeginReply, ConversationId, EndReply, ReplyId, Write};
+use crate::conversation::{BeginReply, ConversationId, EndReply, Guard, ReplyId, ReplyStatus, Write};
 use crate::formats::receipt::in_chunk;
 use crate::formats::reply::{Signal, rebuilding_chunks};
 use crate::shards::{Begun, Consistency, EventsQuery, ReadOptions};
@@ -240,7 +240,7 @@ pub(crate) async fn end(
     let body = returned::with_files(&scope, body, Purpose::Store).await?;
     let bytes_max = scope.app.limits.body_bytes;
     let parse = move |bytes: &[u8], counter: &Counter<'_>| {
-        let End { next, failed, error, messages, event_ids, estimator } =
+        let End { next, failed, error, messages, event_ids, estimator, if_version } =
             End::parse(bytes, writer.format, bytes_max)?;
         let messages = messages.map(|messages| counter.count(messages, estimator)).transpose()?;
         let events = messages.map(|messages| Write { messages, event_ids, ..Write::default() });
@@ -248,13 +248,25 @@ pub(crate) async fn end(
         // Nothing is assembled if the writer supplies the events, so their report is made here.
         let note =
             if events.is_some() { failed.then(|| report_of_failure(signal.as_deref())) } else { signal };
-        Ok(EndReply { writer: writer.number, next, failed, events, note: note.map(Bytes::from) })
+        let end = EndReply { writer: writer.number, next, failed, events, note: note.map(Bytes::from) };
+        Ok((end, Guard { version: if_version, ..Guard::default() }))
     };
-    let end = scope.app.body_parser.parse(&body, parse).await?;
+    let (end, guard) = scope.app.body_parser.parse(&body, parse).await?;
     if let Some(events) = &end.events {
         scope.app.uploads.admit(&events.messages).await?;
     }
-    read::respond(&scope, &id, &scope.app.shards.end_reply(&id, &reply, end).await?).await
+    let shards = &scope.app.shards;
+    let ended = match shards.end_reply(&id, &reply, guard, end.clone()).await.map_err(ApiError::from) {
+        Err(conflict @ ApiError::Conflict { .. }) => {
+            if find(&scope, &id, &reply).await?.status == ReplyStatus::Open {
+                return Err(conflict);
+            }
+            // The reply has ended before, which changed the version. A retry must still receive the outcome.
+            shards.end_reply(&id, &reply, Guard::default(), end).await?
+        }
+        ended => ended?,
+    };
+    read::respond(&scope, &id, &ended).await
 }
 
 pub(crate) fn end_doc(dialect: Dialect) -> Operation {

@@ -69,21 +69,28 @@ impl Shards {
         &self,
         id: &ConversationId,
         reply: &ReplyId,
+        guard: Guard,
         end: EndReply,
     ) -> Result<ReplyInfo, ReplyError> {
         self.check_takes_writes()?;
-        self.close_reply(id, ChangeReply { reply: reply.clone(), begun: None, step: ReplyStep::End(end) })
-            .await
+        let close = ChangeReply { reply: reply.clone(), begun: None, step: ReplyStep::End(end) };
+        self.close_reply(id, guard, close).await
     }
 
     /// Stops a reply, unless it has ended before. Returns once its events are appended.
     pub async fn stop_reply(&self, id: &ConversationId, reply: &ReplyId) -> Result<ReplyInfo, ReplyError> {
         self.check_takes_writes()?;
-        self.close_reply(id, ChangeReply { reply: reply.clone(), begun: None, step: ReplyStep::Stop }).await
+        let close = ChangeReply { reply: reply.clone(), begun: None, step: ReplyStep::Stop };
+        self.close_reply(id, Guard::default(), close).await
     }
 
-    async fn close_reply(&self, id: &ConversationId, close: ChangeReply) -> Result<ReplyInfo, ReplyError> {
-        let (closed, _) = self.change_reply(id, close).await?;
+    async fn close_reply(
+        &self,
+        id: &ConversationId,
+        guard: Guard,
+        close: ChangeReply,
+    ) -> Result<ReplyInfo, ReplyError> {
+        let (closed, _) = self.change_reply(id, guard, close).await?;
         self.finish_reply(id, closed).await
     }
 
@@ -94,19 +101,19 @@ impl Shards {
         reply: &ReplyInfo,
         step: ReplyStep,
     ) -> Result<(ReplyInfo, bool), ReplyError> {
-        self.change_reply(id, ChangeReply { reply: reply.id.clone(), begun: Some(reply.begun), step }).await
+        let change = ChangeReply { reply: reply.id.clone(), begun: Some(reply.begun), step };
+        self.change_reply(id, Guard::default(), change).await
     }
 
     async fn change_reply(
         &self,
         id: &ConversationId,
+        guard: Guard,
         change: ChangeReply,
     ) -> Result<(ReplyInfo, bool), ReplyError> {
         let action = Action::ChangeReply(Box::new(change));
-        let command = self
-            .stamped(Command::proposed(id.clone(), Guard::default(), action))
-            .await
-            .map_err(WriteError::from)?;
+        let command =
+            self.stamped(Command::proposed(id.clone(), guard, action)).await.map_err(WriteError::from)?;
         replied(self.replicate(group_of(id), command).await?)
     }
 

@@ -196,3 +196,17 @@ async fn limits_reject_or_cut_and_free_their_slots() {
     }
     reply.client.put(&format!("{}/replies/8", reply.id), concurrent).await.fails(429, "rate_limited");
 }
+
+#[tokio::test]
+async fn an_end_with_if_version_leaves_the_reply_open_after_another_write_and_can_be_repeated() {
+    let reply = Reply::fresh("text").await;
+    let note = json!({"events": [{"role": "system", "content": "Meanwhile."}]});
+    reply.client.post(&reply.id, note).await.expect(201);
+    let events = json!([{"role": "assistant", "content": "Hi."}]);
+    reply.end(json!({"events": events, "if_version": 1})).await.fails(409, "conflict");
+    assert_eq!(reply.get("").await.json["status"], "open");
+    for _ in 0..2 {
+        let outcome = reply.end(json!({"events": events, "if_version": 2})).await.expect(200).json;
+        assert_eq!(super::ended(&outcome), json!({"status": "completed", "seqs": [3], "version": 3}));
+    }
+}

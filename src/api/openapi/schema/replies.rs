@@ -109,6 +109,9 @@ pub(crate) struct EndReply {
     events: Option<Vec<NewMessage>>,
     /// Another name of `events`.
     messages: Option<Vec<NewMessage>>,
+    /// Unless the conversation is at this version, the request fails with `409 conflict`, and the reply stays
+    /// open. Not checked by default, or if the reply has ended before.
+    if_version: Option<u64>,
     /// The provider format of `events`. The default is the reply's format.
     format: Option<Format>,
     /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default is the

@@ -134,6 +134,7 @@ pub(crate) struct End<'a> {
     pub messages: Option<Vec<Message<'a>>>,
     pub event_ids: Vec<Option<EventId>>,
     pub estimator: Option<Estimator>,
+    pub if_version: Option<u64>,
 }
 
 impl<'a> End<'a> {
@@ -149,6 +150,7 @@ impl<'a> End<'a> {
             messages: Option<Messages<'a>>,
             format: Option<&'a RawValue>,
             estimator: Option<&'a RawValue>,
+            if_version: Option<&'a RawValue>,
         }
         let fields: Fields<'a> =
             if bytes.trim_ascii().is_empty() { Fields::default() } else { parse_fields(bytes, IN_LIST)?.0 };
@@ -163,6 +165,7 @@ impl<'a> End<'a> {
             event_ids: event_ids(messages.as_deref().unwrap_or_default(), field, false)?,
             messages,
             estimator: named_estimator(fields.estimator)?,
+            if_version: optional_number(fields.if_version, "if_version")?,
         })
     }
 }
