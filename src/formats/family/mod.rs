@@ -116,10 +116,12 @@ pub(crate) struct Rules {
     pub(crate) reasoning: Reasoning,
     pub(crate) breakpoints: Breakpoints,
     pub(crate) tools: Tools,
+    /// In Gemini's format, the model accepts only results that the application has written in that format.
+    pub(crate) needs_native_results: bool,
 }
 
 const fn rules(roles: Roles, reasoning: Reasoning, breakpoints: Breakpoints, tools: Tools) -> Rules {
-    Rules { roles, reasoning, breakpoints, tools }
+    Rules { roles, reasoning, breakpoints, tools, needs_native_results: false }
 }
 
 /// Each family's name, other words that identify it in the name of a model, and its rules.
@@ -312,6 +314,9 @@ fn rules_of(name: &str, mut rules: Rules) -> Rules {
     {
         rules.reasoning = Reasoning::RequiredWithCalls;
     }
+    // Gemini's model for computer use rejects an action's result without the page's URL, and without the
+    // user's consent if it has asked for that. The server must make up neither.
+    rules.needs_native_results = rules.tools == Tools::Signed && name.contains("computer-use");
     if rules.tools == Tools::Indexed
         && let Some(version) = version_after("kimi-k", name)
     {

@@ -244,7 +244,7 @@ impl<'a> Arranger<'a> {
     pub(crate) fn close_calls(&mut self, messages: &[Message<'a>], upto_seq: u64) {
         for call in self.round.iter_mut().flat_map(|round| &mut round.calls) {
             let turn = self.done.turns.get(call.position.0);
-            call.is_closed = upto_seq > 0 && turn.is_some_and(|turn| messages[turn.at].seq <= upto_seq);
+            call.is_closed |= upto_seq > 0 && turn.is_some_and(|turn| messages[turn.at].seq <= upto_seq);
         }
     }
 

@@ -97,6 +97,8 @@ impl<'a> Round<'a> {
         let Block::ToolResult(result) = &piece.block else { return Pairing::Stray(piece) };
         let Some(index) = self.waiting(result) else { return self.repeated_or_stray(piece) };
         if self.calls[index].needs_native_result && !piece.is_native {
+            // The tool has run, so the call must not wait for another result.
+            self.calls[index].is_closed = true;
             return Pairing::Stray(piece);
         }
         self.calls[index].result = Some((at, piece));

@@ -60,6 +60,9 @@ impl<'a> Calls<'a> {
         } else {
             self.fit(&mut call, piece, seq, notes)
         };
+        let Target { format, model, .. } = self.target;
+        let is_builtin =
+            call.kind == CallKind::Builtin || format == Format::Gemini && model.rules.needs_native_results;
         let outcome = CallOutcome {
             known_as,
             id,
@@ -71,11 +74,8 @@ impl<'a> Calls<'a> {
             runs: false,
             is_closed: false,
             position,
-            needs_native_result: call.kind == CallKind::Builtin && piece.is_native,
-            toolset: piece
-                .native()
-                .filter(|_| self.target.format == Format::Anthropic)
-                .and_then(toolset::of_call),
+            needs_native_result: is_builtin && piece.is_native,
+            toolset: piece.native().filter(|_| format == Format::Anthropic).and_then(toolset::of_call),
         };
         piece.block = Block::Call(call);
         outcome

@@ -2,6 +2,7 @@
 
 use fastpaca_conversation::{Shortened, inspect_part};
 
+use super::models::for_model;
 use super::rare::{bodies, said, user_message};
 use super::*;
 use crate::reduce::with_shortened;
@@ -80,4 +81,27 @@ fn a_cleared_action_of_geminis_computer_use_keeps_its_url() {
         json!({"functionResponse": {"name": "click_at", "response": response, "parts": [screenshot]}});
     let body = cleared(&bodies(&[json!({"role": "user", "parts": [action]})])[0]);
     assert!(body.contains(&response.to_string()) && !body.contains("iVBOR"), "{body}");
+}
+
+#[test]
+fn geminis_model_for_computer_use_receives_no_action_without_its_own_result() {
+    let call = json!({"role": "model", "parts": [{"functionCall": {"name": "click_at", "args": {"x": 1}}}]});
+    let response = json!({"name": "click_at", "response": {"url": "https://example.com"}});
+    let done = bodies(&[
+        user_message(),
+        call.clone(),
+        json!({"role": "user", "parts": [{"functionResponse": response}]}),
+    ]);
+    let mut redacted = done.clone();
+    redacted[2] = String::from_utf8(placeholder(&done[2]).unwrap().body.to_vec()).unwrap();
+    let interrupted = bodies(&[user_message(), call, user_message()]);
+    let rounds = |sent: &[String], model: &str| {
+        let request = written(&shown(sent), for_model(Format::Gemini, model), false).unwrap();
+        assert_eq!(rules::broken(Format::Gemini, &request), [""; 0], "{request:#}");
+        rules::count(&request, "functionCall")
+    };
+    for (sent, expected) in [(&done, 1), (&redacted, 0), (&interrupted, 0)] {
+        assert_eq!(rounds(sent, "models/gemini-2.5-computer-use-preview-10-2025"), expected);
+        assert_eq!(rounds(sent, "gemini-2.5-flash"), 1);
+    }
 }
