@@ -7,7 +7,7 @@
 //! Reading order: `name` is what a file's name says, and `catalog` what all names say together. `prune`
 //! decides what to delete, and `select` what to restore. `round` takes and stores one backup, with its
 //! `erasures`, perhaps in the `background`, and `monitor` reports on the rounds. `destination` and `scratch`
-//! hold the files. `adopt` hands a destination over to a restored cluster.
+//! hold the files, and `verify` checks them. `adopt` hands a destination over to a restored cluster.
 
 pub(crate) mod adopt;
 pub(crate) mod background;
@@ -21,3 +21,4 @@ pub(crate) mod prune;
 pub(crate) mod round;
 pub(crate) mod scratch;
 pub(crate) mod select;
+pub(crate) mod verify;

@@ -5,18 +5,15 @@
 //! previous chain meanwhile. The two share nothing but their metrics.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde::Deserialize;
-use tokio::task::coop::consume_budget;
 
-use super::super::chain::Link;
 use super::super::erased::{ErasureSet, list};
 use super::super::file::{Header, Reader};
 use super::super::inventory::Inventory;
-use super::super::survey::Survey;
 use super::super::take::{self, Taken};
 use super::catalog::{Catalog, HOUR, Increment};
 use super::destination::Destination;
@@ -25,8 +22,8 @@ use super::monitor::Monitor;
 use super::name::{Kind, Name, random_id};
 use super::prune;
 use super::scratch::Scratch;
+use super::verify::rejected_in;
 use crate::backup::BackupError;
-use crate::backup::expiries::Expiries;
 use crate::client::missing::Missing;
 use crate::client::rescue::Rescue;
 use crate::client::{Client, quorum};
@@ -212,7 +209,7 @@ impl Runner {
         let path = self.scratch.path_of(&name);
         let Taken { walk, bytes, .. } = take::take(rescue, header, previous, &path).await?;
         let work = rescue.work();
-        let mut missing = verify(&path).await?;
+        let mut missing = Missing { conversations: rejected_in(&path).await?, ..Missing::default() };
         missing.extend(walk.missing().clone());
         if !missing.is_empty() {
             name.kind = Kind::Incomplete;
@@ -367,16 +364,4 @@ async fn identify(client: &Client) -> Result<u128, BackupError> {
     }
     let cluster = status.cluster_id.ok_or("the node belongs to no cluster yet")?;
     Ok(uuid::Uuid::parse_str(&cluster).map_err(|error| error.to_string())?.as_u128())
-}
-
-/// Checks one file, and restores its conversations in memory. Returns those that a cluster would reject.
-async fn verify(path: &Path) -> Result<Missing, BackupError> {
-    let mut link = Link::open(path)?;
-    let mut survey = Survey::new(Expiries { restart: false });
-    while let Some(excerpt) = link.next()? {
-        survey.take(&excerpt);
-        // Lets the caller notice a signal.
-        consume_budget().await;
-    }
-    Ok(Missing { conversations: survey.rejected, ..Missing::default() })
 }

@@ -161,7 +161,8 @@ async fn an_operator_prunes_by_the_present_time_once_two_chains_are_verified() {
     for path in [&destination.paths("full")[3], &destination.paths("recent")[0]] {
         let whole = fs::read(path).unwrap();
         fs::write(path, &whole[..whole.len() - 1]).unwrap();
-        exits(&mut prune("--keep 2d"), 1, "nothing was deleted, because the chain of full backup");
+        let said = exits(&mut prune("--keep 2d"), 1, "nothing was deleted, because");
+        assert!(said.contains(&format!("{} is damaged", path.file_name().unwrap().display())), "{said}");
         fs::write(path, whole).unwrap();
     }
     assert_eq!(files(destination.dir.path()).len(), before);

@@ -5,18 +5,15 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::DecimalBytes;
 use jiff::Timestamp;
-use tokio::task::coop::consume_budget;
 
 use super::{ScratchArgs, open, retention, unless_stopped};
 use crate::backup::BackupError;
-use crate::backup::chain::Chain;
 use crate::backup::continuous::catalog::Catalog;
 use crate::backup::continuous::destination::Destination;
 use crate::backup::continuous::name::{Kind, Name};
 use crate::backup::continuous::prune::{kept_chains, older_than};
 use crate::backup::continuous::scratch::Scratch;
-use crate::backup::expiries::Expiries;
-use crate::backup::survey::Survey;
+use crate::backup::continuous::verify::find_damage;
 use crate::cli::conversations::delete::is_confirmed;
 use crate::cli::{Failed, show};
 use crate::config::Config;
@@ -61,12 +58,9 @@ pub(super) async fn run(args: &PruneArgs, config: &Config) -> Result<String, Fai
         return Err("nothing was deleted".to_owned().into());
     }
     let pruning = async {
-        for chain in kept_chains(&catalog) {
-            let number = chain[0].number;
-            verify(&destination, &catalog, &chain, args.scratch.create(config)?).await.map_err(|error| {
-                format!("nothing was deleted, because the chain of full backup {number} cannot be verified: {error}")
-            })?;
-        }
+        verify_kept(&destination, &catalog, args.scratch.create(config)?).await.map_err(|error| {
+            format!("nothing was deleted, because the newest two chains cannot be verified: {error}")
+        })?;
         for name in &obsolete {
             destination.delete(name).await?;
         }
@@ -76,22 +70,20 @@ pub(super) async fn run(args: &PruneArgs, config: &Config) -> Result<String, Fai
     Ok(format!("verified the newest two chains, and deleted {amount}\n"))
 }
 
-/// Downloads a chain, and restores its conversations in memory.
-async fn verify(
+/// Fails unless the newest two chains are undamaged.
+async fn verify_kept(
     destination: &Destination,
     catalog: &Catalog,
-    chain: &[Name],
     scratch: Scratch,
 ) -> Result<(), BackupError> {
-    let mut chain = Chain::open(&destination.download_chain(catalog, chain, &scratch).await?)?;
-    let mut survey = Survey::new(Expiries { restart: false });
-    while let Some(excerpt) = chain.next()? {
-        survey.take(&excerpt);
-        // Lets the caller notice a signal.
-        consume_budget().await;
+    let kept = kept_chains(catalog).concat();
+    if let Some((name, why)) = find_damage(destination, catalog, &kept, scratch).await?.first() {
+        return Err(format!("{name} is damaged: {}", show::on_one_line(why)).into());
     }
-    match survey.rejected.len() {
-        0 => Ok(()),
-        count => Err(format!("{count} of its conversations cannot be restored").into()),
+    // A runner replaces its recent backups all the time, and no other backup needs them.
+    let left = destination.list().await?;
+    match kept.iter().find(|name| name.kind != Kind::Recent && !left.contains(name)) {
+        Some(name) => Err(format!("{name} has been deleted meanwhile").into()),
+        None => Ok(()),
     }
 }
