@@ -60,6 +60,8 @@ pub(crate) struct Runner {
     full_failed_at: Option<Instant>,
     /// Whether a second runner has filled the scratch space, so that the next full backup needs all of it.
     lacks_space: bool,
+    /// The number that is left to a second runner's full backup, so that `--at NUMBER` can select it.
+    reserved: u64,
     /// Says that a stored backup is damaged, until the caller has taken the warning.
     pub(crate) damage: Option<String>,
 }
@@ -97,17 +99,20 @@ impl Runner {
             cached: None,
             full_failed_at: None,
             lacks_space: false,
+            reserved: 0,
             damage: None,
         }
     }
 
-    pub(crate) async fn plan(&self) -> Result<Plan, BackupError> {
+    pub(crate) async fn plan(&mut self) -> Result<Plan, BackupError> {
         let catalog = self.destination.list().await?;
         let now = Timestamp::now();
         if !self.is_full_due(&catalog, now) {
             return Ok(Plan::Incremental);
         }
-        Ok(self.second(&catalog, now).map_or(Plan::Full, |second| Plan::FullBeside(Box::new(second))))
+        let Some(second) = self.second(&catalog, now) else { return Ok(Plan::Full) };
+        self.reserved = catalog.next_number();
+        Ok(Plan::FullBeside(Box::new(second)))
     }
 
     fn is_full_due(&self, catalog: &Catalog, now: Timestamp) -> bool {
@@ -193,7 +198,7 @@ impl Runner {
         self.cached = increment.map(|increment| increment.parent);
         self.scratch.clear_except(self.cached)?;
 
-        let number = catalog.next_number();
+        let number = catalog.next_number().max(self.reserved + 1);
         let mut name = Name { number, time, cluster, kind: Kind::Full, id: random_id(), parent: None };
         let mut previous = None;
         if let Some(Increment { kind, parent }) = increment

@@ -72,6 +72,9 @@ async fn rounds_continue_during_the_daily_full_backup() {
     let files = destination.files();
     let full = files.iter().rfind(|file| file["kind"] == "full").unwrap();
     assert_eq!(files.last().unwrap()["chain"][0], full["file"]);
+    let namesakes =
+        files.iter().filter(|file| file["kind"] != "erasures" && file["number"] == full["number"]);
+    assert_eq!(namesakes.count(), 1, "--at must be able to select the full backup");
     let list = files.iter().find(|file| file["kind"] == "erasures").unwrap();
     assert!(list["number"].as_u64() >= full["number"].as_u64(), "the list must outlive the erased text");
     assert_eq!(destination.restored(&[]).chats().await, ["new: hello", "slow: hello"]);
