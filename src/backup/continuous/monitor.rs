@@ -71,6 +71,11 @@ impl Monitor {
         self.metrics.failures.inc_by(has_failed.into());
     }
 
+    /// The time since the first of the consecutive failed rounds, or zero.
+    pub(crate) fn failing_for(&self) -> Duration {
+        self.failing_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     /// Serves the endpoints until the process ends. Returns the bound address.
     pub(crate) async fn serve(&self, address: SocketAddr) -> Result<SocketAddr, String> {
         self.clone().spawn(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))

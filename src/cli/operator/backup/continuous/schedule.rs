@@ -24,6 +24,9 @@ const FIRST_RETRY: Duration = Duration::from_secs(5);
 /// The runner rests this many times as long as it has read the cluster, so that it reads for at most a tenth
 /// of the time. The daily full backup is exempt, and no such rest exceeds an hour.
 const REST_FACTOR: u32 = 9;
+/// The alert `backups_failing` waits for a failure that comes over eight minutes after the first one. Until
+/// rounds have failed for this long, the runner therefore takes no rest, and pauses for at most half this time.
+const FAILURE_CONFIRMED: Duration = Duration::from_secs(600);
 
 type Outcome = Result<Stored, BackupError>;
 
@@ -33,10 +36,16 @@ struct Schedule<'a> {
     args: &'a RunArgs,
     node: &'a NodeArgs,
     config: &'a Config,
-    /// The pause after the next failure.
-    retry: Duration,
+    pace: Pace,
     /// The full backup that a second runner is taking, and when it began.
     full: Option<(Background, Instant)>,
+}
+
+/// Decides how long the runner pauses between rounds.
+struct Pace {
+    every: Duration,
+    /// The pause after the next failure.
+    retry: Duration,
 }
 
 pub(super) async fn run(
@@ -54,7 +63,8 @@ pub(super) async fn run(
         None => None,
     };
     tracing::info!(event = "backups_started", destination = args.destination, address, "backing up");
-    let schedule = Schedule { runner, client, args, node, config, retry: FIRST_RETRY, full: None };
+    let pace = Pace { every: args.every, retry: FIRST_RETRY };
+    let schedule = Schedule { runner, client, args, node, config, pace, full: None };
     tokio::select! {
         biased;
         stopped = stop_signal() => Ok(stopped?),
@@ -72,7 +82,12 @@ impl Schedule<'_> {
             let begun = Instant::now();
             let mut next = begun + self.args.every;
             if let Some(outcome) = self.round().await.transpose() {
-                next = Instant::now() + self.pause_after(&outcome, begun.elapsed());
+                let monitor = &self.runner.monitor;
+                let (pause, rest) = self.pace.after(&outcome, begun.elapsed(), monitor.failing_for());
+                if outcome.is_ok() {
+                    monitor.metrics.rest.set(rest.as_secs_f64());
+                }
+                next = Instant::now() + pause + rest;
                 self.report(outcome, begun, next);
             }
             if let Some((full, begun)) = &mut self.full
@@ -82,7 +97,7 @@ impl Schedule<'_> {
                 self.full = None;
                 self.runner.take_over(*second, &outcome).await;
                 if is_failure(&outcome) {
-                    next = next.min(Instant::now() + self.back_off());
+                    next = next.min(Instant::now() + self.pace.back_off());
                 }
                 self.report(outcome, begun, next);
             }
@@ -110,26 +125,6 @@ impl Schedule<'_> {
         self.runner.round(&self.client, mode).await.map(Some)
     }
 
-    fn pause_after(&mut self, outcome: &Outcome, took: Duration) -> Duration {
-        let rest = outcome.as_ref().map_or(Duration::ZERO, rest_after);
-        let usual = if is_failure(outcome) {
-            self.back_off()
-        } else {
-            self.retry = FIRST_RETRY;
-            self.args.every.saturating_sub(took)
-        };
-        if outcome.is_ok() {
-            self.runner.monitor.metrics.rest.set(rest.saturating_sub(usual).as_secs_f64());
-        }
-        usual.max(rest)
-    }
-
-    fn back_off(&mut self) -> Duration {
-        let pause = self.retry.min(self.args.every);
-        self.retry = pause * 2;
-        pause
-    }
-
     /// Reports a round in the metrics and the log.
     fn report(&mut self, outcome: Outcome, begun: Instant, next: Instant) {
         let next_round_in_seconds =
@@ -154,6 +149,30 @@ impl Schedule<'_> {
         for why in problems {
             tracing::error!(event = "backup_failed", cause = why.cause(), next_round_in_seconds, "{why}");
         }
+    }
+}
+
+impl Pace {
+    /// Returns the pause after a round, and by how much a rest extends it. `failing_for` is the time since the
+    /// first of the consecutive failures before this round.
+    fn after(&mut self, outcome: &Outcome, took: Duration, failing_for: Duration) -> (Duration, Duration) {
+        let pause = if is_failure(outcome) {
+            self.back_off()
+        } else {
+            self.retry = FIRST_RETRY;
+            self.every.saturating_sub(took)
+        };
+        let is_fine = outcome.as_ref().is_ok_and(|stored| stored.problems.is_empty());
+        if !is_fine && failing_for < FAILURE_CONFIRMED {
+            return (pause.min(FAILURE_CONFIRMED / 2), Duration::ZERO);
+        }
+        (pause, outcome.as_ref().map_or(Duration::ZERO, rest_after).saturating_sub(pause))
+    }
+
+    fn back_off(&mut self) -> Duration {
+        let pause = self.retry.min(self.every);
+        self.retry = pause * 2;
+        pause
     }
 }
 
@@ -184,5 +203,57 @@ fn log(stored: &Stored, took: Duration, next_round_in_seconds: u64) {
     );
     if let Some(warning) = &stored.lost_erasures {
         tracing::error!(event = "backup_erasures_lost", "{warning}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+    use crate::backup::continuous::name::Name;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// The outcome of a round that has stored a backup without a chain.
+    fn stored(kind: Kind, work: Duration, problems: Vec<BackupError>) -> Outcome {
+        let name = Name { number: 1, time: Timestamp::UNIX_EPOCH, cluster: 1, kind, id: 1, parent: None };
+        Ok(Stored { name, bytes: 1, work, has_chain: false, problems, lost_erasures: None })
+    }
+
+    #[test]
+    fn neither_a_rest_nor_a_long_interval_delays_the_alert() {
+        for took in [Duration::from_secs(1), MINUTE, 2 * MINUTE, 5 * MINUTE] {
+            let problem = || BackupError::from("a problem");
+            let outcomes = [
+                Err(problem()),
+                stored(Kind::Incomplete, took, vec![problem()]),
+                stored(Kind::Recent, took, vec![problem()]),
+            ];
+            for (index, outcome) in outcomes.iter().enumerate() {
+                for every in [MINUTE, 5 * MINUTE, 24 * HOUR] {
+                    let mut pace = Pace { every, retry: FIRST_RETRY };
+                    let mut failing_for = Duration::ZERO;
+                    while failing_for <= 8 * MINUTE {
+                        let (pause, rest) = pace.after(outcome, took, failing_for);
+                        failing_for += pause + rest + took;
+                    }
+                    assert!(took + failing_for < 20 * MINUTE, "outcome {index}, {took:?}, every {every:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_runner_rests_after_a_success_and_once_its_failure_is_confirmed() {
+        let total = |outcome: &Outcome, failing_for: Duration| {
+            let mut pace = Pace { every: 5 * MINUTE, retry: FIRST_RETRY };
+            let (pause, rest) = pace.after(outcome, MINUTE, failing_for);
+            pause + rest
+        };
+        let incomplete = stored(Kind::Incomplete, MINUTE, vec![BackupError::from("a problem")]);
+        assert_eq!(total(&incomplete, Duration::ZERO), FIRST_RETRY);
+        assert_eq!(total(&incomplete, FAILURE_CONFIRMED), 9 * MINUTE);
+        assert_eq!(total(&stored(Kind::Recent, MINUTE, Vec::new()), Duration::ZERO), 9 * MINUTE);
     }
 }
