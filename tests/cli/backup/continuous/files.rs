@@ -80,6 +80,18 @@ async fn lost_messages_are_repaired_from_a_destination() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rescue_reads_its_earlier_backup_from_a_destination() {
+    let Some(mut destination) = Destination::new() else { return };
+    let server = Server::start();
+    server.say("chat", "hello").await;
+    destination.stores("full", 0, &server);
+    destination.stores("recent", MINUTE, &server);
+    let mut rescue = destination.command("backup --local --fill-from", &server.url());
+    let said = exits(rescue.arg(server.dir.path().join("rescue")), 0, "reading backup 2");
+    assert!(said.contains("rescue: 1 conversations"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_salvage_applies_the_erasures_of_a_destination() {
     let Some(mut destination) = Destination::new() else { return };
     let mut server = Server::start();

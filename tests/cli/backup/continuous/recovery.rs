@@ -146,6 +146,33 @@ async fn chats_erased_by_mistake_return_without_their_redacted_text_and_survive_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_export_repeats_the_redactions_that_only_the_cluster_knows() {
+    let Some(mut destination) = Destination::new() else { return };
+    let server = Server::start();
+    for id in ["erased", "live"] {
+        server.say(id, "secret").await;
+    }
+    destination.stores("full", 0, &server);
+    let mistake = Timestamp::now().to_string();
+    for path in ["erased/events/1", "live/events/1", "erased?erase=true"] {
+        server.delete(path).await;
+    }
+
+    let url = server.url();
+    for (options, id) in [
+        (&["--erased-after", mistake.as_str()][..], "erased"),
+        (&["--include-erased", "erased"], "erased"),
+        (&["--all"], "live"),
+    ] {
+        let (file, said) = destination.exported(&[options, &["--url", url.as_str()]].concat());
+        assert!(ids_in(&file) == [id] && !file.contains("secret"), "{file}");
+        assert!(!said.contains("may return"), "{said}");
+    }
+    let (_, said) = destination.exported(&["--all"]);
+    assert!(said.contains("redacted text may return"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn chats_are_recovered_from_a_mistaken_expiry() {
     let Some(mut destination) = Destination::new() else { return };
     let server = Server::start();

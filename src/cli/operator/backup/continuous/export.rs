@@ -3,12 +3,16 @@
 //! It [picks](crate::backup::pick) the conversations, restores them into a [`TemporaryNode`], and exports
 //! them from there. So the code that repeats redactions in a restore also repeats them here, with all their
 //! copies, and the output has no second implementation. The destination is only read.
+//!
+//! The destination lacks the redactions since the last round, so the command also asks the cluster. After a
+//! disaster there is none, so a failure to ask is only a warning.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
+use jiff::Timestamp;
 use tokio::task::coop::consume_budget;
 
 use super::super::restore::{Writers, add_saved_erasures};
@@ -18,7 +22,7 @@ use super::selected::{AtArgs, Selected};
 use super::temporary_node::TemporaryNode;
 use crate::backup::chain::Chain;
 use crate::backup::continuous::erasures::add_erasures;
-use crate::backup::erased::{Erased, timestamp};
+use crate::backup::erased::{Erased, list, timestamp};
 use crate::backup::pick::{Picked, Picks, Selection};
 use crate::backup::survey::edited;
 use crate::cli::arguments::{pair, warn_if_empty};
@@ -82,13 +86,14 @@ impl ExportArgs {
     }
 }
 
-pub(super) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Failed> {
+pub(super) async fn run(args: &ExportArgs, cluster: &Client, config: &Config) -> Result<String, Failed> {
     warn_if_empty(args.prefix.as_deref());
     let mut erased = Erased::of_files(&args.erasures)?;
     let selected = Selected::of(&args.destination, args.at.at).await?;
     selected.announce("reading", "");
     let fetched = selected.fetch(args.scratch.create(config)?).await?;
     add_erasures(&selected.destination, &mut erased).await?;
+    let asked = add_latest_erasures(cluster, &mut erased).await;
     erased.warnings().for_each(|warning| remark(&warning));
 
     let chain = Chain::open(&fetched.paths)?;
@@ -99,6 +104,12 @@ pub(super) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Fa
     // Checked only now, because picking says where a backup is damaged.
     let undone = erased.undone(&saved?.0);
     report(&picks);
+    if let Err(why) = asked {
+        remark(&on_one_line(&format!(
+            "warning: the cluster did not report its latest erasures and redactions: {why}. If it is running, \
+             name it with --url and export again, or redacted text may return"
+        )));
+    }
     if picks.conversations.is_empty() {
         picks.missing.name_all();
         return Err(format!(
@@ -117,6 +128,12 @@ pub(super) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Fa
     export::with_fields(&node.client()?, described, missing, &args.output, config).await?;
     remark(&format!("exported {} conversations", conversations.len()));
     Ok(String::new())
+}
+
+/// Adds what a running cluster remembers, as one more list.
+async fn add_latest_erasures(cluster: &Client, erased: &mut Erased) -> Result<(), String> {
+    let latest = list::of_cluster(cluster, Timestamp::now()).await?;
+    erased.add_list("the cluster's list".to_owned(), latest)
 }
 
 /// Names the erased conversations that are exported, and counts what is not.

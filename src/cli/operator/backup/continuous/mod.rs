@@ -122,7 +122,7 @@ pub(crate) async fn run(args: &BackupsArgs, config: &Config) -> Result<String, F
         }
         BackupsCommand::ReapplyErasures(args) => reapply::run(args, &client()?).await,
         BackupsCommand::WithdrawErasures(args) => withdraw::run(args, &client()?).await,
-        BackupsCommand::Export(args) => unless_stopped(export::run(args, config)).await,
+        BackupsCommand::Export(args) => unless_stopped(export::run(args, &client()?, config)).await,
         BackupsCommand::Download(args) => unless_stopped(download::run(args)).await,
         BackupsCommand::Verify(args) => unless_stopped(verify::run(args, config)).await,
     }
