@@ -25,7 +25,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(5);
 /// of the time. The daily full backup is exempt, and no such rest exceeds an hour.
 const REST_FACTOR: u32 = 9;
 /// The alert `backups_failing` waits for a failure that comes over eight minutes after the first one. Until
-/// rounds have failed for this long, the runner therefore takes no rest, and pauses for at most half this time.
+/// rounds have failed for this long, the runner takes no rest, and pauses for at most half this time.
 const FAILURE_CONFIRMED: Duration = Duration::from_secs(600);
 
 type Outcome = Result<Stored, BackupError>;
@@ -153,8 +153,8 @@ impl Schedule<'_> {
 }
 
 impl Pace {
-    /// Returns the pause after a round, and by how much a rest extends it. `failing_for` is the time since the
-    /// first of the consecutive failures before this round.
+    /// Returns the pause after a round, and by how much a rest extends it. `failing_for` is the time since
+    /// the first of the consecutive failures before this round.
     fn after(&mut self, outcome: &Outcome, took: Duration, failing_for: Duration) -> (Duration, Duration) {
         let pause = if is_failure(outcome) {
             self.back_off()
