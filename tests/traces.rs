@@ -181,6 +181,7 @@ async fn keys_and_tokens_are_in_no_log_or_trace() {
         .with_env("FASTPACA_API_KEY", api_key)
         .with_env("FASTPACA_KEYS_FILE", &file)
         .with_env("FASTPACA_LOG", "debug")
+        .with_env("FASTPACA_ACCESS_LOG", "all")
         .with_env("FASTPACA_OTLP_ENDPOINT", format!("http://{}", collector.address));
     let process = node.start().unwrap();
     // The closing quote is missing.
@@ -214,7 +215,7 @@ async fn keys_and_tokens_are_in_no_log_or_trace() {
     let status = http.get(&url).bearer_auth(secret).send().await.unwrap().status();
     assert_eq!(status, 200, "the last good keys stay in force");
     let written = format!("{} {:?}", process.log(), collector.spans.lock().unwrap());
-    assert!(process.log().matches("/v1/conversations/a/stream").count() >= count - 1, "requests are logged");
+    assert!(process.log().matches("/stream").count() >= count - 1, "requests are logged");
     for part in credentials.iter().flat_map(|credential| credential.split('.')) {
         assert!(!written.contains(part), "{part}");
     }

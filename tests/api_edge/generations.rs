@@ -341,15 +341,18 @@ async fn a_chat_starts_over_under_the_same_id() {
 async fn the_log_does_not_name_an_erased_conversation() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::in_dir(dir.path()).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4");
-    let server = node.with_env("FASTPACA_LOG", "info,fastpaca=debug").start().unwrap();
+    let node = node.with_env("FASTPACA_LOG", "info,fastpaca=debug").with_env("FASTPACA_ACCESS_LOG", "all");
+    let server = node.start().unwrap();
     let client = Client::new(CONVERSATIONS, server.address());
     client.create("jane-roe").await;
     client.say("jane-roe", "hello", 1).await;
     let etag = client.get("jane-roe").await.expect(200).header("etag").to_owned();
     let lines_about_her = || server.log().matches("jane-roe").count();
+    // The log is written in the background, in order.
+    let last = client.get("jane-roe").await.header("x-request-id").to_owned();
+    support::until("the requests are logged", async || server.log().contains(&last)).await;
     let before = lines_about_her();
-    // Release builds do not log requests.
-    assert!(before > 0 || !cfg!(debug_assertions), "{}", server.log_end());
+    assert!(before > 0, "{}", server.log_end());
     erase(&client, "jane-roe").await;
     client.get("jane-roe/window").await.fails(404, "not_found");
     client.post("jane-roe", said(&client, "late")).await.fails(404, "not_found");

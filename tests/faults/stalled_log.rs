@@ -13,9 +13,10 @@ use support::process::{Process, START_MAX, get, probe};
 use support::{small_node, test_dir, until};
 use tempfile::TempDir;
 
-/// With lines of `LINE_BYTES`, this many overflow the pipe and the node's queue of 4 MiB.
-const OVERFLOWING_LINES: u64 = 300;
-const LINE_BYTES: usize = 20_000;
+/// A line of the access log has the ID twice, once percent-encoded. So it takes over 2 KiB.
+const ID_BYTES: usize = 512;
+/// This many such lines overflow the pipe and the node's queue of 4 MiB.
+const OVERFLOWING_LINES: u64 = 3_000;
 
 /// Starts a node that logs every request to a pipe. Returns it with its address and the pipe's reading end.
 async fn start(dir: &TempDir) -> (Process, SocketAddr, File) {
@@ -24,19 +25,24 @@ async fn start(dir: &TempDir) -> (Process, SocketAddr, File) {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let node = small_node(dir)
         .with_env("FASTPACA_LISTEN", address.to_string())
-        .with_env("FASTPACA_LOG", "warn,fastpaca=info,fastpaca::api=debug");
+        .with_env("FASTPACA_ACCESS_LOG", "all");
     let redirect = ["sh", "-c", r#"exec "$1" >"$0" 2>&1"#, pipe.to_str().unwrap()].map(String::from);
     let process = node.spawn_under(&redirect).unwrap();
     let reader = File::open(pipe).unwrap();
     until("it is ready", async || probe(address, "/health/ready").ok() == Some(200)).await;
+    Client::at(address, START_MAX).create(&"x".repeat(ID_BYTES)).await;
     (process, address, reader)
+}
+
+fn long_path() -> String {
+    format!("/v1/conversations/{}", "%78".repeat(ID_BYTES))
 }
 
 /// Makes the node log this many long lines.
 fn log_lines(address: SocketAddr, lines: u64) {
-    let path = format!("/{}", "x".repeat(LINE_BYTES));
+    let path = long_path();
     for _ in 0..lines {
-        assert_eq!(get(address, &path, START_MAX).unwrap().0, 404);
+        assert_eq!(get(address, &path, START_MAX).unwrap().0, 200);
     }
 }
 
@@ -49,8 +55,8 @@ fn stop_and_read(mut process: Process, reader: File) -> Vec<Value> {
 }
 
 fn count_long_lines(records: &[Value]) -> u64 {
-    let paths = records.iter().filter_map(|record| record["path"].as_str());
-    paths.filter(|path| path.len() > LINE_BYTES).count() as u64
+    let path = long_path();
+    records.iter().filter(|record| record["path"] == path).count() as u64
 }
 
 #[tokio::test]
@@ -69,9 +75,9 @@ async fn a_node_serves_and_exits_although_nobody_reads() {
 async fn a_reader_that_pauses_receives_every_line_up_to_the_exit() {
     let dir = test_dir();
     let (process, address, reader) = start(&dir).await;
-    log_lines(address, 100);
+    log_lines(address, 1_000);
     let records = stop_and_read(process, reader);
-    assert_eq!(count_long_lines(&records), 100);
+    assert_eq!(count_long_lines(&records), 1_000);
     assert!(records.iter().any(|record| record["event"] == "shutdown_finished"));
 }
 
@@ -80,6 +86,8 @@ async fn the_log_says_how_many_lines_it_lacks() {
     let dir = test_dir();
     let (_process, address, reader) = start(&dir).await;
     log_lines(address, OVERFLOWING_LINES);
+    // Otherwise the loop below would wait forever.
+    assert!(Client::at(address, START_MAX).metric("fastpaca_log_lines_dropped_total").await > 0.0);
     let mut records: Vec<Value> = Vec::new();
     let mut lines = BufReader::new(reader).lines();
     while records.last().is_none_or(|record| record["event"] != "log_lines_dropped") {
