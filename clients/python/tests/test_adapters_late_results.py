@@ -1,13 +1,14 @@
 """What the adapters do with a tool's result that outlasts its turn. `tests/strict` plays seeded chats of this kind."""
 
 import asyncio
+import itertools
 import json
 import logging
 from contextlib import suppress
 
 import pytest
 from agents_under_test import LangChain, OpenAIAgents, PydanticAI
-from fastpaca import Refused
+from fastpaca import ATTEMPTS_MAX, Refused
 from support import user
 
 with_each_adapter = pytest.mark.parametrize("kind", [LangChain, OpenAIAgents, PydanticAI])
@@ -56,6 +57,38 @@ def test_a_result_is_not_stored_for_another_call_with_the_same_id(fastpaca, chat
     with pytest.raises(Refused, match=r"no longer has the tool call|cleared or erased"):
         agent_of(kind, fastpaca, monkeypatch, replace_turn).ask("Book.", pages=1)
     assert [event["role"] for event in transcript(chat)] == ["user", "assistant"]
+
+
+@with_each_adapter
+def test_a_result_is_not_stored_if_its_call_was_removed_despite_the_lock(fastpaca, chat, monkeypatch, kind):
+    with pytest.raises(Refused, match="no longer has the tool call"):
+        agent_of(kind, fastpaca, monkeypatch, lambda: chat.remove(2)).ask("Book.", pages=1)
+    assert "Booked." not in json.dumps(list(chat.events()))
+
+
+@with_each_adapter
+@pytest.mark.parametrize("last_change", ["note", "rewind", "clear"])
+def test_a_result_stays_conditional_in_a_busy_chat(fastpaca, fastpaca_server, proxy, monkeypatch, kind, last_change):
+    def overtake(request):
+        if not request.startswith("POST") or not request.endswith("/events"):
+            return
+        count = next(counts)
+        if count < ATTEMPTS_MAX or (count == ATTEMPTS_MAX and last_change == "note"):
+            chat.update(metadata={"count": count})
+        elif count == ATTEMPTS_MAX:
+            chat.clear() if last_change == "clear" else chat.rewind(0, if_replying="stop")
+
+    def get_busy():
+        chat.stop()
+        proxy.fault = overtake
+
+    counts = itertools.count()
+    chat = fastpaca_server.conversation("chat")
+    fastpaca.url = proxy.url
+    with suppress(Refused):
+        agent_of(kind, fastpaca, monkeypatch, get_busy).ask("Book.", pages=1)
+    assert next(counts) > ATTEMPTS_MAX
+    assert ("Booked." in json.dumps(list(chat.events()))) == (last_change == "note")
 
 
 @with_each_adapter

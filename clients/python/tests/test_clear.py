@@ -4,7 +4,7 @@ import itertools
 import threading
 
 import pytest
-from fastpaca import Refused
+from fastpaca import ATTEMPTS_MAX, Refused
 from support import assistant, once, user
 
 ANA = {"user": "ana"}
@@ -75,16 +75,32 @@ def test_a_clear_survives_a_lost_response(proxied, proxy, method):
 
 def test_a_busy_chat_is_cleared_and_receives_its_reply(proxied, proxy, fastpaca_server):
     def overtake(request):
-        if request.startswith("DELETE") or request.endswith("/events"):
+        if request.startswith("DELETE") or (request.endswith("/events") and next(appends) < 20):
             fastpaca_server.conversation("chat").update(metadata={"count": next(counts)})
 
-    counts = itertools.count()
+    counts, appends = itertools.count(), itertools.count()
     chat = proxied.conversation("chat", "openai-chat")
     chat.append(user("Hello"))
     proxy.fault = overtake
     chat.complete(lambda _: response("Hi"))
     assert chat.messages() == [user("Hello"), assistant("Hi")]
     assert chat.clear()["last_seq"] == 0
+
+
+def test_a_response_stays_out_of_a_chat_that_is_cleared_after_many_conflicts(proxied, proxy, fastpaca_server):
+    def overtake(request):
+        if request.endswith("/events") and (count := next(counts)) < ATTEMPTS_MAX:
+            other.update(metadata={"count": count})
+        elif request.endswith("/events"):
+            other.clear()
+
+    counts = itertools.count()
+    chat, other = proxied.conversation("chat", "openai-chat"), fastpaca_server.conversation("chat")
+    chat.append(user("Old"))
+    proxy.fault = overtake
+    with pytest.raises(Refused, match="erased"):
+        chat.complete(lambda _: response("Secret"))
+    assert chat.messages() == []
 
 
 def test_the_response_of_a_model_call_stays_out(fp, fastpaca_server):

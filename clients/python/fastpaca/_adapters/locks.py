@@ -36,11 +36,13 @@ async def unlock(reply: AsyncReply) -> None:
         await reply._wait()
 
 
-async def unlock_with(reply: AsyncReply, events: list[Json], format: Format | None) -> int | None:
+async def unlock_with(
+    reply: AsyncReply, events: list[Json], format: Format | None, if_version: int | None
+) -> int | None:
     """Appends events and unlocks, in one request. Returns the new version, or `None` if nothing was appended."""
 
     async def end() -> None:
-        body = present(next=0, events=events, format=format, estimator=reply._chat._estimator)
+        body = present(next=0, events=events, format=format, estimator=reply._chat._estimator, if_version=if_version)
         reply._outcome = await reply._request("POST", "end", body, writer=reply._writer)
         reply._end_of_stream()
 

@@ -13,15 +13,14 @@ from concurrent.futures import Future
 from contextlib import aclosing, asynccontextmanager
 from itertools import dropwhile
 
-from .._http import ATTEMPTS_MAX, Refused, log
-from .._http.errors import ignoring
-from .._http.generation import check_generation
+from .._http import Refused, log
+from .._http.generation import version_after
 from .._types import Appended, Json
 from .chat import Chat
 from .tool_parts import parts_of
 
-# Appends events at a version of the conversation, or at any version for `None`.
-Append = Callable[[Sequence[Json], int | None], Awaitable[Appended]]
+# Appends events at a version of the conversation.
+Append = Callable[[Sequence[Json], int], Awaitable[Appended]]
 
 
 class StoredCalls:
@@ -43,26 +42,32 @@ class StoredCalls:
 
         Raises `moved_on` in those cases, or `erased` if the conversation was cleared.
         """
-        ids = {id for result in results for id in result_ids(result)}
+        caller = None
         async with self._one_at_a_time(chat):
-            for _ in range(ATTEMPTS_MAX):
-                self._check_not_reused(chat, ids)
-                with ignoring("conflict"):
-                    appended = await append(results, self._version)
-                    if not appended.get("deduped"):
-                        self._version = appended["version"]
-                    return appended
-                await self._find_calls(chat, ids)
-            # Rely on the last check if other writers keep changing the version, so that a busy chat loses no result.
-            self._check_not_reused(chat, ids)
-            return await append(results, None)
+            while True:
+                version = self.version_for(chat, results)
+                try:
+                    appended = await append(results, version)
+                    break
+                except Refused as rejection:
+                    version = await version_after(rejection, chat._http, chat.id, version)
+                # Read after learning the version, so that the next append fails after any change that a read misses.
+                caller = caller or await self._caller(chat, result_ids(results))
+                await self._advance(chat, caller, version)
+            if not appended.get("deduped"):
+                self._version = appended["version"]
+            return appended
 
-    def _check_not_reused(self, chat: Chat, ids: set[str]) -> None:
-        """Raises if a later turn's call has the same ID and no result, because the server would pair the two."""
-        if ids & self._newer_ids:
+    def version_for(self, chat: Chat, results: Sequence[Json]) -> int:
+        """Returns the `if_version` for a write of these results.
+
+        Raises if a later turn's call has the same ID and no result, because the server would pair the two.
+        """
+        if result_ids(results) & self._newer_ids:
             message = f"A newer tool call in {chat.id!r} has the same ID as a late result, which was not stored."
             log.warning(message)
             raise Refused(409, {"error": "moved_on", "message": message})
+        return self._version
 
     @asynccontextmanager
     async def _one_at_a_time(self, chat: Chat) -> AsyncIterator[None]:
@@ -79,12 +84,8 @@ class StoredCalls:
         finally:
             write.set_result(None)
 
-    async def _find_calls(self, chat: Chat, ids: set[str]) -> None:
-        """Advances to the conversation's current version. Raises if its transcript does not contain the calls."""
-        # Read the version first, so that the next append fails after any change that the other reads have missed.
-        version = (await chat.get())["version"]
-        await check_generation(chat._http, chat.id, self._version)
-        caller = await self._caller(chat, ids)
+    async def _advance(self, chat: Chat, caller: Json | None, version: int) -> None:
+        """Advances to a newer version. Raises if the transcript no longer contains the event with the calls."""
         newer = await events_after(chat, caller) if caller else None
         if newer is None:
             message = f"{chat.id!r} no longer has the tool call, so its result was not stored"
@@ -125,9 +126,9 @@ def call_ids(event: Json) -> set[str]:
     return linked_ids(parts_of(event)) if event["role"] == "assistant" else set()
 
 
-def result_ids(result: Json) -> set[str]:
-    """Returns the call IDs in an unstored result: an item of OpenAI Responses, or a message of the AI SDK."""
-    return linked_ids(result["content"] if result.get("role") == "tool" else [result])
+def result_ids(results: Sequence[Json]) -> set[str]:
+    """Returns the call IDs in unstored results: items of OpenAI Responses, or messages of the AI SDK."""
+    return linked_ids(part for each in results for part in (each["content"] if each.get("role") == "tool" else [each]))
 
 
 def linked_ids(parts: Iterable[Json]) -> set[str]:

@@ -130,7 +130,7 @@ class Run:
             await self._settle(events)
             return None
         with patient(patience_of(self.reply) if any(map(has_result, events)) else 0):
-            if self.calls and not options and has_result(events[0]) and not is_models(events[0]):
+            if self.calls and not options and is_tools(events[0]):
                 await self._settle(events)
                 return await self.calls.append_results(self.chat, events, self._append_results)
             return await self._settle_and_append(events, options)
@@ -145,10 +145,10 @@ class Run:
         await self._settle(events)
         return await self._append(events, options)
 
-    async def _append_results(self, events: Sequence[Json], version: int | None) -> Appended:
+    async def _append_results(self, events: Sequence[Json], version: int) -> Appended:
         # `StoredCalls` passes only versions of the calls' own generation, so they need no second check.
-        self.belongs_to = version or self.belongs_to
-        return await self._append(events, present(if_version=version))
+        self.belongs_to = version
+        return await self._append(events, {"if_version": version})
 
     async def _append(self, events: Sequence[Json], options: Json) -> Appended:
         given: AppendOptions = {"format": self._format, "metadata": self._metadata, "if_replying": self.if_replying()}
@@ -293,9 +293,16 @@ class Run:
         # Unsaved conversation metadata needs a real append, because the request that ends a reply cannot set it.
         if not (self._is_lock and self.reply and events) or (self._metadata and not self._has_saved):
             return None
-        if (version := await locks.unlock_with(self.reply, list(events), self._format)) is not None:
-            self.belongs_to = version
+        if (version := await self.end_lock_with(self.reply, events)) is not None:
             await self.unlock()
+        return version
+
+    async def end_lock_with(self, lock: _reply.AsyncReply, events: Sequence[Json]) -> int | None:
+        """Does the work of `unlock_with` for any lock, such as that of a `Claim`."""
+        # Tool results need a condition, because a lock does not prevent the removal of their call.
+        if_version = self.calls.version_for(self.chat, events) if self.calls and is_tools(events[0]) else None
+        version = await locks.unlock_with(lock, list(events), self._format, if_version)
+        self.belongs_to = version or self.belongs_to
         return version
 
     def if_replying(self) -> IfReplying | None:
@@ -351,6 +358,11 @@ def current_reply(conversation: str) -> _reply.AsyncReply | None:
     """Returns the reply whose stream the current code produces, if it belongs to this conversation."""
     reply = _reply.current.get()
     return reply if reply is not None and reply._chat.id == conversation else None
+
+
+def is_tools(event: Json) -> bool:
+    """Whether an event is the result of one of the application's tools."""
+    return has_result(event) and not is_models(event)
 
 
 def patience_of(reply: _reply.AsyncReply | None) -> float:

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from .errors import Refused
-from .outage import ATTEMPTS_MAX
 from .transport import Http, path
 
 T = TypeVar("T")
@@ -34,19 +33,28 @@ async def check_generation(http: Http, id: str, version: int) -> None:
 async def in_generation(http: Http, id: str, version: int | None, write: Callable[[int | None], Awaitable[T]]) -> T:
     """Calls `write` with an `if_version`, so that it reaches only the generation that had `version`.
 
-    Raises `erased` if that generation is gone. Any other change of the conversation only repeats the write. With
-    `version=None`, the write is unconditional.
+    Raises `erased` if that generation is gone. Any other change of the conversation only repeats the write. The
+    attempts need no limit, because each conflict means that another write has succeeded. With `version=None`, the write
+    is unconditional.
     """
-    for _ in range(ATTEMPTS_MAX):
+    while True:
         try:
             return await write(version)
         except Refused as rejection:
-            if rejection.code != "conflict" or version is None:
+            if version is None:
                 raise
-            current = rejection.body["current_version"]
-        # A lower version cannot belong to a new generation. The conversation was restored from a backup.
-        if current > version:
-            await check_generation(http, id, version)
-        version = current
-    # Other writers keep coming first. Rely on the check that has just passed, rather than lose the write.
-    return await write(None)
+            version = await version_after(rejection, http, id, version)
+
+
+async def version_after(rejection: Refused, http: Http, id: str, version: int) -> int:
+    """Returns the version at which to repeat a write that was rejected at `version`.
+
+    Raises the rejection unless it is a conflict with another write, and `erased` if the conversation was cleared.
+    """
+    current: int = rejection.body.get("current_version", version)
+    if rejection.code != "conflict" or current == version:
+        raise rejection
+    # A lower version cannot belong to a new generation. The conversation was restored from a backup.
+    if current > version:
+        await check_generation(http, id, version)
+    return current

@@ -302,9 +302,9 @@ class Http:
         response = await self._send(request)
         self.history = response.headers.get("fastpaca-history", self.history)
         names = (name.strip() for name in response.headers.get("fastpaca-ignored", "").split(","))
-        # Warn about the parameters that the server has ignored, except `probe_in_turn` and `history`. The package adds
-        # those two itself, and older servers can safely ignore them.
-        if ignored := ", ".join(name for name in names if name not in ("probe_in_turn", "history")):
+        # Warn about the parameters that the server has ignored, except those that the package adds itself, and that
+        # an older server can do without. Only the end of a reply is known to have ignored `if_version`.
+        if ignored := ", ".join(name for name in names if name not in ("probe_in_turn", "history", "if_version")):
             self.warn_once(ignored, f"Fastpaca ignored unknown fields or parameters: {ignored}")
         if not response.is_success:
             content, _ = await self._file(response)

@@ -21,7 +21,7 @@ from .._adapters import events as shared
 from .._adapters.cancellation import to_the_end
 from .._adapters.guards import WITHHELD, unchecked
 from .._adapters.langchain_messages import FRAMEWORK, call_ids, jsonable, original, to_event, to_parts
-from .._adapters.locks import Claim, unlock_with
+from .._adapters.locks import Claim
 from .._adapters.results import StoredCalls
 from .._adapters.tool_parts import parts_of
 from .._http import Refused, log, present
@@ -30,7 +30,7 @@ from .._recall import other_chats
 from .._recall.excerpts import bypassing
 from .._runtime import Work, setting
 from .._types import Json
-from ._framework import current_run, is_blocking
+from ._framework import config, is_blocking, loop_of
 from ._graph import Graph
 from ._hook import Hook
 from ._output import Output, watcher
@@ -79,7 +79,8 @@ class ToolCall:
         self._id = str(uuid.uuid5(uuid.NAMESPACE_OID, shared.digest(jsonable(name))))
         self._claim = Claim(step.chat, shared.digest(self._caller), self._id)
         self._output = Output()
-        self._stored_calls = stored_calls.setdefault(current_run(), {})
+        run = loop_of(config())
+        self._stored_calls = {} if run is None else stored_calls.setdefault(run, {})
 
     async def run(self, handler: Handler) -> ToolResult:
         with self._hook.storing():
@@ -204,7 +205,7 @@ class ToolCall:
             # mistake the graph's complete message for an edit.
             event["metadata"][FRAMEWORK] |= dict.fromkeys(kept) if is_last else kept
             event["metadata"][FRAMEWORK] |= present(digest=whole, ends_turn=self._ends_turn or None)
-            if (lock := self._claim.exclusive) and not update and await unlock_with(lock, [event], "ai-sdk"):
+            if (lock := self._claim.exclusive) and not update and await self._step.end_lock_with(lock, [event]):
                 return
             try:
                 await self._step.append([event])
