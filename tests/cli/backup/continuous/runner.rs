@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 
 use axum::http::{StatusCode, Uri};
+use axum::routing::any;
 use fastpaca::peer::PROTOCOLS;
 use support::client::http_client;
 use support::faults::SmallDisk;
@@ -101,7 +102,11 @@ async fn every_cause_of_failure_is_logged_and_counts_as_failing() {
     let newer = Server::with(|node| node.with_env("TEST_FASTPACA_PROTOCOLS", next));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(StatusCode::FORBIDDEN)).into_future());
+    let stand_in = axum::Router::new()
+        .route("/rejecting", any(|| async { StatusCode::BAD_REQUEST }))
+        .route("/v1/cluster", any(|| async { r#"{"cluster_id":null,"nodes":[]}"# }))
+        .fallback(StatusCode::FORBIDDEN);
+    tokio::spawn(axum::serve(listener, stand_in).into_future());
 
     let dir = test_dir();
     let [empty, owned, small] =
@@ -110,11 +115,13 @@ async fn every_cause_of_failure_is_logged_and_counts_as_failing() {
     for (cause, url, arguments) in [
         ("storage_denied", server.url(), &["s3://backups"][..]),
         ("storage_not_found", server.url(), &[unmounted.as_str()]),
+        ("storage_rejected", server.url(), &["s3://rejecting"]),
         ("storage_full", server.url(), &[small]),
         ("scratch_full", server.url(), &[empty, "--scratch", small]),
         ("other_owner", other.url(), &[owned]),
         ("newer_release", newer.url(), &[empty]),
         ("cluster", format!("http://127.0.0.1:{}", free_port()), &[empty]),
+        ("other", endpoint.clone(), &[empty]),
         ("damaged_list", server.url(), &[owned]),
         ("incomplete", server.url(), &[empty]),
     ] {
