@@ -37,6 +37,8 @@ pub(crate) struct Selection {
 pub(crate) struct Picked {
     pub(crate) end: Option<End>,
     pub(crate) expiry: Option<Expiry>,
+    /// The saved `updated_at`, if repeating a redaction may overwrite it.
+    pub(crate) updated_at_ms: Option<u64>,
     pub(crate) has_checkpoints: bool,
     pub(crate) verdict: Verdict,
     pub(crate) replay: Replay,
@@ -70,6 +72,7 @@ struct Current {
     lookahead: Lookahead,
     version: u64,
     metadata: Bytes,
+    updated_at_ms: u64,
     expiry: Option<Expiry>,
     has_checkpoints: bool,
 }
@@ -128,7 +131,7 @@ impl Selection {
     }
 
     fn consider(&self, id: &ConversationId, read: Current, erased: &mut Erased, picks: &mut Picks) {
-        let Current { saved, lookahead, version, metadata, expiry, has_checkpoints } = read;
+        let Current { saved, lookahead, version, metadata, updated_at_ms, expiry, has_checkpoints } = read;
         if !self.has_metadata(&metadata) {
             return;
         }
@@ -156,7 +159,9 @@ impl Selection {
                 erased.overrule(id, &saved);
                 let verdict = erased.judge(id, &saved);
                 let replay = lookahead.finish().unwrap_or_default();
-                let picked = Picked { end: ends.first().copied(), expiry, has_checkpoints, verdict, replay };
+                let updated_at_ms = erased.has_redactions(id, 0).then_some(updated_at_ms);
+                let end = ends.first().copied();
+                let picked = Picked { end, expiry, updated_at_ms, has_checkpoints, verdict, replay };
                 picks.conversations.insert(id.as_str().to_owned(), picked);
             }
         }
@@ -175,6 +180,7 @@ impl Current {
             self.has_checkpoints |= piece.checkpoints.is_some_and(|page| !page.entries.is_empty());
             if let Some(end) = piece.end {
                 self.metadata = end.metadata;
+                self.updated_at_ms = end.updated_at_ms;
             }
         }
         Ok(())

@@ -167,6 +167,9 @@ async fn an_export_repeats_the_redactions_that_only_the_cluster_knows() {
         let (file, said) = destination.exported(&[options, &["--url", url.as_str()]].concat());
         assert!(ids_in(&file) == [id] && !file.contains("secret"), "{file}");
         assert!(!said.contains("may return"), "{said}");
+        let first = json_of(file.lines().next().unwrap());
+        let updated_at: Timestamp = first["conversation"]["updated_at"].as_str().unwrap().parse().unwrap();
+        assert!(updated_at <= mistake.parse::<Timestamp>().unwrap(), "the export must not date it anew");
     }
     let (_, said) = destination.exported(&["--all"]);
     assert!(said.contains("redacted text may return"), "{said}");

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
+use http::Method;
 use jiff::Timestamp;
 use tokio::task::coop::consume_budget;
 
@@ -29,7 +30,7 @@ use crate::cli::arguments::{pair, warn_if_empty};
 use crate::cli::conversations::export::{self, OutputArgs};
 use crate::cli::show::on_one_line;
 use crate::cli::{Failed, remark};
-use crate::client::Client;
+use crate::client::{Client, ClientError, path_of};
 use crate::config::Config;
 use crate::conversation::{ConversationId, Expiry};
 use crate::progress;
@@ -122,6 +123,7 @@ pub(super) async fn run(args: &ExportArgs, cluster: &Client, config: &Config) ->
 
     let node = TemporaryNode::start(fetched.scratch.subdirectory("node"), config).await?;
     restore(node.client()?, Chain::open(&fetched.paths)?, erased, &mut picks).await?;
+    date_back(&node.client()?, &picks).await?;
     undone.iter().for_each(|warning| remark(&on_one_line(warning)));
     let Picks { conversations, missing, .. } = picks;
     let described = conversations.iter().map(|(id, picked)| (id.as_str(), fields_of(picked)));
@@ -193,6 +195,21 @@ async fn restore(client: Client, mut chain: Chain, erased: Erased, picks: &mut P
     for (id, why) in rejected {
         picks.conversations.remove(id.as_str());
         picks.missing.conversations.insert(id.as_str().to_owned(), why);
+    }
+    Ok(())
+}
+
+/// Gives the conversations their saved `updated_at` again. Otherwise a repeated redaction would move one to
+/// the top of its owner's list, and the import would not warn of its expiry, which counts from that time.
+async fn date_back(client: &Client, picks: &Picks) -> Result<(), ClientError> {
+    for (id, picked) in &picks.conversations {
+        let Some(updated_at_ms) = picked.updated_at_ms else { continue };
+        let body = format!(r#"{{"updated_at":"{:.3}"}}"#, timestamp(updated_at_ms));
+        match client.patiently(Method::PUT, &path_of(id), body.into()).await {
+            // A deleted conversation cannot be changed, and its import dates it anew.
+            Ok(_) | Err(ClientError::Rejected { status: 409, .. }) => {}
+            Err(error) => return Err(error.about(id)),
+        }
     }
     Ok(())
 }
