@@ -66,6 +66,12 @@ async fn check_restored(
         }
     }
     let Some(example) = lacking.first() else { return Ok(()) };
+    // After a salvage, the operator recovers these by their IDs. An empty cluster only needs its restore.
+    if !versions.is_empty() {
+        lacking
+            .iter()
+            .for_each(|id| client.report(&on_one_line(&format!("{id}: it is missing or incomplete"))));
+    }
     Err(format!(
         "the cluster lacks {} conversations of backup {} in whole or in part, such as {}: finish the restore \
          first. If you have restored an earlier state on purpose, add --force",

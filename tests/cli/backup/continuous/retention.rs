@@ -66,7 +66,8 @@ async fn an_empty_or_half_restored_cluster_displaces_nothing() {
     let mut new = Server::start();
     for lacking in ["lacks 2 conversations", "lacks 1 conversations"] {
         exits(&mut destination.round_after(30 * DAY, &new.url()), 1, "belongs to cluster");
-        exits(&mut destination.command("backups adopt", &new.url()), 1, lacking);
+        let said = exits(&mut destination.command("backups adopt", &new.url()), 1, lacking);
+        assert_eq!(said.contains("b: it is missing or incomplete"), lacking.contains('1'), "{said}");
         exits(&mut destination.command("restore --from", &new.url()), 1, "use --at 1");
     }
     assert_eq!(destination.files(), files);
