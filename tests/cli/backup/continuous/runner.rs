@@ -112,21 +112,24 @@ async fn every_cause_of_failure_is_logged_and_counts_as_failing() {
     let [empty, owned, small] =
         [dir.path(), owned.dir.path(), disk.path()].map(|path| path.to_str().unwrap());
     let unmounted = format!("{empty}/unmounted");
+    let closed = format!("http://127.0.0.1:{}", free_port());
     for (cause, url, arguments) in [
         ("storage_denied", server.url(), &["s3://backups"][..]),
         ("storage_not_found", server.url(), &[unmounted.as_str()]),
+        ("storage_unreachable", server.url(), &["s3://backups"]),
         ("storage_rejected", server.url(), &["s3://rejecting"]),
         ("storage_full", server.url(), &[small]),
         ("scratch_full", server.url(), &[empty, "--scratch", small]),
         ("other_owner", other.url(), &[owned]),
         ("newer_release", newer.url(), &[empty]),
-        ("cluster", format!("http://127.0.0.1:{}", free_port()), &[empty]),
+        ("cluster", closed.clone(), &[empty]),
         ("other", endpoint.clone(), &[empty]),
         ("damaged_list", server.url(), &[owned]),
         ("incomplete", server.url(), &[empty]),
     ] {
         let mut run = command(&["backups", "run", "--url", &url]);
-        run.args(arguments).env_clear().env("AWS_ENDPOINT_URL", &endpoint);
+        let storage = if cause == "storage_unreachable" { &closed } else { &endpoint };
+        run.args(arguments).env_clear().env("AWS_ENDPOINT_URL", storage);
         let runner = Runner::start(run.env("AWS_ACCESS_KEY_ID", "test").env("AWS_SECRET_ACCESS_KEY", "test"));
         let monitor = runner.monitor().await;
         runner.logs(&format!(r#""cause":"{cause}""#), 2).await;
