@@ -222,6 +222,91 @@ async fn messages_of_every_provider_read_as_a_chat() {
     assert_eq!(page.complaints, [""; 0]);
 }
 
+/// An expression that is true if the elements of a selector have these texts.
+fn reads(selector: &str, texts: &[&str]) -> String {
+    let all = format!("[...document.querySelectorAll({selector:?})]");
+    format!("{all}.map((it) => it.innerText).join('|') === {:?}", texts.join("|"))
+}
+
+#[tokio::test]
+async fn a_call_is_marked_for_as_long_as_it_waits() {
+    let Some(mut page) = Browser::open().await else { return };
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("waiting"));
+    client.create(&id).await;
+    page.go(&format!("http://{}/console#/conversations/{id}", client.address)).await;
+    let said = |role: &str, parts: Value| json!({"role": role, "content": parts});
+    let asked = json!({"type": "tool-book", "toolCallId": "a", "state": "approval-requested",
+        "input": {}, "approval": {"id": "x"}});
+    let call = |id: &str| json!({"type": "tool-call", "toolCallId": id, "toolName": id, "input": {}});
+    let request = json!({"type": "tool-approval-request", "approvalId": "y", "toolCallId": "pay"});
+    let denial = json!({"type": "tool-approval-response", "approvalId": "y", "approved": false});
+    let result = json!({"type": "tool-result", "toolCallId": "find", "toolName": "find",
+        "output": {"type": "text", "value": "7"}});
+    let remote = json!({"type": "mcp_approval_request", "id": "m", "name": "send", "arguments": "{}"});
+    let running = "find awaits a result or an approval";
+    // Each message, and the marks on the page once it is appended.
+    let steps = [
+        (json!({"role": "assistant", "parts": [asked]}), vec!["book awaits approval"]),
+        (json!({"role": "user", "parts": [{"type": "data-note", "data": 1}]}), vec!["book awaits approval"]),
+        (user("Never mind"), vec![]),
+        (
+            said("assistant", json!([call("find"), call("pay"), request])),
+            vec![running, "pay awaits approval"],
+        ),
+        (said("tool", json!([denial])), vec![running]),
+        (said("tool", json!([result])), vec![]),
+        (remote, vec!["send awaits approval"]),
+        (json!({"type": "mcp_approval_response", "approval_request_id": "m", "approve": true}), vec![]),
+    ];
+    for (at, (event, marks)) in steps.into_iter().enumerate() {
+        client.post(&id, json!({"event": event})).await.expect(201);
+        page.until(&format!("document.querySelectorAll('.message').length === {}", at + 1)).await;
+        page.until(&reads(".waiting .chip", &marks)).await;
+    }
+    client.send(Method::POST, &format!("{id}/rewind"), json!({"to_seq": 1})).await.expect(200);
+    page.until(&reads(".waiting .chip", &["book awaits approval"])).await;
+    assert_eq!(page.complaints, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_reply_shows_the_tokens_and_the_duration_that_are_stored() {
+    let Some(mut page) = Browser::open().await else { return };
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("figures"));
+    let whole = "2,000 tokens in (1,024 cached), 85 out";
+    let chat = json!({"prompt_tokens": 2_000, "completion_tokens": 85,
+        "prompt_tokens_details": {"cached_tokens": 1_024}});
+    let anthropic = json!({"input_tokens": 976, "cache_read_input_tokens": 1_024, "output_tokens": 85});
+    let gemini = json!({"prompt_token_count": 2_000, "cached_content_token_count": 1_024,
+        "candidates_token_count": 80, "thoughts_token_count": 5});
+    let streamed = json!({"input_tokens": 2_000, "cache_read_tokens": 1_024, "output_tokens": 85});
+    let steps = |tokens: Value| json!({"window": {"steps": {"count": 2, "span": 1, "tokens": tokens}}});
+    let cases = [
+        (json!({"usage": chat}), Some(whole)),
+        (json!({"usage": anthropic}), Some(whole)),
+        (json!({"usage": gemini}), Some(whole)),
+        (json!({"reply": {"usage": streamed}}), Some(whole)),
+        (steps(json!([[900, 0], [1_100, 900]])), Some("2,000 tokens in (900 cached)")),
+        (steps(json!([[900, 0], [null, null]])), None),
+        (json!({"usage": HOSTILE}), None),
+    ];
+    let parts = json!([{"type": "step-start"}, {"type": "step-start"}, {"type": "text", "text": "Hi"}]);
+    let mut events = vec![user("Hello")];
+    for (metadata, _) in &cases {
+        events.push(json!({"role": "assistant", "parts": parts, "metadata": metadata}));
+    }
+    events.push(user("And?"));
+    client.post(&id, json!({"events": events, "create": {}})).await.expect(201);
+    page.go(&format!("http://{}/console#/conversations/{id}", client.address)).await;
+    let expected: Vec<&str> = cases.iter().filter_map(|(_, text)| *text).collect();
+    page.until(&reads(".figures", &expected)).await;
+
+    tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    client.post(&id, json!({"event": {"role": "assistant", "content": "Later"}})).await.expect(201);
+    page.until("document.querySelector('.message:last-child .figures')?.innerText.endsWith(' s after #9')")
+        .await;
+    assert_eq!(page.complaints, [""; 0]);
+}
+
 #[tokio::test]
 async fn an_open_page_drops_the_messages_of_a_replaced_history() {
     let Some(mut page) = Browser::open().await else { return };

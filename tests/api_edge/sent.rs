@@ -308,6 +308,34 @@ async fn the_console_says_why_a_word_did_not_reach_the_model() {
 }
 
 #[tokio::test]
+async fn the_console_begins_with_the_answer_and_draws_no_chart_without_figures() {
+    let Some(mut page) = Browser::open().await else { return };
+    let events =
+        vec![counted("user", ALLERGY, 60), counted("assistant", "Noted.", 30), counted("user", "So?", 20)];
+    let chat = Chat::new(json!("auto"), events).await;
+    let window = chat.client.get(&format!("{}/window?model=m&budget_tokens=100", chat.id)).await.json;
+    let steps = json!({"count": 2, "span": 1, "tokens": [[null, null], [null, null]]});
+    let parts = json!([{"type": "step-start"}, {"type": "step-start"}, {"type": "text", "text": "Hm"}]);
+    let metadata = json!({"window": {"receipt": window["receipt"], "steps": steps}});
+    chat.append(json!({"role": "assistant", "parts": parts, "metadata": metadata})).await;
+    let charts = "document.querySelectorAll('.chart').length";
+
+    page.go(&format!("http://{}/console#/conversations/{}/4/sent", chat.client.address, chat.id)).await;
+    page.until(&shows(".card", "The model received 1 of 3 earlier messages.")).await;
+    page.until(&shows(".card", "2 were left out (cut when")).await;
+    assert_eq!(page.eval(charts).await, 1, "the reply has an estimate, but its steps have no figures");
+
+    let changed =
+        json!({"role": "assistant", "content": "Hm", "metadata": {"window": {"receipt": "changed"}}});
+    let other = Chat::new(json!("auto"), vec![user("Hello"), changed]).await;
+    page.go(&format!("http://{}/console#/conversations/{}/2/sent", other.client.address, other.id)).await;
+    page.until(&shows(".card", "The application changed the request")).await;
+    assert_eq!(page.eval(charts).await, 0);
+    fits_a_phone(&mut page).await;
+    assert_eq!(page.complaints, [""; 0]);
+}
+
+#[tokio::test]
 async fn the_console_answers_for_the_last_step_and_pages_through_older_calls() {
     let Some(mut page) = Browser::open().await else { return };
     let chat = Chat::long().await;

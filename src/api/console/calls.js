@@ -1,11 +1,11 @@
-// The tab "Sent": a chart of the model calls around one reply, and below it what that reply was sent.
+// The tab "Sent": what one reply was sent, and next to that a chart of the model calls around it.
 
 import { MARKS, chart, figures } from "./chart.js";
 import { conversationPath, getLocal } from "./client.js";
 import { h, problem } from "./dom.js";
 import { count, dateOf, range, seconds } from "./format.js";
 import { searchForm } from "./search.js";
-import { fates, overview } from "./sent.js";
+import { fates, overview, sizes } from "./sent.js";
 import { stepsOf } from "./steps.js";
 import { STEPS } from "./window.js";
 
@@ -19,9 +19,10 @@ const CACHE_SECONDS = 300;
 
 export async function callsView({ root, id, seq, signal, load }) {
   const get = (rest, params) => getLocal(conversationPath(id, rest), signal, params);
-  const [top, card, bottom] = [h("div"), h("div"), h("div")];
+  const [answer, picker, details, bottom] = [h("div"), h("div"), h("div"), h("div")];
   const search = searchForm(id, signal);
-  root.append(top, card, search.element, bottom);
+  const card = h("div", { class: "card answer" }, answer, search.element);
+  root.append(h("div", { class: "halves" }, card, h("div", {}, picker, details)), bottom);
   const fail = (place) => (error) => signal.aborted || place.replaceChildren(problem(error));
   let calls = [];
   let press = () => {};
@@ -39,15 +40,12 @@ export async function callsView({ root, id, seq, signal, load }) {
     const sent = await readSent((params) => get(`/events/${at}/sent`, { ...params, step: isLast ? "last" : null }));
     if (chosen !== choice) return;
     const isLater = isLast && steps.count > 1;
-    const about = {
-      step: steps.count > 1 && (isLast ? "the last step" : "the first step"),
-      isLater,
-      changes: isLater ? (call?.seq === at ? call.ownChanges : undefined) : call?.changes,
-    };
-    const onclick = () => choose(at, isLast).then(() => card.querySelector("button")?.focus(), fail(card));
-    const other = h("button", { type: "button", onclick }, `Show the ${isLast ? "first" : "last"} step`);
-    const parts = [stepsChart(at, steps), steps.count > 1 && steps.hasLast && h("p", {}, other)];
-    card.replaceChildren(...parts.filter(Boolean), overview(id, sent, about));
+    const changes = isLater ? (call?.seq === at ? call.ownChanges : undefined) : call?.changes;
+    const step = steps.count > 1 && (isLast ? "the last step" : "the first step");
+    const onclick = () => choose(at, isLast).then(() => answer.querySelector("button")?.focus(), fail(answer));
+    const other = h("button", { type: "button", class: "link", onclick }, `Show the ${isLast ? "first" : "last"} step`);
+    answer.replaceChildren(overview(id, sent, reply, step), step && steps.hasLast ? other : "");
+    details.replaceChildren(sizes(sent, isLater, changes), stepsChart(at, steps) ?? "");
     search.show({ sent, reply, isLast });
     bottom.replaceChildren(...fates(sent));
   }
@@ -66,15 +64,14 @@ export async function callsView({ root, id, seq, signal, load }) {
     const from = (isCut && isBackwards ? calls[0].seqs[0] : events[0]?.seq) ?? 1;
     const to = (isCut && !isBackwards ? calls.at(-1).seqs.at(-1) : events.at(-1)?.seq) ?? last_seq;
     const pager = (name, bounds) => {
-      const focus = () => top.querySelector("[aria-pressed=true], button")?.focus();
-      return h("button", { type: "button", onclick: () => draw(bounds).then(focus, fail(top)) }, name);
+      const focus = () => picker.querySelector("[aria-pressed=true], button")?.focus();
+      return h("button", { type: "button", onclick: () => draw(bounds).then(focus, fail(picker)) }, name);
     };
-    const drawn =
-      calls.length > 0 &&
-      chart("The input of each reply.", calls.map(barOf), (at) => choose(calls[at].seq).catch(fail(card)));
-    press = drawn.press ?? (() => {});
-    top.replaceChildren(
-      drawn.element ?? h("p", { class: "muted" }, `No reply within #${range(from, to)} has stored its receipt.`),
+    const pick = (at) => choose(calls[at].seq).catch(fail(answer));
+    const drawn = chart("The input of each reply.", calls.map(barOf), pick);
+    press = drawn?.press ?? (() => {});
+    picker.replaceChildren(
+      drawn?.element ?? h("p", { class: "muted" }, `No reply within #${range(from, to)} has recorded its request.`),
       h(
         "p",
         { class: "row" },
@@ -82,10 +79,13 @@ export async function callsView({ root, id, seq, signal, load }) {
         to < last_seq && pager("Newer calls", { from_seq: to + 1 }),
       ),
     );
-    if (at ?? calls.at(-1)) await choose(at ?? calls.at(-1).seq).catch(fail(card));
-    top.querySelector("[aria-pressed=true]")?.scrollIntoView({ block: "nearest", inline: "center" });
+    if (at ?? calls.at(-1)) await choose(at ?? calls.at(-1).seq).catch(fail(answer));
+    // Only the chart scrolls to its chosen bar. On a phone, scrolling the page would hide the answer.
+    const bar = picker.querySelector("[aria-pressed=true]");
+    const plot = bar?.closest(".plot");
+    if (plot) plot.scrollLeft = bar.offsetLeft - plot.offsetLeft - plot.clientWidth / 2;
   }
-  await (seq > 0 ? draw({ to_seq: seq + EVENTS_AFTER }, seq) : draw({})).catch(fail(top));
+  await (seq > 0 ? draw({ to_seq: seq + EVENTS_AFTER }, seq) : draw({})).catch(fail(picker));
 }
 
 async function readSent(read) {
@@ -125,15 +125,15 @@ function barOf({ seq, steps, first, last, changes = [], ownChanges = [] }) {
 }
 
 function stepsChart(seq, { count: all, entries }) {
-  if (all === 1 || entries.length === 0) return null;
+  if (all === 1) return null;
   const bars = entries.map((entry) => {
     const steps = range(entry.from, entry.to);
     const label = `${entry.from < entry.to ? "The highest of steps" : "Step"} ${steps}: ${figures(entry)}`;
     const marks = entry.isCut ? ["cut"] : [];
     return { ...entry, name: `step ${steps}`, label: [label, ...marks].join(", "), marks };
   });
-  const grouped = entries[0].to > 1 ? ` Each bar is the highest of ${count(entries[0].to)} steps.` : "";
-  return chart(`The input of the ${count(all)} steps of reply #${seq}.${grouped}`, bars).element;
+  const grouped = entries[0]?.to > 1 ? ` Each bar is the highest of ${count(entries[0].to)} steps.` : "";
+  return chart(`The input of the ${count(all)} steps of reply #${seq}.${grouped}`, bars)?.element;
 }
 
 /** One entry for each call. Its response may be several messages, and edits may have copied them. */

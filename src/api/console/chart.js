@@ -26,9 +26,11 @@ export function figures({ billed, cached, estimated = null }) {
 /**
  * Each bar has `billed`, `cached` and perhaps `estimated` tokens, a `label`, the `name` for the axis, and `marks`. With
  * `choose`, the bars are buttons that share one stop of the Tab key, and the arrow keys move between them.
+ * Returns `null` if no bar has a height.
  */
 export function chart(caption, bars, choose) {
   const most = Math.max(0, ...bars.map(inputOf));
+  if (most === 0) return null;
   const top = roundedUp(most);
   const drawn = bars.map((bar, at) => {
     const common = { class: "call", title: bar.label, "aria-label": bar.label };
@@ -77,8 +79,8 @@ export function chart(caption, bars, choose) {
   const element = h(
     "figure",
     {},
-    h("figcaption", {}, caption, most > 0 && ` The highest known is ${count(most)} tokens.`),
-    h("div", { class: "chart" }, labels("axis", most > 0 ? [top, top / 2, 0].map(count) : []), plot),
+    h("figcaption", {}, caption, ` The highest known is ${count(most)} tokens.`),
+    h("div", { class: "chart" }, labels("axis", [top, top / 2, 0].map(count)), plot),
     h(
       "ul",
       { class: "keys" },

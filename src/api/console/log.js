@@ -6,9 +6,10 @@ import { h, problem, repeat } from "./dom.js";
 import { redactEventForm } from "./erase.js";
 import { forkForm } from "./fork.js";
 import { range } from "./format.js";
-import { message, roleClass } from "./message.js";
+import { message, roleClass, showWaiting } from "./message.js";
 import { openReplies } from "./replies.js";
 import { branchBar, versionsOf } from "./versions.js";
+import { waitingCalls } from "./waiting.js";
 import { sentLink } from "./window.js";
 
 const PAGE = 50;
@@ -83,12 +84,18 @@ export function log({ root, id, seq: start, signal, load }) {
   let history = currentHistory;
   let otherChanges = 0;
   const withForms = (event) =>
-    message(
-      event,
-      () => [forkForm(id, event.seq), event.erased !== true && redactEventForm(id, event.seq)],
-      versionsOf(event, view),
-      roleClass(event.role) === "assistant" && sentLink(id, event.seq, "What was sent"),
-    );
+    message(event, {
+      actions: () => [forkForm(id, event.seq), event.erased !== true && redactEventForm(id, event.seq)],
+      footer: versionsOf(event, view),
+      link: roleClass(event.role) === "assistant" && sentLink(id, event.seq, "What was sent"),
+      previous: shown[shown.indexOf(event) - 1],
+    });
+  /** Only the end of the whole log tells whether a call still waits. */
+  const markWaiting = () => {
+    const calls = hasEnd && branch === null ? waitingCalls(shown) : [];
+    const callsOf = (event) => calls.filter(({ seq }) => seq === event.seq);
+    shown.forEach((event, at) => showWaiting(list.children[at], callsOf(event)));
+  };
   const pageOf = (params) =>
     getLocal(conversationPath(id, "/events"), signal, { limit: PAGE, versions: true, branch, ...params });
   const attempt = async (work) => {
@@ -97,6 +104,7 @@ export function log({ root, id, seq: start, signal, load }) {
       await work();
       const below = list.scrollHeight - list.scrollTop;
       list.replaceChildren(...shown.map(withForms));
+      markWaiting();
       list.scrollTop = list.scrollHeight - below;
       const first = shown.at(0);
       const last = shown.at(-1);
@@ -166,6 +174,7 @@ export function log({ root, id, seq: start, signal, load }) {
     fresh.forEach((event, at) => {
       if (JSON.stringify(event) !== JSON.stringify(old[at])) list.children[at].replaceWith(withForms(event));
     });
+    markWaiting();
   }
 
   /** Adds new messages, and updates changed ones. The rest of the page stays as it is, because somebody may be reading it. */
@@ -191,6 +200,7 @@ export function log({ root, id, seq: start, signal, load }) {
     shown = [...shown, ...events].slice(-SHOWN_MAX);
     list.append(...events.map(withForms));
     while (list.children.length > shown.length) list.firstChild.remove();
+    markWaiting();
     if (events.length > 0) said.textContent = `Showing ${range(shown[0].seq, shown.at(-1).seq)}`;
     if (isAtEnd) list.scrollTop = list.scrollHeight;
     if (events.some((event) => event.versions)) await refresh();

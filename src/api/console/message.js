@@ -3,6 +3,7 @@
 import { h } from "./dom.js";
 import { count, dateOf, plural, range, time, timeLine } from "./format.js";
 import { blocksOf, json } from "./parts.js";
+import { durationOf, tokensOf } from "./usage.js";
 
 /** Longer texts are folded until the user unfolds them. */
 const LINES_MAX = 12;
@@ -40,9 +41,9 @@ export function chips(entries) {
 
 /**
  * `actions` returns more elements for the message's details, which are built when they are first opened.
- * `footer` follows the content, and `link` the role.
+ * `footer` follows the content, and `link` the role. `previous` is the event before it in the log.
  */
-export function message(event, actions = () => [], footer = null, link = null) {
+export function message(event, { actions = () => [], footer = null, link = null, previous } = {}) {
   const isSummary = event.to_seq !== undefined;
   const blocks = blocksOf(event);
   // Anthropic, Gemini and Bedrock send tool results in the user's role.
@@ -52,7 +53,12 @@ export function message(event, actions = () => [], footer = null, link = null) {
   const date = dateOf(event);
   const line = isResult ? null : timeLine(event);
   const tokens = plural(event.token_count, "token");
-  const metadata = Object.entries(event.metadata ?? {}).filter(([key]) => !RESERVED.includes(key));
+  const isReply = !isSummary && roleClass(role) === "assistant";
+  const usage = isReply && tokensOf(event);
+  const figures = [usage, isReply && durationOf(event, previous)].filter(Boolean);
+  const metadata = Object.entries(event.metadata ?? {}).filter(
+    ([key]) => !RESERVED.includes(key) && !(key === "usage" && usage),
+  );
   const details = h("div", { class: "details", hidden: true });
   const toggle = h(
     "button",
@@ -96,6 +102,8 @@ export function message(event, actions = () => [], footer = null, link = null) {
       event.erased !== true && blocks.length === 0 && h("p", { class: "muted" }, "No content"),
       INTERRUPTIONS.has(event.metadata?.interrupted) &&
         h("span", { class: "chip", "data-level": "warn" }, INTERRUPTIONS.get(event.metadata.interrupted)),
+      h("p", { class: "about waiting" }),
+      figures.length > 0 && h("p", { class: "about muted figures" }, figures.join(" · ")),
       metadata.length > 0 && h("p", { class: "about muted" }, chips(metadata)),
       footer,
     ),
@@ -103,6 +111,19 @@ export function message(event, actions = () => [], footer = null, link = null) {
     toggle,
     details,
   );
+}
+
+/** Marks the calls of a drawn message that wait. Later messages change this, so it is not drawn with the message. */
+export function showWaiting(element, calls) {
+  const chip = ({ name, isAsking }) =>
+    h(
+      "span",
+      { class: "chip", "data-level": isAsking ? "warn" : null },
+      `${name} awaits ${isAsking ? "approval" : "a result or an approval"}`,
+    );
+  const [place, marks] = [element.querySelector(".waiting"), calls.map(chip)];
+  // A screen reader would read an unchanged mark again.
+  if (place.textContent !== marks.map((mark) => mark.textContent).join("")) place.replaceChildren(...marks);
 }
 
 function draw(block) {

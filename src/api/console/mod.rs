@@ -62,8 +62,10 @@ static ASSETS: &[Asset] = assets![
     "/console/sent.js" JS "sent.js",
     "/console/steps.js" JS "steps.js",
     "/console/theme.js" JS "theme.js",
+    "/console/usage.js" JS "usage.js",
     "/console/verdict.js" JS "verdict.js",
     "/console/versions.js" JS "versions.js",
+    "/console/waiting.js" JS "waiting.js",
     "/console/window.js" JS "window.js",
 ];
 

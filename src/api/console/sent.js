@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { count } from "./format.js";
+import { gist } from "./parts.js";
 import { rangeOf } from "./verdict.js";
 import { CUTS, REASONS, STEPS, logBar, messages, tableOfFates } from "./window.js";
 
@@ -21,31 +22,17 @@ export function logLink(id, seq, text) {
   return h("a", { href: `#/conversations/${encodeURIComponent(id)}/${seq}` }, text);
 }
 
-/**
- * The figures of a call. `step` names it among several steps of its reply, and `isLater` says that it is not the first.
- * `changes` are those since the previous call or the first step, if they are known.
- */
-export function overview(id, sent, { step, isLater, changes }) {
-  const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
+/** Says in a few sentences what a call was sent. `step` names the call among several steps of its reply. */
+export function overview(id, sent, reply, step) {
+  const said = gist(reply);
   return h(
     "div",
-    { class: "card" },
+    {},
     h("h2", {}, "What ", step && `${step} of `, logLink(id, sent.seq, `reply #${sent.seq}`), " was sent"),
+    said && h("p", { class: "preview muted", dir: "auto" }, said),
     sent.message && h("p", {}, h("span", { class: "chip", "data-level": "warn" }, sent.status), ` ${sent.message}`),
-    h(
-      "dl",
-      { class: "facts" },
-      fact("Model", sent.model ?? "–"),
-      fact(
-        isLater ? "Tokens of earlier messages" : "Message tokens",
-        `${count(sent.used_tokens)} of ${count(sent.budget_tokens)}`,
-      ),
-      fact("Instructions, tools", count(sent.reserved_tokens)),
-      fact("Room for output", count(sent.output_tokens)),
-      fact("Estimated input", count(sent.input_tokens)),
-      fact("Billed input", count(sent.billed_tokens)),
-      fact("From the cache", count(sent.cached_tokens)),
-    ),
+    sent.ranges.length > 0 && h("p", { class: "lead" }, tally(sent)),
+    sent.ranges.length > 0 && logBar(rowsOf(sent)),
     sent.fallback &&
       h(
         "p",
@@ -62,6 +49,52 @@ export function overview(id, sent, { step, isLater, changes }) {
         sent.excerpts.flatMap((seq, at) => [at === 0 ? " " : ", ", logLink(id, seq, `#${seq}`)]),
         ".",
       ),
+  );
+}
+
+/** Counts the messages by their fate. Rewound messages were not in the transcript. */
+function tally(sent) {
+  const ranges = sent.ranges.filter(({ reasons }) => !reasons.includes("taken_back"));
+  const inState = (...states) => ranges.filter(({ state }) => states.includes(state));
+  const size = (some) => some.reduce((sum, each) => sum + each.to_seq - each.from_seq + 1, 0);
+  const [all, received] = [size(ranges), size(inState("whole", "reduced"))];
+  const sentence = (state, text) => {
+    const some = inState(state);
+    const reasons = [...new Set(some.map((each) => why(sent, each)))].join("; ");
+    const number = (some.some((each) => each.approximate) ? "Up to " : "") + count(size(some));
+    return some.length > 0 && ` ${number} ${size(some) === 1 ? "was" : "were"} ${text(reasons)}.`;
+  };
+  const share = received < all ? `${count(received)} of ${count(all)}` : all === 1 ? "the" : `all ${count(all)}`;
+  return [
+    h("strong", {}, `The model received ${share} earlier ${all === 1 ? "message" : "messages"}.`),
+    sentence("reduced", (reasons) => `sent in another form (${reasons})`),
+    sentence("summarised", () => "replaced by a summary"),
+    sentence("left_out", (reasons) => `left out (${reasons})`),
+    sentence("unknown", () => "not recorded, and may have been sent too"),
+  ];
+}
+
+/**
+ * The known figures of a call. `isLater` says that it is not the first step of its reply. `changes` are those since the
+ * previous call or the first step, if they are known.
+ */
+export function sizes(sent, isLater, changes) {
+  const fact = (name, value, text = count(value)) =>
+    value !== null && h("div", {}, h("dt", {}, name), h("dd", {}, text));
+  const used = `${count(sent.used_tokens)} of ${count(sent.budget_tokens)}`;
+  const facts = [
+    fact("Model", sent.model, sent.model),
+    fact(isLater ? "Tokens of earlier messages" : "Message tokens", sent.used_tokens, used),
+    fact("Instructions, tools", sent.reserved_tokens),
+    fact("Room for output", sent.output_tokens),
+    fact("Estimated input", sent.input_tokens),
+    fact("Billed input", sent.billed_tokens),
+    fact("From the cache", sent.cached_tokens),
+  ];
+  return h(
+    "div",
+    { class: "card", hidden: !facts.some(Boolean) },
+    h("dl", { class: "facts" }, facts),
     changes && h("h3", {}, isLater ? "Since the first step" : "Since the previous call"),
     changes?.length === 0 && h("p", {}, "Only new messages were added."),
     changes?.length > 0 &&
@@ -77,12 +110,6 @@ export function overview(id, sent, { step, isLater, changes }) {
 /** What became of each message of the log. */
 export function fates(sent) {
   if (sent.ranges.length === 0) return [];
-  const rows = sent.ranges.map((each) => ({
-    fate: fateOf(each),
-    from: each.from_seq,
-    to: each.to_seq,
-    why: why(sent, each),
-  }));
   const note = ({ seq, to_seq }) => {
     const within = rangeOf(sent, seq);
     const chip = (text) => h("span", { class: "chip note", "data-level": "warn" }, text);
@@ -95,7 +122,16 @@ export function fates(sent) {
     );
   };
   const all = [...sent.events, ...sent.summaries.flatMap((summary) => summary.messages)].sort((a, b) => a.seq - b.seq);
-  return [logBar(rows), tableOfFates(rows, false), messages(all, "that were sent, as the log has them now", note)];
+  return [tableOfFates(rowsOf(sent), false), messages(all, "of the request, in their current form", note)];
+}
+
+function rowsOf(sent) {
+  return sent.ranges.map((each) => ({
+    fate: fateOf(each),
+    from: each.from_seq,
+    to: each.to_seq,
+    why: why(sent, each),
+  }));
 }
 
 function fateOf({ state, reasons }) {

@@ -367,7 +367,7 @@ export function tableOfFates(rows, hasTokens = true) {
 
 /** `which` completes the heading, and `footer` makes what follows a message. */
 export function messages(all, which, footer = () => null) {
-  const shown = (some) => some.map((each) => message(each, undefined, footer(each)));
+  const shown = (some) => some.map((each) => message(each, { footer: footer(each) }));
   const list = h("div", { class: "messages" }, shown(all.slice(-MESSAGES_MAX)));
   const hidden = all.length - MESSAGES_MAX;
   const before =
