@@ -4,12 +4,26 @@ import asyncio
 import itertools
 import json
 import logging
-from contextlib import suppress
+import threading
+import time
+from contextlib import nullcontext, suppress
 
+import pydantic_ai
 import pytest
+from agents import Agent, Runner, function_tool
+from agents.testing import ScriptedModel, assistant_message, function_call
 from agents_under_test import LangChain, OpenAIAgents, PydanticAI
 from fastpaca import ATTEMPTS_MAX, Refused
-from support import user
+from fastpaca.langchain import FastpacaMiddleware
+from fastpaca.openai_agents import FastpacaSession
+from fastpaca.pydantic_ai import FastpacaHistory
+from langchain_core.messages import AIMessage, HumanMessage, ToolMessage
+from langchain_shop import Scripted, calls
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode, tools_condition
+from pydantic_ai.models.function import DeltaToolCall, FunctionModel
+from support import until, user
 
 with_each_adapter = pytest.mark.parametrize("kind", [LangChain, OpenAIAgents, PydanticAI])
 
@@ -91,6 +105,66 @@ def test_a_result_stays_conditional_in_a_busy_chat(fastpaca, fastpaca_server, pr
     assert ("Booked." in json.dumps(list(chat.events()))) == (last_change == "note")
 
 
+def unwrapped_graph(fastpaca, tool):
+    """A graph whose results are stored only by its next model call."""
+    history = FastpacaMiddleware(fastpaca)
+    model = Scripted(script=[calls(tool.__name__)], inputs=[])
+    builder = StateGraph(MessagesState).add_node(ToolNode([tool]))
+    builder.add_node("model", lambda state: {"messages": [history.invoke(model, state["messages"])]})
+    builder.add_edge(START, "model").add_edge("tools", "model").add_conditional_edges("model", tools_condition)
+    graph = builder.compile(InMemorySaver())
+    return lambda text: graph.invoke({"messages": [text]}, {"configurable": {"thread_id": "chat"}})
+
+
+def approving_runner(fastpaca, tool):
+    """Calls the Agents SDK's `Runner` directly, which does not use the session before an approved tool runs."""
+
+    async def ask(text):
+        result = await Runner.run(agent, text, session=session)
+        for approval in result.interruptions:
+            (state := result.to_state()).approve(approval)
+            await Runner.run(agent, state, session=session)
+
+    session = FastpacaSession("chat", fastpaca)
+    model = ScriptedModel([[function_call(tool.__name__, {}, call_id="c0")], *[[assistant_message("Done.")]] * 2])
+    agent = Agent("shop", model=model, tools=[function_tool(tool, needs_approval=True)])
+    return lambda text: asyncio.run(ask(text))
+
+
+@pytest.mark.parametrize("application", [unwrapped_graph, approving_runner])
+@pytest.mark.parametrize("moment", ["tool", "write"])
+@pytest.mark.parametrize("change", ["title", "rewind", "remove", "clear"])
+def test_a_result_that_no_tool_hook_stores_needs_its_call(
+    fastpaca, fastpaca_server, proxy, application, moment, change
+):
+    def book() -> str:
+        """Books."""
+        if moment == "tool":
+            changes.pop(change)()
+        else:
+            proxy.fault = before_write
+        return "Booked."
+
+    def before_write(request):
+        if request.startswith("POST") and request.endswith(("/sync", "/events")) and change in changes:
+            changes.pop(change)()
+
+    chat = fastpaca_server.conversation("chat")
+    changes = {
+        "title": lambda: chat.update(metadata={"title": "A trip"}),
+        "rewind": lambda: chat.rewind(1),
+        "remove": lambda: chat.remove(2),
+        "clear": chat.clear,
+    }
+    fastpaca.url = proxy.url
+    ask = application(fastpaca, book)
+    with nullcontext() if change == "title" else pytest.raises(Refused, match=r"moved_on|erased"):
+        ask("Book.")
+    ask("And now?")
+    assert ("Booked." in json.dumps(list(chat.events()))) == (change == "title")
+    assert "Done." in json.dumps(transcript(chat)[-1])
+
+
 @with_each_adapter
 def test_a_newer_call_with_the_same_id_does_not_receive_a_late_result(fastpaca, chat, monkeypatch, caplog, kind):
     def next_turn():
@@ -129,3 +203,47 @@ def test_each_result_follows_its_call_whatever_is_in_the_log(fastpaca, chat, mon
     assert roles.count("result") == roles.count("call") == order.count("call")
     assert "call" not in roles or roles[roles.index("call") + 1] == "result"
     assert str(agent.inputs[-1]).count("Booked.") == (order.count("result") if "call" in order else 0)
+
+
+def test_langchain_sends_the_result_of_a_call_that_is_only_a_content_block(fastpaca):
+    call = {"type": "computer_call", "call_id": "c0", "action": {"type": "screenshot"}}
+    messages = [
+        HumanMessage("Look."),
+        AIMessage([{"type": "text", "text": "Wait."}, call]),
+        ToolMessage("A screen.", tool_call_id="c0"),
+    ]
+    history = FastpacaMiddleware(fastpaca)
+    model = Scripted(script=[], inputs=[])
+    builder = StateGraph(MessagesState)
+    builder.add_node("model", lambda state: {"messages": [history.invoke(model, state["messages"])]})
+    graph = builder.add_edge(START, "model").compile(InMemorySaver())
+    graph.invoke({"messages": messages}, {"configurable": {"thread_id": "chat"}})
+    assert [message.text for message in model.inputs[-1]] == ["Look.", "Wait.", "A screen."]
+
+
+def test_pydantic_ai_stores_a_blocking_result_although_a_cancelled_tool_has_raised(fastpaca, chat):
+    def book() -> str:
+        started.append("book")
+        cancelled.wait(60)
+        # Give the other tool's error time to end the run.
+        time.sleep(0.2)
+        return "Booked."
+
+    async def pay() -> None:
+        started.append("pay")
+        try:
+            await asyncio.sleep(60)
+        finally:
+            cancelled.set()
+            raise ConnectionError
+
+    async def respond(messages, info):
+        yield {at: DeltaToolCall(name, "{}", tool_call_id=name) for at, name in enumerate(["book", "pay"])}
+
+    started, cancelled = [], threading.Event()
+    history = FastpacaHistory(fastpaca)
+    agent = pydantic_ai.Agent(FunctionModel(stream_function=respond), tools=[book, pay], capabilities=[history])
+    reply = history.reply_sync(agent, "Book.", conversation_id="chat")
+    until(lambda: len(started) == 2)
+    reply.stop()
+    until(lambda: "Booked." in json.dumps(transcript(chat)))

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from .._conversation import AsyncConversation
 from .._data.cache import Entry, Origin, ReadFor, derived
 from .._http import Refused, links, path
+from .._http.generation import version_after
 from .._model_call.budget import split
 from .._model_call.recovery import Recovery, announce_probe, first_query
 from .._recall import this_chat
@@ -110,6 +111,10 @@ class Chat(AsyncConversation[Any]):
         """
         if self._owned:
             await self._owned.check(self._settings if creates else None)
+
+    async def version_after(self, rejection: Refused, version: int) -> int:
+        """Returns the version at which to repeat a write after a conflict. Raises any other rejection, or `erased`."""
+        return await version_after(rejection, self._http, self.id, version)
 
     def count_for(self, model: str | None) -> None:
         self._count_for(model)

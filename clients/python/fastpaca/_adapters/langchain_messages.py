@@ -211,6 +211,8 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
                 results.append(message)
             else:
                 rounds.append((HumanMessage(shared.late_result(message.name, message.text), id=message.id), [], []))
+        elif any(has_builtin_call(earlier, id) for earlier, _, _ in reversed(rounds)):
+            rounds.append((message, [], []))
     positions = {message.id: at for at, message in enumerate(state)}
     ordered = []
     for message, calls, results in rounds:
@@ -220,6 +222,11 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
             results.sort(key=lambda result: (positions.get(result.id, len(state)), calls.index(result.tool_call_id)))
         ordered += [message, *results]
     return ordered
+
+
+def has_builtin_call(message: BaseMessage, id: str) -> bool:
+    """Whether a response has this call outside its `tool_calls`, as LangChain keeps those of OpenAI's computer use."""
+    return message.type == "ai" and repr(id) in repr([message.content, message.additional_kwargs])
 
 
 def call_ids(message: Any) -> list[str]:

@@ -14,7 +14,6 @@ from contextlib import aclosing, asynccontextmanager
 from itertools import dropwhile
 
 from .._http import Refused, log
-from .._http.generation import version_after
 from .._types import Appended, Json
 from .chat import Chat
 from .tool_parts import parts_of
@@ -37,6 +36,14 @@ class StoredCalls:
         self._last_write: Future[None] | None = None
         self._mutex = threading.Lock()
 
+    @classmethod
+    async def find(cls, chat: Chat, results: Sequence[Json]) -> StoredCalls:
+        """Finds the calls of these results by ID, if the run has not seen them stored. Raises if they are gone."""
+        conversation = await chat.get()
+        calls = cls(conversation["version"], conversation["last_seq"])
+        await calls._advance(chat, await calls._caller(chat, result_ids(results)), conversation["version"])
+        return calls
+
     async def append_results(self, chat: Chat, results: Sequence[Json], append: Append) -> Appended:
         """Appends results, unless their calls have left the transcript, or a newer call would receive them.
 
@@ -50,7 +57,7 @@ class StoredCalls:
                     appended = await append(results, version)
                     break
                 except Refused as rejection:
-                    version = await version_after(rejection, chat._http, chat.id, version)
+                    version = await chat.version_after(rejection, version)
                 # Read after learning the version, so that the next append fails after any change that a read misses.
                 caller = caller or await self._caller(chat, result_ids(results))
                 await self._advance(chat, caller, version)
@@ -88,8 +95,7 @@ class StoredCalls:
         """Advances to a newer version. Raises if the transcript no longer contains the event with the calls."""
         newer = await events_after(chat, caller) if caller else None
         if newer is None:
-            message = f"{chat.id!r} no longer has the tool call, so its result was not stored"
-            raise Refused(409, {"error": "moved_on", "message": message})
+            raise call_is_gone(chat)
         self._version = version
         self._newer_ids = open_calls(list(dropwhile(lambda event: event["role"] != "user", newer)))
 
@@ -101,6 +107,11 @@ class StoredCalls:
                 if ids & call_ids(event):
                     return event
         return None
+
+
+def call_is_gone(chat: Chat) -> Refused:
+    message = f"{chat.id!r} no longer has the tool call, so its result was not stored"
+    return Refused(409, {"error": "moved_on", "message": message})
 
 
 async def events_after(chat: Chat, message: Json) -> list[Json] | None:

@@ -84,10 +84,18 @@ class Run:
         """The events that were passed to `end_with`, and will be stored when the reply ends."""
         return self.reply._final if self.reply is not None and not self.reply._has_ended else []
 
-    async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone_since: int | None = None) -> Synced:
+    async def sync(
+        self,
+        events: Sequence[Json],
+        *,
+        rewind: bool = False,
+        alone_since: int | None = None,
+        if_version: int | None = None,
+    ) -> Synced:
         """Saves all the messages that the framework holds. Only those that are new since `base` are sent.
 
-        Raises `moved_on` instead if another writer has appended messages since the version `alone_since`.
+        Raises `moved_on` instead if another writer has appended messages since the version `alone_since`, and
+        `conflict` unless the conversation is at `if_version`.
         """
         history = History.of(with_timed_input(events, self.chat.zone))
         await self._settle(history.messages[history.unchanged(self.base) if self.base else 0 :])
@@ -99,7 +107,7 @@ class Run:
             )
 
         for attempt in range(1, ATTEMPTS_MAX + 1):
-            version = alone_since
+            version = alone_since if if_version is None else if_version
             if alone_since is not None and attempt > 1:
                 version = await self._version_if_alone(alone_since)
             try:
@@ -107,7 +115,7 @@ class Run:
                 break
             except Refused as rejection:
                 # Retry after a version conflict, which may come from a summary or a note instead of a new message.
-                if rejection.code != "conflict" or attempt == ATTEMPTS_MAX:
+                if rejection.code != "conflict" or if_version is not None or attempt == ATTEMPTS_MAX:
                     raise
         self.base = synced["base"]
         self._has_saved = True

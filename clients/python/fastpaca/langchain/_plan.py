@@ -34,6 +34,8 @@ class Append(NamedTuple):
     messages: list[BaseMessage]
     # A model's response and its tool results that must not be stored, because a newer user message was stored first.
     outdated: list[BaseMessage]
+    # The tool results that must not be stored, because their call was rewound or removed.
+    orphans: list[BaseMessage]
 
 
 class BeginAgain(NamedTuple):
@@ -98,11 +100,26 @@ def appending(graph: Graph, log: list[Json], *, in_reply: bool) -> Append:
     is_turn_rewound = graph.mark and newest_copy(log[0], log).get("taken_back")
     if outdated or is_turn_rewound:
         new = new[len(before_user(new)) :]
+    orphans = without_call(new, graph, log)
+    new = [message for message in new if message not in orphans]
     if graph.is_first and (graph.has_new_ids or not graph.has_checkpointer):
         new = without_retried(new, log[bool(graph.mark) :])
     if graph.is_first and graph.has_checkpointer:
         new = without_rejected(new)
-    return Append(new, outdated)
+    return Append(new, outdated, orphans)
+
+
+def without_call(new: list[BaseMessage], graph: Graph, log: list[Json]) -> list[BaseMessage]:
+    """Returns the new tool results whose call was stored, but has left the transcript."""
+    gone = ids_of(log) - {event.get("id") for event in log if not event.get("taken_back")} - {None}
+    results = {message.id for message in new if role_of(message) == "tool"}
+    orphans = []
+    caller = None
+    for message in graph.messages:
+        caller = message.id if call_ids(message) else caller
+        if message.id in results and caller in gone:
+            orphans.append(message)
+    return orphans
 
 
 def unknown(messages: list[BaseMessage], log: list[Json]) -> list[BaseMessage]:

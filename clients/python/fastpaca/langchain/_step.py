@@ -27,6 +27,7 @@ from .._adapters.langchain_messages import (
     to_event,
     to_parts,
 )
+from .._adapters.results import call_is_gone
 from .._adapters.run import overtaken
 from .._data.messages import is_note
 from .._http import ATTEMPTS_MAX, Refused
@@ -301,9 +302,21 @@ class Step(Run):
         return asked is not None and asked is not self.graph.messages[-1] and await self._is_logged(asked)
 
     async def _save_by_ids(self, is_end: bool) -> None:
+        if "tool" not in map(role_of, self.graph.tail):
+            return await self._plan_and_save(is_end)
+        # A tool's result needs its call. So it is stored only if the log has not changed since the plan was made.
+        version = await self._version()
+        while True:
+            try:
+                return await self._plan_and_save(is_end, read_at=version or None)
+            except Refused as rejection:
+                version = await self.chat.version_after(rejection, version)
+
+    async def _plan_and_save(self, is_end: bool, read_at: int | None = None) -> None:
+        """`read_at` is the current version of the conversation, at which any new tool results are to be stored."""
         graph = self.graph
         with self.probing() as probed:
-            version, log = graph.mark.get("version") or await self._version(), await self.read()
+            version, log = graph.mark.get("version") or read_at or await self._version(), await self.read()
         await self.check(probed)
         # Base the sync on the current version if the log contains a redacted event without an ID. If such an event were
         # newer than the sync's base version, the server would mistake a new message for that event.
@@ -313,7 +326,7 @@ class Step(Run):
             graph.restored = restore_later(graph.tail, log[1:], self._hooks_have_met)
             if not any(map(is_user, graph.tail)):
                 # Unlike a new user message, the rest of a turn belongs to the conversation that was just read.
-                self.belongs_to = self.belongs_to or version
+                self.belongs_to = self.belongs_to or read_at or version
         plan = _plan.plan(graph, log, in_reply=self.reply is not None)
         if isinstance(plan, _plan.BeginAgain):
             if not plan.messages:
@@ -323,11 +336,14 @@ class Step(Run):
             self.has_gone_back = await self._go_back()
             if self.has_gone_back:
                 version, log = await self._version(), await self.read()
+                read_at = read_at and version
             plan = _plan.appending(graph, log, in_reply=self.reply is not None)
         if plan.outdated and not (plan.messages or self.calls_model):
             raise overtaken(self.chat)
+        if plan.orphans and not any(map(is_user, plan.messages)):
+            raise call_is_gone(self.chat)
         self._outdated |= {message.id for message in plan.outdated}
-        await self._add(plan.messages, version, is_end)
+        await self._add(plan.messages, version, is_end, read_at if "tool" in map(role_of, plan.messages) else None)
 
     def _hooks_have_met(self, result: Json) -> bool:
         """Whether the application's hooks have received this stored tool result.
@@ -384,7 +400,7 @@ class Step(Run):
             replies = [shared.text_of(event["parts"]) for event in filter(ends_turn, log)]
             await self._save_input(messages[replied if replies[-1:] == [messages[replied - 1].text] else 0 :], False)
 
-    async def _add(self, new: list[BaseMessage], version: int, is_end: bool) -> None:
+    async def _add(self, new: list[BaseMessage], version: int, is_end: bool, if_version: int | None = None) -> None:
         events = self._events_of(new, is_end)
         roles = {event["role"] for event in events}
         self.is_at(version)
@@ -402,7 +418,8 @@ class Step(Run):
             # Begin the run's reply, which locks the conversation, before storing tool results such as that of a
             # rejected call. Without an open reply, the server would append queued messages right after the results.
             await self.lock()
-        await self.sync(events, alone_since=self._alone_since if "user" in roles else None)
+        alone_since = self._alone_since if "user" in roles else None
+        await self.sync(events, alone_since=alone_since, if_version=if_version if alone_since is None else None)
 
     def _events_of(self, new: list[BaseMessage], is_end: bool) -> list[Json]:
         after_input = len(list(itertools.takewhile(lambda message: not is_user(message), reversed(new))))

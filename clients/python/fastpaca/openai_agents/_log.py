@@ -10,7 +10,9 @@ from functools import cached_property
 
 from .._adapters import Run, Store
 from .._adapters import events as shared
+from .._adapters.results import StoredCalls, result_ids
 from .._adapters.roles import Layout
+from .._adapters.run import is_tools
 from .._data.messages import is_models, is_note, with_metadata
 from .._http import log
 from .._http.errors import ignoring
@@ -87,6 +89,10 @@ class SessionLog:
         if context is None or saving.get():
             return await self._add(run, items)
         run.belongs_to = self.belongs_to.get(context)
+        if items and is_tools(items[0]) and result_ids(items[:1]):
+            # A run that resumes an approval first uses the session after its tools have run.
+            with run.saving_results():
+                run.calls = await StoredCalls.find(self.chat, items[:1])
         await self._add(run, items)
         self.belongs_to[context] = run.belongs_to
 

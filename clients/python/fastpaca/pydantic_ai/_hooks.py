@@ -450,10 +450,11 @@ def running_tool(run: Run, call_id: str, is_blocking: bool) -> Iterator[None]:
         run.begin_cancellable_tool(call_id, stop)
     try:
         yield
-    except asyncio.CancelledError:
+    except (asyncio.CancelledError, Exception):
         if not is_stopped:
             raise
-        # Report the call as interrupted. A cancelled call would make Pydantic AI discard the results of the others.
+        # Report the call as interrupted, even if its cleanup has failed. Any other error would make Pydantic AI discard
+        # the results of the other calls.
         raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT) from None
     finally:
         run.end_tool(call_id)
