@@ -28,6 +28,7 @@ from langchain.agents import create_agent
 from langchain.chat_models import init_chat_model
 from langchain_core.messages import HumanMessage, SystemMessage
 from langchain_core.tools import StructuredTool
+from langgraph._internal._queue import SyncQueue
 from prompts import MODELS
 from protocols import Json
 from pydantic_ai.models.anthropic import AnthropicModel
@@ -40,6 +41,8 @@ from turns import BLOCKING_TOOL, OUTPUT_TOKENS, SUMMARISER, Application, Turn
 # No framework may report to its maker.
 os.environ.update(LANGSMITH_TRACING="false", PYDANTIC_AI_NO_BANNER="1")
 agents.set_tracing_disabled(True)
+# For TCP keepalive, the oldest langchain-openai would give OpenAI's SDK a transport of another HTTP library.
+os.environ["LANGCHAIN_OPENAI_TCP_KEEPALIVE"] = "0"
 
 CLAUDES = ["claude-sonnet-5-5", "claude-sonnet-4-6", "claude-sonnet-4-5"]
 GPTS = ["gpt-5.6", "gpt-5.5", "gpt-4.1"]
@@ -236,7 +239,9 @@ class LangChain(InPython):
         if turn.depot_port:
             return self.stream(turn, history.areply, history.reply, agent, {"messages": [message]}, config)
         # Parallel tools store their results in the order in which they finish, which a seed could not replay.
-        arguments: Any = {"messages": [message]}, config | {"max_concurrency": 1}
+        # The oldest LangGraph waits for a stream on one of the run's threads, and deadlocks if there is no other.
+        threads = 2 if turn.streams and not hasattr(SyncQueue, "waiter") else 1
+        arguments: Any = {"messages": [message]}, config | {"max_concurrency": threads}
         if turn.streams:
             history.reply(agent, *arguments).wait()
         else:
