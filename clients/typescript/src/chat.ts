@@ -7,7 +7,7 @@ import { isFromModel } from "./data/metadata.js";
 import { knownZone, timed } from "./data/times.js";
 import type { Endpoints, WithFormat } from "./endpoints.js";
 import { unlessAborted } from "./http/abort.js";
-import { checkGeneration, CONFLICTS_MAX, inGeneration } from "./http/generation.js";
+import { checkGeneration, Generation } from "./http/generation.js";
 import { Owner, OwnerOptions, withoutOwner } from "./http/owner.js";
 import type { TokenOptions } from "./http/token.js";
 import { backoff, isRefused, path, randomId, segment, sleep } from "./http/transport.js";
@@ -71,6 +71,8 @@ import type {
 
 /** The interval at which `stop` polls the server while it waits for a reply to begin. */
 const STOP_POLL_MS = 100;
+/** How many times `reviseMetadata` tries its write while other writers keep coming first. */
+const CONFLICTS_MAX = 6;
 
 /**
  * The arguments of `append(...messages)`. This type rejects `append(list, options)`, so that TypeScript matches such a
@@ -136,6 +138,12 @@ export interface ChatOptions extends Settings, Room, OwnerOptions, Pick<RequestO
    * pages do not show that line. An unknown zone counts as UTC, and logs one warning. By default, no times are added.
    */
   time_zone?: string | null | undefined;
+  /**
+   * The conversation's `version` when your job or page read it. If the conversation was cleared since, then `append`,
+   * `note`, `sync`, `edit`, `request`, `complete`, `reply` and `turn` throw `erased`. Unlike `if_version`, it allows any
+   * other change. By default, they use whichever conversation has the ID.
+   */
+  since?: number | undefined;
 }
 
 /** A handle for one conversation, which remembers its format and settings. `Fastpaca.conversation` returns one. */
@@ -145,6 +153,7 @@ export class Chat {
   private readonly client: Endpoints;
   private readonly owner?: Owner<Endpoints>;
   private readonly others: Others;
+  private readonly generation: Generation;
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly zone?: string;
@@ -172,7 +181,8 @@ export class Chat {
     this.owner = Owner.of(root, id, options);
     this.client = this.owner?.client ?? root;
     this.others = new Others(this.client.http, this.id, options);
-    const [room, { fallback, time_zone, ...rest }] = splitRoom(withoutOwner(options));
+    const [room, { fallback, time_zone, since, ...rest }] = splitRoom(withoutOwner(options));
+    this.generation = new Generation(this.client.http, this.id, since);
     this.zone = knownZone(time_zone, root.http);
     ({ format: this.format, summarise: this.summariser, cache_ttl: this.cacheTtl, ...this.settings } = rest);
     this.create = withDefaults(this.owner?.addTo(this.settings) ?? this.settings, room.context_tokens);
@@ -193,11 +203,12 @@ export class Chat {
   append(messages: object[], options: QueueOptions): Promise<Appended | Queued>;
   append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
   append(...given: (object | undefined)[]): Promise<Appended | Queued> {
-    const [list, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
+    const [list, options = {}] = (Array.isArray(given[0]) ? given : [given]) as [object[], AppendOptions?];
     const messages = list.map((message) => timed(message, this.zone));
     const defaults = { format: this.format, create: this.create, estimator: this.estimator };
+    const events = messages.length === 1 ? messages[0] : messages;
     const send = (receipt?: string) =>
-      this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, receipt, ...options });
+      this.write({ ...defaults, receipt, ...options }, (options) => this.client.append(this.id, events, options));
     return this.checked(this.receipts.write(messages.some(isFromModel), send));
   }
 
@@ -222,9 +233,18 @@ export class Chat {
       // Timestamp only the last message, because the earlier messages were sent at unknown times. If the last message
       // is already stored, the server keeps its original timestamp.
       const dated = list.map((message, at) => (at === list.length - 1 ? timed(message, this.zone) : message));
-      return this.client.sync(this.id, dated, { create: this.create, estimator: this.estimator, ...options, format });
+      const all = { create: this.create, estimator: this.estimator, ...options, format };
+      return this.write(all, (options) => this.client.sync(this.id, dated, options));
     };
     return unlessAborted(this.checked(this.base.sync(messages, options, send)), options.signal);
+  }
+
+  /** Sends a write, which with the option `since` cannot reach a cleared conversation. */
+  private write<Options extends { if_version?: number | undefined }, Written extends object>(
+    options: Options,
+    send: (options: Options) => Promise<Written>,
+  ): Promise<Written> {
+    return this.generation.write((if_version) => send({ ...options, if_version }), options.if_version);
   }
 
   /** The name of the token estimator for the handle's current model, or `undefined` to use the server's default. */
@@ -243,11 +263,8 @@ export class Chat {
    * note is stored as an event with one part, whose type is `data-` followed by `kind`.
    */
   note(kind: string, data: unknown, options: Omit<AppendOptions, "format"> = {}): Promise<Appended> {
-    return this.client.append(
-      this.id,
-      { role: "assistant", parts: [{ type: `data-${kind}`, data }] },
-      { create: this.create, ...options },
-    );
+    const event = { role: "assistant", parts: [{ type: `data-${kind}`, data }] };
+    return this.write({ create: this.create, ...options }, (options) => this.client.append(this.id, event, options));
   }
 
   /**
@@ -266,8 +283,8 @@ export class Chat {
    */
   async request<F extends Format = Format>(options: RequestOptions = {}): Promise<ModelRequest<F>> {
     const query = this.receipts.retry;
-    const { request, receipt, given, probe } = await this.repeatableRequest(options, query);
-    this.receipts.add(receipt);
+    const { request, version, receipt, given, probe } = await this.repeatableRequest(options, query);
+    this.receipts.add(receipt, version);
     this.receipts.repeatable = query && { query, given, probe };
     return request;
   }
@@ -325,7 +342,8 @@ export class Chat {
       await recovery.succeeded();
       return stored(response, format, this.others.hasExpanded, async ({ messages, usage }) => {
         const append = (if_version?: number) => this.append(messages, { format, usage, receipt, if_version });
-        if (messages.length > 0) await unlessAborted(inGeneration(this.client.http, this.id, version, append), signal);
+        const ofRequest = new Generation(this.client.http, this.id, version);
+        if (messages.length > 0) await unlessAborted(ofRequest.write(append), signal);
       });
     };
     return unlessAborted(attempt().then(finish), signal).finally(() => {
@@ -392,6 +410,7 @@ export class Chat {
     const read = await this.others.read((lacks) =>
       this.read({ ...options, instructions: instructions ?? "", lacks }, send),
     );
+    await this.generation.confirm(read.window.version);
     const window = { ...read.window, request: withMessages(read.window.request, read.messages) };
     const { policy } = this.create;
     const isAuto = (typeof policy === "object" ? policy.strategy : policy) === "auto";
@@ -554,7 +573,8 @@ export class Chat {
    * `complete`.
    *
    * Throws `Refused` with the code `replying` if another reply is open, or `conflict` if `if_version` does not match.
-   * The model's own errors are thrown by `Reply.wait`.
+   * The code is `erased` if `source` is an open stream, and the conversation was cleared since this handle read its
+   * `request`. The model's own errors are thrown by `Reply.wait`.
    *
    * ```ts
    * const reply = await chat.reply(async (signal) =>
@@ -568,7 +588,11 @@ export class Chat {
   reply(source: (signal: AbortSignal) => PromiseLike<object>, options?: ReplyOptions): Promise<Reply<any>>;
   async reply(source: any, options: ReplyOptions = {}): Promise<Reply<unknown>> {
     const defaults = { format: this.format ?? "text", estimator: this.estimator } as const;
-    const requests = { receipts: this.receipts, caller: this.caller };
+    // An open stream answers the handle's last request. A function reads its own, after the reply has begun.
+    const version = this.receipts.takeVersion();
+    const isEarlier = typeof source !== "function" && version !== undefined;
+    const generation = isEarlier ? new Generation(this.client.http, this.id, version) : this.generation;
+    const requests = { receipts: this.receipts, caller: this.caller, generation };
     const reply = await Reply.begin(this.client.http, this.id, source, { ...defaults, ...options }, requests);
     this.client.track(`reply ${randomId()}`, reply.settled);
     return reply;
@@ -694,7 +718,8 @@ export class Chat {
   edit(event: number | string, message: object, options?: EditOptions): Promise<Edited> {
     this.base.forget();
     this.receipts.moveOn();
-    return this.client.edit(this.id, event, message, { format: this.format, estimator: this.estimator, ...options });
+    const all = { format: this.format, estimator: this.estimator, ...options };
+    return this.write(all, (options) => this.client.edit(this.id, event, message, options));
   }
 
   /**
@@ -724,7 +749,7 @@ export class Chat {
    * Copies the settings and the first `atSeq` events, by default all, to the new conversation `id`. Returns its handle.
    */
   async fork(id: Id, atSeq?: number): Promise<Chat> {
-    const fork = new Chat(this.root, id, this.options);
+    const fork = new Chat(this.root, id, { ...this.options, since: undefined });
     await this.owner?.check();
     await fork.client.fork(this.id, id, atSeq ?? (await this.get()).last_seq);
     return fork;
@@ -849,7 +874,7 @@ export class Chat {
    * Erases the conversation, and resolves to an empty one with the same ID and this handle's settings and owner.
    *
    * The stored metadata, such as a title, is erased too. Forks keep their copy of the text. Replies and summaries that
-   * are in progress store nothing more, but your own appends need `if_version` for that.
+   * are in progress store nothing more, but your own appends need `if_version` or the option `since` for that.
    *
    * The conversation need not exist. If this call fails, repeat it, because appends may be rejected until then. Throws
    * `not_owner` if the conversation has another owner than `owned_by`, or if another owner has created it between the
@@ -867,16 +892,14 @@ export class Chat {
 
   /** Erases the conversation whose owner has just been checked, and never one that has replaced it. */
   private async eraseOwn(): Promise<void> {
-    for (let attempt = 1; ; attempt++) {
+    for (;;) {
       try {
         this.owner?.forget();
-        const { version } = await this.get();
-        // Make the last attempt unconditional, so that a busy conversation can be cleared too.
-        const if_version = attempt < CONFLICTS_MAX ? version : undefined;
+        const if_version = this.owner && (await this.get()).version;
         return await this.client.http.json("DELETE", path(this.id, "", { erase: true, if_version }));
       } catch (error) {
         if (isRefused(error, "not_found")) return;
-        if (!isRefused(error, "conflict") || attempt === CONFLICTS_MAX) throw error;
+        if (!isRefused(error, "conflict")) throw error;
       }
     }
   }

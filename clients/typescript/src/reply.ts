@@ -3,6 +3,7 @@
 
 import { chunkEncoder } from "./data/json.js";
 import { Reader, readerOf, Stream } from "./data/streams.js";
+import type { Generation } from "./http/generation.js";
 import {
   Http,
   isFinal,
@@ -108,6 +109,8 @@ export interface ReplyOptions {
 export interface Requests {
   receipts: Receipts;
   caller: Caller;
+  /** The reply may begin only in this generation of the conversation. */
+  generation: Generation;
 }
 
 /**
@@ -157,7 +160,7 @@ export class Reply<T> implements AsyncIterable<T> {
     try {
       const url = path(conversation, `/replies/${segment(id)}`);
       const put = (body: object) => http.json<{ writer?: string; next: number }>("PUT", url, body);
-      let begun = await put(body);
+      let begun = await requests.generation.write((if_version) => put({ ...body, if_version }), body.if_version);
       // Take over the reply if its random ID already exists. Nobody else knows the ID, so an earlier attempt of this
       // request began the reply, and its response was lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });

@@ -51,13 +51,79 @@ test("a clear survives lost responses", async (t) => {
 });
 
 test("a busy chat receives its reply, and is cleared", async (t) => {
-  const chat = newChat();
+  const chat = newChat({ owned_by });
   await chat.append(user("Hello"));
   let count = 0;
-  before(t, /^DELETE |events$/, () => fp.patchMetadata(chat.id, { count: count++ }), Infinity);
+  before(t, /^DELETE |events$/, () => ++count % 20 && fp.patchMetadata(chat.id, { count }), Infinity);
   await chat.complete(() => response("Hi"));
   assert.deepEqual(await chat.messages(), [user("Hello"), assistant("Hi")]);
-  assert.equal((await chat.clear()).last_seq, 0);
+  assert.deepEqual([(await chat.clear()).last_seq, count], [0, 40]);
+});
+
+for (let conflicts = 0; conflicts < 10; conflicts++)
+  test(`a response and a clear leave the chat that replaces theirs after ${conflicts} conflicts`, async (t) => {
+    let [chat, count] = [];
+    const interfere = async () => {
+      if (count++ < conflicts) return fp.patchMetadata(chat.id, { count });
+      count = -Infinity;
+      await fp.http.json("DELETE", `/v1/conversations/${chat.id}?erase=true&`);
+      await fp.put(chat.id, { metadata: { user: "ben" } });
+    };
+    before(t, /^DELETE .*[^&]$|events$/, () => count >= 0 && interfere(), Infinity);
+    for (const [write, code] of [
+      [() => chat.complete(() => response("Secret")), "erased"],
+      [() => chat.clear(), "not_owner"],
+    ]) {
+      chat = newChat({ owned_by });
+      await chat.append(user("Old"));
+      count = 0;
+      await assert.rejects(write(), { code });
+      const { metadata, last_seq } = await fp.get(chat.id);
+      assert.deepEqual([metadata, last_seq], [{ user: "ben" }, 0]);
+    }
+  });
+
+const WRITES = {
+  append: (chat) => chat.append(assistant("Secret")),
+  note: (chat) => chat.note("secret", "Secret"),
+  sync: (chat) => chat.sync([user("Old"), assistant("Secret")], { rewind: true }),
+  edit: (chat) => chat.edit(1, user("Secret")),
+  complete: (chat) => chat.complete(() => response("Secret")),
+  reply: async (chat) => (await chat.reply(() => ReadableStream.from(["Secret"]), { format: "text" })).wait(),
+};
+for (const [name, write] of Object.entries(WRITES))
+  test(`with \`since\`, ${name} follows any change but a clear`, async () => {
+    for (const isCleared of [false, true]) {
+      const chat = newChat();
+      const { version: since } = await chat.append(user("Old"));
+      const late = fp.conversation(chat.id, { format: "openai-chat", since });
+      if (isCleared) await chat.clear().then(() => chat.append(user("New")));
+      else await chat.update({ metadata: { title: "Mine" } });
+      // A sync that changes nothing succeeds in either chat.
+      await late.sync(await chat.messages());
+      await (isCleared ? assert.rejects(write(late), { code: "erased" }) : write(late));
+      assert.equal(JSON.stringify(await all(chat.events())).includes("Secret"), !isCleared);
+    }
+  });
+
+test("a stream that was opened before a clear stays out, unlike one from after it", async () => {
+  for (const isSameHandle of [true, false]) {
+    const chat = newChat();
+    const other = isSameHandle ? chat : fp.conversation(chat.id, { format: "openai-chat" });
+    const reply = async (source) => (await chat.reply(source, { format: "text" })).wait();
+    const requestAndClear = () => chat.request().then(() => other.clear().then(() => other.append(user("New"))));
+    await chat.append(user("Old"));
+    await chat.request();
+    await other.update({ metadata: { title: "Mine" } });
+    await reply(ReadableStream.from(["Hi"]));
+    await chat.append(user("More"));
+    await requestAndClear();
+    const fed = model("Secret");
+    await assert.rejects(reply(fed.stream), { code: "erased" });
+    assert.deepEqual([await chat.messages(), fed.isClosed], [[user("New")], true]);
+    await requestAndClear();
+    await reply(() => ReadableStream.from(["Hi"]));
+  }
 });
 
 test("the response of a model call stays out", async () => {

@@ -3,8 +3,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { history } from "fastpaca/ai-sdk";
+
 import { App, calls, says, texts } from "./sdk-app.js";
-import { all, before, warnings } from "./support.js";
+import { all, before, fp, warnings } from "./support.js";
 
 const MOMENTS = {
   "the window is read": /\/window/,
@@ -42,3 +44,30 @@ test("the result of a tool stays out, and so does a queued message", async (t) =
   await (await app.page()).ask("Secret");
   await assertBeginsAnew(app);
 });
+
+test("a regenerate stays out of a chat that is cleared after the turn has read it", async (t) => {
+  warnings(t);
+  const app = new App([says("Secret")], { context: 50_000 });
+  const page = await app.page();
+  await page.ask("Secret");
+  await app.settled();
+  before(t, /\/sync$/, () => app.chat.clear());
+  await page.regenerate();
+  assert.deepEqual(page.errors, ["erased"]);
+  await assertBeginsAnew(app);
+});
+
+for (const action of ["a message", "a regenerate"])
+  test(`with \`since\`, ${action} of a page that has missed a clear is rejected until the page catches up`, async (t) => {
+    warnings(t);
+    const options = { since: 0 };
+    const app = new App([says("Fine."), new Error("down")], { context: 50_000, options });
+    const page = await app.page();
+    for (const text of ["Hello", "Secret"]) await page.ask(text).then(() => app.settled());
+    assert.equal(app.prompts.length, 2);
+    await app.chat.clear();
+    await (action === "a message" ? page.ask("New") : page.regenerate());
+    assert.equal(page.errors.at(-1), "erased");
+    options.since = (await history(fp, app.id)).version;
+    await assertBeginsAnew(app);
+  });

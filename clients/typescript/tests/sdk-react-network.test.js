@@ -10,7 +10,7 @@ import { branches, history } from "fastpaca/ai-sdk";
 import { App, calls, Pause, says, texts, use, words } from "./sdk-app.js";
 import { asReleased, storage, Tab } from "./sdk-browser.js";
 import * as ai from "./sdk-version.js";
-import { fp, KEY } from "./support.js";
+import { all, fp, KEY } from "./support.js";
 import { onVirtualTime, sleep, within } from "./virtual-time.js";
 
 const timed = (name, scenario) => test(name, (t) => onVirtualTime(1, () => scenario(t)));
@@ -1123,6 +1123,30 @@ timed("a clear during a reply empties every page, and is no error", async () => 
     assert.deepEqual([tab.chat.queued, tab.chat.unsent, tab.chat.error, errors], [[], [], undefined, []]);
   }
 });
+
+for (const comeback of ["reconnects", "reloads", "writes", "regenerates"])
+  timed(`a tab that was offline during a clear and a new turn stores nothing old when it ${comeback}`, async () => {
+    const site = new Site([says("Secret"), slowReply(30)]);
+    const tab = await site.open();
+    await tab.chat.sendMessage({ text: "Secret" });
+    void tab.chat.sendMessage({ text: "Secret too" });
+    await soon(() => tab.chat.status === "streaming");
+    await tab.chat.queueMessage({ text: "Secret in the queue" });
+    await soon(() => tab.chat.queued.length === 1);
+    tab.goOffline();
+    await site.chat.clear();
+    await (await site.open("other")).chat.sendMessage({ text: "New" });
+    await sleep(5_000);
+    if (comeback === "reloads") tab.leave();
+    tab.isOffline = false;
+    if (comeback === "reloads") await tab.reload();
+    if (comeback === "writes") await tab.chat.sendMessage({ text: "Hello" });
+    if (comeback === "regenerates") await tab.chat.regenerate();
+    await soon(() => !tab.isBusy && texts(tab.chat.messages)[0] === "New", 60_000);
+    const { messages, queued, unsent } = tab.chat;
+    const events = await all(site.chat.events());
+    assert.doesNotMatch(JSON.stringify([events, site.prompts.slice(2), messages, queued, unsent]), /Secret/);
+  });
 
 timed("an approval that was given offline does not reach a cleared chat", async () => {
   const site = new Site([calls("pay")]);

@@ -210,6 +210,7 @@ export async function turn<T extends Tools | undefined = undefined>(
     convertDataPart,
     summarise,
     time_zone: zone,
+    since,
     ...settings
   } = rest;
   const call = { output_tokens, model, prepareStep, onStart, instructions, tools, activeTools };
@@ -227,9 +228,19 @@ export async function turn<T extends Tools | undefined = undefined>(
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
   const storing = { create, if_replying, rewind, estimator, convertDataPart, time_zone };
   const shortcut = new Shortcut(client, body, storing);
+  // A version of the conversation to which the turn belongs. After a clear, the body may contain erased messages.
+  let belongsTo = since;
   const store = async (): Promise<Stored> => {
     const { end } = client.recent.get(chat.id);
-    const conversation = await withSettings(chat, settings);
+    const found = await chat
+      .get()
+      .catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));
+    // For `history`, a missing chat has the version 0.
+    const version = found?.version ?? 0;
+    if (belongsTo !== undefined && (found ? version > belongsTo : belongsTo > 0))
+      await checkGeneration(client.http, chat.id, belongsTo);
+    belongsTo = found?.version;
+    const conversation = found && (await withSettings(chat, settings, found));
     if (conversation && create.policy !== settings.policy) warnOfDefaultPolicy(client, conversation);
     const wasOvertaken = end !== undefined && end.version !== conversation?.version;
     client.recent.update(chat.id, { end: undefined, wasOvertaken, calls: undefined });
@@ -238,11 +249,10 @@ export async function turn<T extends Tools | undefined = undefined>(
 
   for (let attempt = 1; ; attempt++) {
     let mayStop = false;
-    let storedAt: number | undefined;
     try {
       const stored = (attempt === 1 && (await shortcut.take())) || (await store());
       const { version: if_version, messageId = generateMessageId?.() } = stored;
-      storedAt = if_version;
+      belongsTo = if_version;
       const continued = stored.continues ? stored : undefined;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: RequestOptions, ofCall?: Tools) =>
@@ -287,22 +297,19 @@ export async function turn<T extends Tools | undefined = undefined>(
     } catch (error) {
       const isInTheWay = mayStop && isRefused(error, "replying");
       if (attempt === ATTEMPTS_MAX || !(isInTheWay || isRefused(error, "conflict"))) throw error;
-      // If the chat was cleared, another attempt would store the erased message again.
-      if (storedAt !== undefined) await checkGeneration(client.http, chat.id, storedAt);
-      if (isInTheWay) await chat.stop();
+      if (isInTheWay) {
+        await checkGeneration(client.http, chat.id, belongsTo!);
+        await chat.stop();
+      }
     }
   }
 }
 
 /**
- * Applies the settings to the conversation and returns the conversation, or `undefined` if it does not exist.
- * Applications often create a conversation before its first turn, so settings cannot apply only at creation.
+ * Applies the settings to the conversation, and returns the result. Applications often create a conversation before its
+ * first turn, so settings cannot apply only at creation.
  */
-async function withSettings(chat: Chat, settings: Settings): Promise<Conversation | undefined> {
-  const conversation = await chat
-    .get()
-    .catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));
-  if (conversation === undefined) return undefined;
+async function withSettings(chat: Chat, settings: Settings, conversation: Conversation): Promise<Conversation> {
   const metadata = missingMetadata(settings, conversation);
   const changes = {
     ...differences(settings, conversation),

@@ -32,12 +32,15 @@ export class Receipts {
    */
   private waiting = { receipt: CHANGED, count: 0 };
   private hasWritten = false;
+  /** The conversation's version when the last request was read, until that request has its reply. */
+  private version?: number;
 
   /**
    * Records the receipt of a request that was just read, to store it with the model's reply. If a different request
    * still awaits its reply, marks the receipt as `changed`, because replies can no longer be matched to requests.
    */
-  add(receipt?: string): void {
+  add(receipt: string | undefined, version: number): void {
+    this.version = version;
     if (this.hasWritten) this.waiting = { receipt: CHANGED, count: 0 };
     this.newest = receipt;
     this.hasWritten = false;
@@ -62,9 +65,17 @@ export class Receipts {
    */
   take(): string | undefined {
     this.moveOn();
+    this.version = undefined;
     if (this.waiting.count === 0) return undefined;
     this.waiting.count--;
     return this.waiting.receipt;
+  }
+
+  /** Returns the conversation's version when the request that awaits a reply was read, and forgets that version. */
+  takeVersion(): number | undefined {
+    const { version } = this;
+    this.version = undefined;
+    return version;
   }
 
   /**

@@ -14,7 +14,7 @@ process.env.LANGSMITH_TRACING = "false";
 const stock = { name: "stock", description: "How many are left" };
 const schema = z.object({ sku: z.string() });
 let duringTool = (): unknown => undefined;
-const execute = () => (duringTool(), "7");
+const execute = async () => (await duringTool(), "7");
 const langchainTools = [langchainTool(execute, { ...stock, schema })];
 const agentTools = [agentTool({ ...stock, parameters: schema, execute })];
 
@@ -192,6 +192,21 @@ for (const [meanwhile, expected] of [
   assert.deepEqual(wordsOf(await shared.messages()), expected);
 }
 duringCall = () => undefined;
+
+// A run leaves a chat that is cleared during a model call or a tool, even if the chat has a new message by then.
+agent.tools = tools;
+for (const tell of [ask, say])
+  for (const moment of ["call", "tool"])
+    for (const messages of [[], [{ role: "user", content: "Again" }]]) {
+      const cleared = fp.conversation(crypto.randomUUID(), options);
+      await cleared.append({ role: "user", content: "BLOCKED" });
+      const clear = () => cleared.clear().then(() => cleared.sync(messages));
+      if (moment === "call") duringCall = clear;
+      else duringTool = clear;
+      await assert.rejects(tell(cleared.id, "FAILED"), /erased/);
+      duringCall = duringTool = () => undefined;
+      assert.deepEqual([await cleared.messages(), (await cleared.get()).last_seq], [messages, messages.length]);
+    }
 
 // A call that awaits its approval stays.
 Object.assign(agent, {
