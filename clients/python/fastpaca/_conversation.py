@@ -659,7 +659,8 @@ class AsyncConversation(Generic[Request]):
 
         Raises:
             Refused: With the code `replying` if another reply is open, `exists` if a reply with this `id` has already
-                begun, or `conflict` if `if_version` is outdated.
+                begun, or `conflict` if `if_version` is outdated. The code is `erased` if `stream` is open already, and
+                the conversation was cleared since this handle read its `request`.
 
         Example:
             create = openai.chat.completions.create
@@ -669,10 +670,13 @@ class AsyncConversation(Generic[Request]):
         """
         options.setdefault("estimator", self._estimator)
         reply = AsyncReply(self, id or str(uuid.uuid4()), format or self.format or "text", options)
+        # An open stream answers the handle's last request. A function reads its own, after the reply has begun.
+        since = None if callable(stream) or options.get("if_version") is not None else self._own_requests.version
+        self._own_requests.version = None
         # Move the receipt, which identifies the pending model request, from the handle to the reply that will store the
         # response. With the format `json`, the handle keeps the receipt, because the caller appends the response.
         reply._requests = None if format == "json" else self._own_requests.hand_over()
-        await reply._start(stream)
+        await reply._start(stream, since=since)
         return reply
 
     async def stop(self, reply: str | None = None, *, wait_seconds: float = 0) -> list[Outcome]:
@@ -998,20 +1002,18 @@ class AsyncConversation(Generic[Request]):
             await self._erase_own()
         self._forget_owner()
         self._base = None
-        self._own_requests = Requests()
+        self._own_requests = self._own_requests.after_clear()
         self._client._cache.forget(self.id)
         self._client._failed_probes.pop(self.id, None)
         return await self._client.create(self.id, **self._settings)
 
     async def _erase_own(self) -> None:
         """Erases the conversation whose owner has just been checked, and never one that has replaced it."""
-        for attempt in range(1, ATTEMPTS_MAX + 1):
+        while True:
             self._forget_owner()
-            version = (await self.get())["version"]
-            # Make the last attempt unconditional, so that a busy conversation can be cleared too.
-            condition = version if attempt < ATTEMPTS_MAX else None
+            version = (await self.get())["version"] if self._owned else None
             with ignoring("conflict"):
-                await self._http.json("DELETE", path(self.id), erase=True, if_version=condition)
+                await self._http.json("DELETE", path(self.id), erase=True, if_version=version)
                 return
 
     def _forget_owner(self) -> None:

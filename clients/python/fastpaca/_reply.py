@@ -10,6 +10,7 @@ runs each step after it has sent all earlier chunks, and before it sends any lat
 from __future__ import annotations
 
 import contextvars
+import functools
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
@@ -19,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 from ._data.formats import AutomaticCalls, encode, encode_chunk
 from ._data.messages import is_models, with_window
 from ._http import Refused, Unreachable, log, path, present
+from ._http.generation import in_generation
 from ._http.outage import Outage
 from ._model_call.receipts import Receipt, Requests
 from ._model_call.recovery import Handle, Recovery, is_output
@@ -161,16 +163,16 @@ class AsyncReply:
     def _path(self, *rest: str) -> str:
         return path(self._chat.id, "replies", self.id, *rest)
 
-    async def _start(self, stream: Any, *, begins_later: bool = False) -> None:
+    async def _start(self, stream: Any, *, begins_later: bool = False, since: int | None = None) -> None:
         """Starts the jobs that read and store the stream, and returns once the reply has begun on the server.
 
         With `begins_later`, this method does not open the reply itself. The code that produces the stream queues that
-        request with `_step`.
+        request with `_step`. Raises `erased` if the conversation was cleared after the version `since`.
         """
         runtime = self._http.runtime
         try:
             if not begins_later:
-                await self._begin()
+                await in_generation(self._http, self._chat.id, since, lambda at: self._begin(**present(if_version=at)))
         except BaseException:
             await runtime.discard(stream)
             raise
@@ -444,8 +446,11 @@ class AsyncReply:
         self._waiting = 0
 
     async def _store(self, messages: list[Json]) -> None:
+        # Read the version first. The restart then shows that the conversation still had this reply at that version.
+        version = (await self._http.json("GET", path(self._chat.id)))["version"]
         await self._restart()
-        await self._chat.append(messages, format="gemini")
+        append = functools.partial(self._chat.append, messages, format="gemini")
+        await in_generation(self._http, self._chat.id, version, lambda at: append(if_version=at))
 
     async def _end(self) -> Json:
         end: Json = {"next": self._next, "failed": self._error is not None}

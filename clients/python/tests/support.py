@@ -95,6 +95,17 @@ def once(pattern, fault):
     return lambda request: faults.pop() if faults and pattern in request else None
 
 
+def at_request(pattern, action):
+    """A proxy's fault that only runs `action`, before the first request that contains `pattern`."""
+    is_due = once(pattern, True)
+
+    def fault(request):
+        if is_due(request):
+            action()
+
+    return fault
+
+
 MARKER = "[Earlier messages are omitted here"
 # Makes a tool result large enough for the policy `auto` to shorten it.
 PADDING = " stock" * 200

@@ -4,21 +4,26 @@ import asyncio
 import contextvars
 import itertools
 import operator
+import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Annotated, TypedDict
 
 import agents_under_test as scripted
 import pytest
-from fastpaca import Refused
+import remembering_apps as apps
+from fastpaca import Refused, _server
+from fastpaca._adapters import guards
+from fastpaca._adapters.store import store_of
 from fastpaca.langchain import FastpacaMiddleware
-from fastpaca.langgraph import FastpacaSaver
+from fastpaca.langgraph import FastpacaSaver, _framework
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, StateGraph
-from support import until
+from support import assistant, at_request, until, user
 
 ANA = {"user": "ana"}
 
@@ -70,6 +75,103 @@ def test_a_clear_before_any_request_of_a_run(fastpaca, fastpaca_server, proxy, k
     assert moment > 4
 
 
+def exported(fp, id):
+    env = {"FASTPACA_URL": fp.url, "FASTPACA_API_KEY": fp.key}
+    return subprocess.check_output([_server.program(), "export", id], env=env, text=True)
+
+
+@pytest.mark.parametrize(
+    "kind", [apps.LangChainWithSaver, apps.LangChainWithOwnSaver, apps.OwnGraph, apps.PydanticAI, apps.AgentsSdk]
+)
+def test_the_tool_of_a_streamed_reply_returns_after_the_next_chat_has_begun(fastpaca, kind):
+    started, released, returned = (threading.Event() for _ in range(3))
+
+    class Slow(kind):
+        def fetch(self, crate: str) -> str:
+            """Fetches a page."""
+            started.set()
+            released.wait(30)
+            returned.set()
+            return "Secret"
+
+    with apps.provider() as model, ThreadPoolExecutor(1) as background:
+        first = background.submit(Slow(fastpaca, model.url, streams=True).ask, "Secret. Fetch", user=None)
+        assert started.wait(30)
+        fastpaca.conversation("now").clear()
+        app = kind(fastpaca, model.url, streams=True)
+        app.ask("New", user=None)
+        released.set()
+        assert returned.wait(30) and isinstance(first.exception(), Refused)
+        app.ask("And now?", user=None)
+    requests = [call.request for call in model.calls[1:]]
+    checkpoints = list(FastpacaSaver(fastpaca).list({"configurable": {"thread_id": "now"}}))
+    assert len(requests) == 2 and "And now?" in (export := exported(fastpaca, "now"))
+    assert "Secret" not in str([requests, export, checkpoints])
+
+
+def regenerate_in_langchain(fp):
+    agent = scripted.LangChain(fp)
+    for text in ("Secret", "Secret too"):
+        agent.ask(text)
+    messages = FastpacaMiddleware(fp).messages("chat")[:-1]
+    return lambda: agent.agent.invoke({"messages": messages}, {"configurable": {"thread_id": "chat"}})
+
+
+def regenerate_in_pydantic_ai(fp):
+    agent = scripted.PydanticAI(fp)
+    for text in ("Secret", "Secret too"):
+        agent.ask(text)
+    messages = FastpacaHistory(fp).messages_sync("chat")[:-1]
+    return lambda: asyncio.run(agent.agent.run(message_history=messages, conversation_id="chat"))
+
+
+@pytest.mark.parametrize("prepare", [regenerate_in_langchain, regenerate_in_pydantic_ai])
+def test_a_clear_after_any_request_of_a_regenerate(fastpaca, fastpaca_server, proxy, prepare):
+    def clear_once(request):
+        if next(requests) == moment:
+            chat.clear()
+            chat.append([user("New"), assistant("Hi"), user("More")])
+
+    chat = fastpaca_server.conversation("chat", "openai-chat")
+    fastpaca.url = proxy.url
+    for moment in itertools.count(1):
+        chat.clear()
+        regenerate = prepare(fastpaca)
+        requests = itertools.count()
+        proxy.fault = clear_once
+        with suppress(Refused, RuntimeError):
+            regenerate()
+        proxy.fault = lambda request: None
+        if next(requests) <= moment:
+            break
+        assert chat.messages() == [user("New"), assistant("Hi"), user("More")], moment
+    assert moment > 3
+
+
+@pytest.mark.parametrize("edit", [None, user("Masked secret")], ids=["block", "mask"])
+def test_a_clear_before_any_request_of_a_guards_verdict(fastpaca, fastpaca_server, proxy, edit):
+    def clear_once(request):
+        if next(requests) == moment:
+            chat.clear()
+            chat.append(user("New"))
+
+    chat = fastpaca_server.conversation("chat", "openai-chat")
+    fastpaca.url = proxy.url
+    store = store_of(FastpacaMiddleware(fastpaca, redact_guarded=True))
+    for moment in itertools.count():
+        chat.clear()
+        chat.append(user("Secret"))
+        verdict = guards.Verdict(next(chat.events()), edit, "openai-chat")
+        requests = itertools.count()
+        proxy.fault = clear_once
+        with suppress(Refused):
+            store.run_blocking(guards.carry_out(store.conversation("chat"), [verdict]))
+        if next(requests) <= moment:
+            break
+        assert chat.messages() == [user("New")], moment
+    assert moment > 2 and "Secret" not in str(list(chat.events()))
+
+
 def test_a_run_stays_out_of_a_chat_that_another_run_has_begun_since(fastpaca):
     def clear_and_ask():
         shop.history.clear("chat")
@@ -86,34 +188,79 @@ class Notes(TypedDict):
     notes: Annotated[list[str], operator.add]
 
 
+def saved_notes(saver, config):
+    return (saver.get(config) or {"channel_values": {}})["channel_values"].get("notes")
+
+
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
 @pytest.mark.parametrize("meanwhile", ["nothing", "read", "run", "run elsewhere"])
-def test_the_checkpoints_of_a_graph_stay_out(fastpaca, durability, meanwhile):
+@pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
+def test_the_checkpoints_of_a_graph_stay_out(fastpaca, durability, meanwhile, is_first):
     def build(saver):
-        inner = StateGraph(Notes).add_node("note", lambda state: {}).add_edge(START, "note").compile()
+        # The subgraph of a first run keeps its state, and so stores checkpoints even with `durability="exit"`.
+        inner = StateGraph(Notes).add_node("note", lambda state: {}).add_edge(START, "note").compile(is_first or None)
         builder = StateGraph(Notes).add_sequence([("work", work), ("inner", inner)])
         return builder.add_edge(START, "work").compile(saver)
 
     def work(state):
         if state["notes"][-1] == "Clear":
             # Wait until the run's input is saved, and leave the run's context.
-            until(lambda: durability == "exit" or saver.get(config)["channel_values"]["notes"] == state["notes"])
+            until(lambda: durability == "exit" or saved_notes(saver, config) == state["notes"])
             contextvars.Context().run(interfere)
 
     def interfere():
-        fastpaca.conversation("chat").clear()
+        fastpaca.conversation(7).clear()
         if meanwhile == "read":
             graph.get_state(config)
         elif meanwhile != "nothing":
             (graph if meanwhile == "run" else build(FastpacaSaver(fastpaca))).invoke({"notes": ["New"]}, config)
 
+    # LangGraph passes the saver a copy of the run's config if the ID is not a string.
+    config = {"configurable": {"thread_id": 7 if _framework.copies_metadata() else "7"}, "metadata": {"app": "shop"}}
+    graph = build(saver := FastpacaSaver(fastpaca))
+    if not is_first:
+        graph.invoke({"notes": ["Secret"]}, config)
+    with pytest.raises(Refused, match="erased"):
+        graph.invoke({"notes": ["Secret too", "Clear"]}, config, durability=durability)
+    assert "Secret" not in str(list(FastpacaSaver(fastpaca).list(config)))
+    assert set(graph.invoke({"notes": ["New"]}, config, durability=durability)["notes"]) == {"New"}
+
+
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+@pytest.mark.parametrize("where", ["here", "elsewhere"])
+@pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
+def test_a_run_continues_after_a_prune_has_removed_its_checkpoint(fastpaca, durability, where, is_first):
+    def build(saver):
+        return StateGraph(Notes).add_node(work).add_edge(START, "work").compile(saver)
+
+    def work(state):
+        if state["notes"][-1] == "Slow":
+            until(lambda: durability == "exit" or saved_notes(saver, config) == state["notes"])
+            contextvars.Context().run(overtake)
+        return {"notes": ["Done"]}
+
+    def overtake():
+        other = build(saver if where == "here" else FastpacaSaver(fastpaca))
+        other.checkpointer.prune(["chat"])
+        other.invoke({"notes": ["Fast"]}, config)
+        other.checkpointer.prune(["chat"])
+
     config = {"configurable": {"thread_id": "chat"}}
     graph = build(saver := FastpacaSaver(fastpaca))
-    graph.invoke({"notes": ["Secret"]}, config)
+    earlier = [] if is_first else graph.invoke({"notes": ["First"]}, config)["notes"]
+    graph.invoke({"notes": ["Slow"]}, config, durability=durability)
+    assert saved_notes(FastpacaSaver(fastpaca), config) == [*earlier, "Slow", "Done"]
+
+
+def test_the_metadata_of_a_graphs_run_stays_out(fastpaca, fastpaca_server, proxy):
+    fastpaca.url = proxy.url
+    fastpaca.put("chat")
+    proxy.fault = at_request("PATCH", fastpaca_server.conversation("chat").clear)
+    builder = StateGraph(Notes).add_node("work", lambda state: {}).add_edge(START, "work")
+    config = {"configurable": {"thread_id": "chat", "conversation_metadata": {"title": "Secret"}}}
     with pytest.raises(Refused, match="erased"):
-        graph.invoke({"notes": ["Clear"]}, config, durability=durability)
-    assert "Secret" not in str(list(FastpacaSaver(fastpaca).list(config)))
-    assert set(graph.invoke({"notes": ["New"]}, config)["notes"]) == {"New"}
+        builder.compile(FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, config)
+    assert fastpaca.get("chat")["metadata"] == {} and not list(FastpacaSaver(fastpaca).list(config))
 
 
 def test_each_adapter_clears_with_its_own_settings(fastpaca):

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 from fastpaca import ATTEMPTS_MAX, Refused
-from support import assistant, once, user
+from support import assistant, at_request, once, user
 
 ANA = {"user": "ana"}
 BEN = {"user": "ben"}
@@ -13,17 +13,6 @@ BEN = {"user": "ben"}
 
 def response(text):
     return {"choices": [{"message": assistant(text)}]}
-
-
-def at_request(pattern, action):
-    """A proxy's fault that only runs `action`, before the first request that contains `pattern`."""
-    is_due = once(pattern, True)
-
-    def fault(request):
-        if is_due(request):
-            action()
-
-    return fault
 
 
 def test_a_cleared_chat_is_empty_and_has_the_settings_of_the_handle(fp):
@@ -87,6 +76,24 @@ def test_a_busy_chat_is_cleared_and_receives_its_reply(proxied, proxy, fastpaca_
     assert chat.clear()["last_seq"] == 0
 
 
+@pytest.mark.parametrize("conflicts", [5, 20])
+def test_a_clear_leaves_the_chat_of_another_owner_after_many_conflicts(proxied, proxy, fastpaca_server, conflicts):
+    def overtake(request):
+        if request.startswith("DELETE") and (count := next(counts)) < conflicts:
+            fastpaca_server.conversation("chat").update(metadata={"count": count})
+        elif request.startswith("DELETE"):
+            fastpaca_server.erase("chat")
+            fastpaca_server.put("chat", metadata=BEN)
+
+    counts = itertools.count()
+    chat = proxied.conversation("chat", owned_by=ANA)
+    chat.append(user("Ana's"))
+    proxy.fault = overtake
+    with pytest.raises(Refused, match="not_owner"):
+        chat.clear()
+    assert fastpaca_server.get("chat")["metadata"] == BEN
+
+
 def test_a_response_stays_out_of_a_chat_that_is_cleared_after_many_conflicts(proxied, proxy, fastpaca_server):
     def overtake(request):
         if request.endswith("/events") and (count := next(counts)) < ATTEMPTS_MAX:
@@ -131,6 +138,44 @@ def test_a_streamed_reply_stays_out(fastpaca):
         chat.reply(stream()).wait()
     assert cleared.wait(30)
     assert [event["role"] for event in chat.events()] == ["user"] and chat.stop() == []
+
+
+@pytest.mark.parametrize("is_same_handle", [True, False])
+def test_a_stream_that_was_opened_before_a_clear_stays_out(fp, is_same_handle):
+    def request_and_clear():
+        chat.request()
+        other.clear()
+        other.append(user("New"))
+
+    chat = fp.conversation("chat", "openai-chat")
+    other = chat if is_same_handle else fp.conversation("chat", "openai-chat")
+    chat.append(user("Old"))
+    chat.request()
+    other.update(metadata={"title": "Mine"})
+    chat.reply(["Hi"], format="text").wait()
+    chat.append(user("More"))
+    request_and_clear()
+    with pytest.raises(Refused, match="erased"):
+        chat.reply(["Secret"], format="text")
+    assert chat.messages() == [user("New")]
+    request_and_clear()
+    assert chat.reply(lambda: ["Hi"], format="text").wait()["status"] == "completed"
+
+
+def test_the_result_of_a_function_that_geminis_sdk_runs_stays_out(fastpaca, proxy, fastpaca_server):
+    call = {"role": "model", "parts": [{"functionCall": {"name": "look", "args": {}}}]}
+    result = {"role": "user", "parts": [{"functionResponse": {"name": "look", "response": {"text": "Secret"}}}]}
+
+    class Chunk(dict):
+        automatic_function_calling_history = (call, result)
+
+    fastpaca.url = proxy.url
+    chat = fastpaca.conversation("chat", "gemini")
+    chat.append({"role": "user", "parts": [{"text": "Old"}]})
+    proxy.fault = at_request("/events", fastpaca_server.conversation("chat").clear)
+    with pytest.raises(Refused):
+        chat.reply([Chunk(candidates=[])]).wait()
+    assert list(chat.events()) == []
 
 
 def test_a_summary_stays_out(fastpaca):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
-from collections.abc import Callable, Collection, Hashable, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import aclosing
 from datetime import tzinfo
 from typing import Any, TypeVar
@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from .._conversation import AsyncConversation
 from .._data.cache import Entry, Origin, ReadFor, derived
 from .._http import Refused, links, path
-from .._http.generation import version_after
+from .._http.generation import in_generation, version_after
 from .._model_call.budget import split
 from .._model_call.recovery import Recovery, announce_probe, first_query
 from .._recall import this_chat
@@ -128,6 +128,17 @@ class Chat(AsyncConversation[Any]):
     async def write(self, resource: str, body: Json) -> Json:
         """Posts a write, which creates the conversation if necessary."""
         return await self._client._write(self.id, resource, body)
+
+    async def merge_metadata(self, metadata: Mapping[str, Any], since: int) -> None:
+        """Merges keys into the metadata. Raises `erased` if the conversation was cleared after the version `since`."""
+        patch = functools.partial(self._http.json, "PATCH", path(self.id, "metadata"), {"metadata": metadata})
+        await in_generation(self._http, self.id, since, lambda version: patch(if_version=version))
+
+    async def redact_since(self, seq: int, since: int) -> None:
+        """Redacts an event. Raises `erased` if the conversation was cleared after the version `since`."""
+        self._client._cache.forget(self.id)
+        redact = functools.partial(self._event_request, "DELETE", seq)
+        await in_generation(self._http, self.id, since, lambda version: redact(if_version=version))
 
     async def inline_files(self, value: Any) -> None:
         await links.inline_files(self._http, self.id, value)

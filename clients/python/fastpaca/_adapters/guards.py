@@ -18,7 +18,8 @@ from typing import Any, NamedTuple
 
 from .._data.messages import is_note
 from .._http import Refused, Unreachable, log, patient
-from .._http.generation import cleared
+from .._http.errors import ignoring
+from .._http.generation import cleared, in_generation
 from .._http.outage import Outage
 from .._types import EditOptions, Format, Json
 from .chat import Chat
@@ -137,53 +138,55 @@ async def carry_out(chat: Chat, verdicts: Iterable[Verdict]) -> None:
     # Begin with the newest event, because an edit gives all later messages new seqs.
     for verdict in sorted(verdicts, key=lambda verdict: -verdict.seq):
         with patient(patience_of(None)):
-            await check_still_stored(chat, verdict.event)
-            if verdict.edit is not None:
-                await edit(chat, verdict.seq, verdict.edit, verdict.format)
-            else:
-                await chat.remove(verdict.seq)
+            version = await replace(chat, verdict.event, verdict.edit, verdict.format)
+            if verdict.edit is None:
                 log.warning("A guard has blocked event %d of %r, so it was removed.", verdict.seq, chat.id)
-            await handle_original(chat, verdict)
+            await handle_original(chat, verdict, version)
 
 
-async def check_still_stored(chat: Chat, event: Json) -> None:
-    """Raises if the conversation was cleared while the guards ran, because the event's seq may name a new message."""
-    stored = [each async for each in chat.events(event["seq"], event["seq"], media="link")]
-    if [each["inserted_at"] for each in stored] != [event["inserted_at"]]:
+async def replace(chat: Chat, stored: Json, event: Json | None, format: Format | None = "ai-sdk") -> int:
+    """Edits a stored event, or removes it if `event` is `None`. Returns the conversation's new version.
+
+    Raises if the conversation was cleared since the event was read, because its seq may name a new message.
+    """
+    seq = stored["seq"]
+
+    async def write(if_version: int | None) -> Json:
+        if event is None:
+            return await chat.remove(seq, if_version=if_version)
+        options: EditOptions = {"format": format, "if_version": if_version}
+        with ignoring("replying"):
+            return await chat.edit(seq, event, **options)
+        return await edit_during_reply(chat, seq, event, options)
+
+    # Read the version first, so that it belongs to the conversation in which the event is then found.
+    version = (await chat.get())["version"]
+    if [each["inserted_at"] async for each in chat.events(seq, seq, media="link")] != [stored["inserted_at"]]:
         raise cleared(chat.id)
+    return int((await in_generation(chat._http, chat.id, version, write))["version"])
 
 
-async def edit(chat: Chat, seq: int, event: Json, format: Format | None = "ai-sdk") -> None:
-    try:
-        await chat.edit(seq, event, format=format)
-    except Refused as rejection:
-        if rejection.code != "replying":
-            raise
-        await edit_during_reply(chat, seq, event, format)
-
-
-async def edit_during_reply(chat: Chat, seq: int, event: Json, format: Format | None) -> None:
+async def edit_during_reply(chat: Chat, seq: int, event: Json, given: EditOptions) -> Json:
     """Edits an event while a reply is open. If the server cannot do that, stops the reply first.
 
     Servers up to release 0.4.0 reject `proceed`, and so does a cluster until its upgrade from that release is final.
     """
-    options: EditOptions = {"format": format, "if_replying": "proceed", "idempotency_key": str(uuid.uuid4())}
+    options: EditOptions = {**given, "if_replying": "proceed", "idempotency_key": str(uuid.uuid4())}
     try:
         # Try the edit without retries. A cluster that is still upgrading from release 0.4.0 rejects `proceed` with an
         # error that looks like an outage, which the client would keep retrying.
         with Outage(is_ending=True).shared():
-            await chat.edit(seq, event, **options)
-        return
+            return await chat.edit(seq, event, **options)
     except (Refused, Unreachable) as error:
         if "speaks protocol" in str(error):
             log.warning("The reply in %r is stopped, so that a guard can edit event %d: %s", chat.id, seq, error)
-            options = {"format": format, "if_replying": "stop"}
+            options = {**given, "if_replying": "stop"}
         elif isinstance(error, Refused) and not error.is_transient():
             raise
-    await chat.edit(seq, event, **options)
+    return await chat.edit(seq, event, **options)
 
 
-async def handle_original(chat: Chat, verdict: Verdict) -> None:
+async def handle_original(chat: Chat, verdict: Verdict, version: int) -> None:
     """Redacts the original of an event that a guard has masked or blocked, or logs a warning with the reason not to."""
     error = verdict.stop and verdict.stop.error
     if not verdict.is_own:
@@ -200,7 +203,7 @@ async def handle_original(chat: Chat, verdict: Verdict) -> None:
         # Keep the original, because an error that is not in `guard_errors` may be a crash instead of a block.
         advice = f"If {type(error).__name__} is a guard's verdict, list that class in guard_errors."
     else:
-        await chat.redact(verdict.seq)
+        await chat.redact_since(verdict.seq, version)
         return
     message = "The log of %r keeps the text that a guard has changed or blocked, as event %d. %s"
     log.warning(message, chat.id, verdict.seq, advice)

@@ -26,7 +26,7 @@ from .chat import Chat
 from .results import StoredCalls
 from .times import with_timed_input
 
-Written = TypeVar("Written", Appended, Synced)
+Written = TypeVar("Written", Appended, Synced, Json)
 
 EVENTS_MAX = 1_000
 # The ID prefix of a reply to a queued message. While the reply is open, only this prefix shows other workers that the
@@ -181,6 +181,12 @@ class Run:
             self.calls = StoredCalls(appended["version"], appended.get("last_seq") or appended["seq"])
         await self._begin(appended["version"])
         return appended
+
+    async def rewind(self, to_seq: int, if_version: int | None) -> None:
+        def send(version: int | None) -> Awaitable[Json]:
+            return self.chat.rewind(to_seq, if_version=version, if_replying=self.if_replying())
+
+        await self._unless_cleared(send, if_version)
 
     async def _unless_cleared(
         self, write: Callable[[int | None], Awaitable[Written]], if_version: int | None

@@ -66,6 +66,8 @@ class Requests:
         # identifies the request in the report to the server.
         self.newest: str | None = None
         self.count = 0
+        # The conversation's version when the last model request was read, until that request is answered or abandoned.
+        self.version: int | None = None
         # While a reply's model call can be retried, `retry` contains the query parameters to add when reading a window,
         # and `given` records the last request that was read.
         self.retry: Json = {}
@@ -85,12 +87,13 @@ class Requests:
         is_ambiguous = self._caller is not None and receipt != self.receipt and "receipt" in receipt
         self.receipt = changed(receipt) if is_ambiguous else receipt
         self.newest = receipt.get("receipt")
+        self.version = window["version"]
         self._caller = caller()
         self.count += 1
 
     def close(self) -> None:
         """Records that the last model request no longer awaits a response, because it received one or was abandoned."""
-        self._caller = None
+        self._caller = self.version = None
 
     def hand_over(self) -> Requests:
         """Moves the pending model request into a new `Requests`, for the reply that will store its response."""
@@ -99,8 +102,14 @@ class Requests:
             taken.receipt = self.receipt
             taken.newest = self.newest
         self.receipt = {}
-        self._caller = None
+        self.close()
         return taken
+
+    def after_clear(self) -> Requests:
+        """Returns a cleared conversation's tracker, which still recognises a late response to the last request."""
+        requests = Requests()
+        requests.version = self.version
+        return requests
 
     def stamped(self, messages: Sequence[Json], start: int = 0) -> list[Json]:
         """Returns the messages with the receipt added to the model's response that begins at `start`.
@@ -125,6 +134,8 @@ class Requests:
         if not visible:
             return
         self.retry = {}
+        if is_models(visible[0]):
+            self.version = None
         if is_models(visible[0]) or self._caller is None:
             if not all(map(is_models, visible)):
                 self.receipt = {}

@@ -289,9 +289,14 @@ class Step(Run):
                 restore_earlier(graph.messages[:start], earlier)
 
     async def _has_lost_any(self, marks: list[Mark]) -> bool:
+        """Whether any of these messages has left the transcript. If not, the run belongs to their conversation."""
+        version = self._alone_since or await self._version()
         log = self.chat.events(min(mark["seq"] for mark in marks), include_taken_back=False)
         kept = {(event["seq"], event["inserted_at"]) async for event in log if not event.get("erased")}
-        return any((mark["seq"], mark["inserted_at"]) not in kept for mark in marks)
+        if any((mark["seq"], mark["inserted_at"]) not in kept for mark in marks):
+            return True
+        self.belongs_to = version
+        return False
 
     async def _has_lost_mark(self) -> bool:
         """Whether this turn's user message is already stored, but the graph has no record (`Mark`) of a model call.
@@ -479,7 +484,7 @@ class Step(Run):
         if plan.events:
             await self.append(plan.events, format=None, rewind_to=plan.to_seq, if_version=version)
         else:
-            await self.chat.rewind(plan.to_seq, if_version=version, if_replying=self.if_replying())
+            await self.rewind(plan.to_seq, version)
         if plan.then_edits:
             await guards.carry_out(self.chat, _plan.edits(self.graph, await self._read_whole(), may_be_undone=True))
         if plan.foreign:

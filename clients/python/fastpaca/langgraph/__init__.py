@@ -340,7 +340,18 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         return found
 
     async def _get_owned(self, config: RunnableConfig) -> CheckpointTuple | None:
-        return await self._get(config) if await self._check_owner(config) else None
+        found = await self._get(config) if await self._check_owner(config) else None
+        thread_id, namespace, _ = place_of(config)
+        if not namespace and _framework.saves_only_at_exit(config) and self._origin_of_run(config) is None:
+            # Until it ends, the run stores no checkpoint whose loss would show that the thread was cleared. So the run
+            # carries the thread's origin.
+            await self._check_owner(config, writes=True)
+            origin = await self._thread(thread_id).begin(self.serde, metadata_of(config))
+            _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
+        return found
+
+    def _origin_of_run(self, config: RunnableConfig) -> str | None:
+        return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))
 
     async def _check_owner(self, config: RunnableConfig, *, writes: bool = False) -> bool:
         """Raises if the thread's conversation does not have the metadata that `owned_by` or `others` requires.
@@ -393,12 +404,13 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, parent = place_of(config)
         metadata = get_serializable_checkpoint_metadata(config, metadata)
         saved = config_of(thread_id, namespace, checkpoint["id"])
-        merged = config["configurable"].get("conversation_metadata") or {}
+        merged = metadata_of(config)
+        origin = self._origin_of_run(config)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         thread = self._thread(thread_id)
         with writing(thread, has_results=metadata.get("source") != "input"):
-            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged):
+            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, origin):
                 await self._report_pause(saved)
         return saved
 
@@ -410,9 +422,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         await self._check_owner(config, writes=True)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
+        origin = self._origin_of_run(config)
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
-            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path):
+            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, origin):
                 await self._report_pause(config)
 
     async def _report_pause(self, config: RunnableConfig) -> None:
@@ -469,6 +482,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 def writing(thread: Thread, *, has_results: bool) -> Iterator[None]:
     with thread.outage.shared(), saving_results(patience_of(None)) if has_results else nullcontext():
         yield
+
+
+def metadata_of(config: RunnableConfig) -> Mapping[str, Any]:
+    return config["configurable"].get("conversation_metadata") or {}
 
 
 def place_of(config: RunnableConfig) -> tuple[Any, str, str | None]:

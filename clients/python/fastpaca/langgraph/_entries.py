@@ -8,6 +8,9 @@ Now and then, a writer stores the *head*: a copy of the entries that the latest 
 the copy was made. A process that is new to the thread reads only the head and the later entries. Its mirror is then
 *partial*, and the other entries are read only for older checkpoints. An outdated head is still correct, so writers need
 no coordination. Removing entries or redacting a message invalidates the cursor, and thereby the head.
+
+A thread's first write also stores its *origin*, a random value that stays for as long as any checkpoint does. So a run
+can tell a thread that was pruned from one that was cleared and begun again.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ from .._types import Json
 PIECE_BYTES = 512 << 10
 ENTRIES_PER_REQUEST = 500
 HEAD_KEY = "0" * 16
+ORIGIN_KEY = "0" * 15 + "1"
 # The threshold in bytes for writing a new head, the snapshot of a thread's latest state. The entries written since the
 # last snapshot must exceed both this size and half of that snapshot's size. So snapshots increase the total bytes
 # written by only a constant factor.
@@ -80,6 +84,8 @@ class Kind(IntEnum):
     # A reference to a graph's raw input, such as a string, that was saved before LangGraph converted it to a message.
     # `detail` is the key of the entry that contains the input.
     INPUT = 13
+    # The thread's origin. `detail` is a random text.
+    ORIGIN = 14
 
 
 class Serialised(NamedTuple):
@@ -225,6 +231,17 @@ class Entries:
         return [(key, node) for key, node in self.nodes.items() if node]
 
     @property
+    def origin(self) -> str | None:
+        """Identifies the thread until it is cleared or deleted.
+
+        It is `None` while the thread is empty, and `""` if it is unknown, because release 0.8.0 or an earlier one has
+        begun or pruned the thread, or written its head.
+        """
+        if not self.nodes:
+            return None
+        return str(node.detail) if (node := self.nodes.get(ORIGIN_KEY)) else ""
+
+    @property
     def is_head_due(self) -> bool:
         return self._tail_bytes > max(TAIL_BYTES_MIN, self._head_bytes // 2)
 
@@ -235,7 +252,7 @@ class Entries:
         """
         needed = self.reachable(roots.values())
         chains = {key: entry.node for key, entry in self.detached(needed).items()}
-        entries = {key: self.nodes[key] for key in needed} | chains | roots
+        entries = {key: self.nodes[key] for key in [*needed, ORIGIN_KEY] if key in self.nodes} | chains | roots
         data = ormsgpack.packb([self._cursor, list(entries.items())], default=tuple)
         self._head_bytes = len(data)
         self._tail_bytes = 0
@@ -297,7 +314,9 @@ class Entries:
         Checkpoints and task writes are sent last, so that after a failure none of them refers to a missing value.
         """
         entries = sorted(self.unsent.values(), key=lambda entry: entry.node.kind in (Kind.CHECKPOINT, Kind.WRITES))
-        may_create = len(self.nodes) == len(entries)
+        if may_create := len(self.nodes) == len(entries):
+            entries.insert(0, Entry(ORIGIN_KEY, Node(Kind.ORIGIN, new_key())))
+            self.put(entries[:1])
         self.unsent = {}
         batch: list[Json] = []
         size = 0

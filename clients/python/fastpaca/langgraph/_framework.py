@@ -11,9 +11,12 @@ from .._adapters.versions import assume, importing, verify
 __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry", "TranscriptRef", "TranscriptWrite"]
 
 PACKAGES = ("langgraph", "langgraph-checkpoint")
+# The underscores keep a key of a run's metadata out of its checkpoints.
+NOTE_PREFIX = "__fastpaca:"
 
 with importing(PACKAGES):
     from langchain_core.runnables import RunnableConfig
+    from langgraph._internal._config import ensure_config
     from langgraph.channels.delta import DeltaChannel
     from langgraph.checkpoint.base import Checkpoint
     from langgraph.checkpoint.memory import InMemorySaver
@@ -78,6 +81,30 @@ def root_checkpoint(config: RunnableConfig) -> str | None:
     """Returns the ID of the outermost graph's checkpoint, given a subgraph's config."""
     id: str | None = config["configurable"].get("checkpoint_map", {}).get("")
     return id
+
+
+def saves_only_at_exit(config: RunnableConfig) -> bool:
+    """Whether this is the config of a run with `durability="exit"`."""
+    return bool(config["configurable"].get("__pregel_durability") == "exit")
+
+
+def note_of_run(config: RunnableConfig, conversation: str) -> str | None:
+    """Returns what `set_note_of_run` has recorded for the run to which this config belongs."""
+    return config.get("metadata", {}).get(NOTE_PREFIX + conversation)
+
+
+def set_note_of_run(config: RunnableConfig, conversation: str, note: str | None) -> None:
+    """Adds a note to the config of a run's first read, from which the run and its subgraphs derive their configs."""
+    # Change the metadata in place where possible, because `config` is a shallow copy if the thread's ID is no string.
+    if not copies_metadata():
+        config["metadata"] = dict(config.get("metadata", {}))
+    config.setdefault("metadata", {})[NOTE_PREFIX + conversation] = note
+
+
+def copies_metadata() -> bool:
+    """Whether each run has its own metadata. Early versions of LangGraph use the application's dictionary."""
+    given = {"key": "value"}
+    return ensure_config({"metadata": given})["metadata"] is not given
 
 
 def delta_channels(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> set[str]:

@@ -6,8 +6,8 @@ A process keeps its in-memory copy of the thread's entries, the mirror, between 
 from __future__ import annotations
 
 import threading
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar, cast
 
@@ -25,8 +25,21 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from .._adapters import Chat
 from .._http import ATTEMPTS_MAX, Refused, present
+from .._http.errors import ignoring
 from .._http.outage import Outage
-from ._entries import HEAD_KEY, CheckpointDetail, Entries, Entry, Incomplete, Kind, Node, Stale, WritesDetail, new_key
+from ._entries import (
+    HEAD_KEY,
+    ORIGIN_KEY,
+    CheckpointDetail,
+    Entries,
+    Entry,
+    Incomplete,
+    Kind,
+    Node,
+    Stale,
+    WritesDetail,
+    new_key,
+)
 from ._framework import INTERRUPT, Transcript, TranscriptRef, TranscriptWrite, delta_channels, parents_of, root_of
 from ._values import Known, Values
 
@@ -39,6 +52,8 @@ Keeps = Callable[[Place, Mapping[str, Any]], bool]
 # Replaces the metadata of a pruned checkpoint that is kept only because a later checkpoint needs its values to rebuild
 # a `DeltaChannel`.
 PRUNED = Node(Kind.DICT, ())
+# Stands for the origin of a checkpoint that was not stored because its thread had been cleared. No thread has it.
+REJECTED = "rejected"
 
 
 @dataclass(eq=False)
@@ -47,6 +62,8 @@ class Writes:
 
     detail: WritesDetail
     values: Sequence[Any]
+    # The result of `Thread.begin`, if the task's run has called it.
+    origin: str | None
     is_stored: bool = False
 
     def encode(self, values: Values) -> Node:
@@ -146,9 +163,9 @@ class Thread:
         # Whether the current run has read or written any checkpoint entries. If so, and the thread is later found
         # empty, its checkpoints were erased or deleted during the run.
         self._had_entries = False
-        # The checkpoints from which a run of this process may continue: those that it has read, stored, or failed to
-        # store because of an erasure. They identify an old run even after a newer one has used the cleared thread.
-        self._continued: set[Place] = set()
+        # The checkpoints from which a run of this process may continue, each with the thread's origin when it was read
+        # or stored. They identify an old run even after a newer one has used the cleared thread.
+        self._continued: dict[Place, str | None] = {}
         # The `owned_by` metadata that the last check has verified for this conversation.
         self.owner: object = None
         # The keys that this process has merged into the conversation's metadata.
@@ -261,9 +278,9 @@ class Thread:
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
                 # A run that names a missing checkpoint begins with an empty state, so it may write.
-                self._continued.discard((namespace, found))
+                self._continued.pop((namespace, found), None)
                 return None
-            self._continued.add((namespace, found))
+            self._continued[namespace, found] = self._entries.origin
             channels = saved.channels
             pending = saved.pending()
             await values.load([*channels.values(), *(value for _, _, value in pending)])
@@ -333,6 +350,20 @@ class Thread:
     async def transcript(self, serde: Serde, ref: TranscriptRef) -> Transcript:
         return await self._run(serde, lambda values: values.transcript(ref))
 
+    async def begin(self, serde: Serde, metadata: Mapping[str, Any]) -> str | None:
+        """Returns the thread's origin, and first gives an empty thread one, which a clear then removes.
+
+        If the conversation is missing, creates it with `metadata`.
+        """
+
+        async def work(_: Values) -> str | None:
+            if not self._entries.nodes:
+                self._entries.metadata = present(**metadata)
+                await self._entries.send()
+            return self._entries.origin
+
+        return await self._run(serde, work)
+
     async def put(
         self,
         serde: Serde,
@@ -342,10 +373,16 @@ class Thread:
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
         conversation_metadata: Mapping[str, Any],
+        origin: str | None,
     ) -> bool:
-        """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused."""
+        """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused.
+
+        `origin` is the result of `begin`, if the run has called it.
+        """
 
         async def work(values: Values) -> bool:
+            if self._has_other_origin(origin):
+                raise self._erased()
             if namespace and (root_id := root_of(metadata)):
                 self._check_not_erased(("", root_id))
             if parent_id:
@@ -361,24 +398,35 @@ class Thread:
             detail = CheckpointDetail(namespace, checkpoint["id"], parent_id, tuple(channels))
             begins_run = metadata.get("source") == "input"
             waiting = self._waiting if parent_id else []
-            await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
+            async with self._merging(conversation_metadata, begins_run):
+                await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
-            is_merged = self._metadata == conversation_metadata and not begins_run
-            # Merge `conversation_metadata` into the conversation's metadata, unless the middleware is in use and does
-            # so.
-            if not (is_merged or self._refers):
-                await self._chat.update(metadata=conversation_metadata)
-                self._metadata = dict(conversation_metadata)
+            self._continued[namespace, checkpoint["id"]] = self._entries.origin
             return self._is_paused((namespace, checkpoint["id"]))
 
         try:
-            is_paused = await self._run(serde, work)
+            return await self._run(serde, work)
         except Refused as rejection:
             if rejection.code == "erased":
                 await self._discard(serde, (namespace, checkpoint["id"]))
             raise
-        self._continued.add((namespace, checkpoint["id"]))
-        return is_paused
+
+    @asynccontextmanager
+    async def _merging(self, metadata: Mapping[str, Any], begins_run: bool) -> AsyncIterator[None]:
+        """Merges a run's metadata into the conversation's, once the block has stored one of the run's checkpoints.
+
+        Does nothing if the middleware is in use, which merges it. A missing conversation is created with the metadata.
+        """
+        version = None
+        if metadata and not self._refers and (begins_run or metadata != self._metadata):
+            self._metadata = {}
+            # Read the version before the checkpoint is stored, which shows that the thread had not been cleared yet.
+            with ignoring("not_found"):
+                version = (await self._chat.get())["version"]
+        yield
+        if version is not None:
+            await self._chat.merge_metadata(metadata, version)
+            self._metadata = dict(metadata)
 
     async def _discard(self, serde: Serde, rejected: Place) -> None:
         """Keeps the tasks and subgraphs of a rejected checkpoint out of the thread.
@@ -392,26 +440,26 @@ class Thread:
         async def has_arrived(values: Values) -> bool:
             return not all(keeps(place, saved.metadata(values)) for place, saved in self._saved.items())
 
-        self._continued.add(rejected)
+        self._continued[rejected] = REJECTED
         if await self._run(serde, has_arrived):
             await self.prune(serde, keeps)
 
     async def put_writes(
-        self, serde: Serde, place: Place, writes: Sequence[tuple[str, Any]], task: str, path: str
+        self, serde: Serde, place: Place, writes: Sequence[tuple[str, Any]], task: str, path: str, origin: str | None
     ) -> bool:
         """Stores a task's writes.
 
         Returns whether the graph is now paused: the writes contain an interrupt, and their checkpoint is stored too.
         """
         targets = tuple((WRITES_IDX_MAP.get(channel, at), channel) for at, (channel, _) in enumerate(writes))
-        own = Writes(WritesDetail(*place, task, path, targets), [value for _, value in writes])
+        own = Writes(WritesDetail(*place, task, path, targets), [value for _, value in writes], origin)
 
         async def work(values: Values) -> bool:
             if own.is_stored:
                 return False
             self._check_not_erased()
-            if self._is_lost(place):
-                # Nothing would read these writes. If the thread was cleared, the run's next checkpoint raises.
+            if self._is_late(own):
+                # The run's next checkpoint raises.
                 return False
             await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
             own.is_stored = True
@@ -433,15 +481,24 @@ class Thread:
         The run still holds the whole state in memory, and would otherwise store the erased data again.
         """
         if (self._had_entries and not self._entries.nodes) or (start and self._is_lost(start)):
-            message = f"the checkpoints of {self._chat.id!r} were erased or deleted during this run"
-            raise Refused(409, {"error": "erased", "message": message})
+            raise self._erased()
+
+    def _erased(self) -> Refused:
+        message = f"the checkpoints of {self._chat.id!r} were erased or deleted during this run"
+        return Refused(409, {"error": "erased", "message": message})
+
+    def _is_late(self, writes: Writes) -> bool:
+        """Whether a task's writes come from a run that began before the thread was cleared or deleted."""
+        place = writes.detail.namespace, writes.detail.checkpoint_id
+        return self._has_other_origin(writes.origin) or self._is_lost(place)
 
     def _is_lost(self, place: Place) -> bool:
-        """Whether a checkpoint that this process has met is gone. Raises `Incomplete` if that needs older entries."""
-        if place not in self._continued or self._find(*place):
-            return False
-        self._require(*place)
-        return True
+        """Whether a checkpoint that this process has met is gone with its whole thread, and was not merely pruned."""
+        return not self._find(*place) and self._has_other_origin(self._continued.get(place))
+
+    def _has_other_origin(self, origin: str | None) -> bool:
+        """Whether the thread has certainly been cleared or deleted since it had this origin."""
+        return origin == REJECTED or (origin is not None and self._entries.origin not in (origin, ""))
 
     async def _send(self, values: Values, node: Node, waiting: Sequence[Writes], *, begins_run: bool = False) -> None:
         """Stores a checkpoint's or a task's `node`, together with other tasks' writes that are `waiting` to be sent.
@@ -452,7 +509,7 @@ class Thread:
         taken: dict[Writes, Node] = {}
         for writes in list(waiting):
             with suppress(Exception):
-                if not (writes.is_stored or self._is_lost((writes.detail.namespace, writes.detail.checkpoint_id))):
+                if not (writes.is_stored or self._is_late(writes)):
                     taken[writes] = writes.encode(values)
         await values.settle(begins_run=begins_run)
         entries = [Entry(new_key(), each) for each in (*taken.values(), node)]
@@ -501,11 +558,12 @@ class Thread:
                 saved = self._saved[place]
                 roots |= saved.pruned(channels) if saved.is_whole else roots_of([saved])
             needed = self._entries.reachable(roots.values())
-            remove = [key for key in self._entries.nodes if key not in needed and key not in roots]
-            # Prune only if there is more to remove than the head, the stored snapshot of the latest state, because any
-            # removal invalidates every client's cached entries. When other entries are removed, the head is removed
-            # too, because it contains copies of them.
-            if set(remove) - {HEAD_KEY}:
+            stay = {*needed, *roots, ORIGIN_KEY} if roots else set()
+            remove = [key for key in self._entries.nodes if key not in stay]
+            # Prune only if there is more to remove than the head and the origin, because any removal invalidates every
+            # client's cached entries. When other entries are removed, the head is removed too, because it contains
+            # copies of them.
+            if set(remove) - {HEAD_KEY, ORIGIN_KEY}:
                 self._entries.put(self._entries.detached(needed).values())
                 self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
                 await self._entries.send(remove)

@@ -74,7 +74,7 @@ class Recorder:
             await self._run.lock()
         turn = await find_turn(self._chat, self.window.conversation_id, history, has_prompt, has_answers)
         if turn.feedback:
-            await guards.edit(self._chat, turn.feedback[0]["seq"], convert.edit_of(*turn.feedback))
+            await guards.replace(self._chat, turn.feedback[0], convert.edit_of(*turn.feedback))
             return await self.open(history, has_prompt, has_answers)
         self.writer.turn = turn
         self.changes.note(turn.history)

@@ -36,6 +36,9 @@ class Writer:
     async def read_version(self) -> None:
         with ignoring("not_found"):
             self.version = (await self._chat.get())["version"]
+        if self.run.belongs_to is None:
+            # The run's history or results may repeat what the conversation contains at this version.
+            self.run.belongs_to = self.version
 
     async def read_window(self) -> None:
         with nullcontext() if self.has_written else ignoring("not_found"):
@@ -206,7 +209,7 @@ class Writer:
             elif events:
                 await self.run.append(events, rewind_to=replaces["seq"] - 1, if_version=version)
             else:
-                await self._chat.rewind(replaces["seq"] - 1, if_version=version, if_replying=self.run.if_replying())
+                await self.run.rewind(replaces["seq"] - 1, version)
         elif self.version is None and not self.window.events:
             await self.run.sync(events)
         else:
