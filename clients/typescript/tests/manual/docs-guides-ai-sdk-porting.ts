@@ -30,6 +30,8 @@ assert.deepEqual(
 assert.doesNotMatch(JSON.stringify(shown), /rating|tool-stock|data-progress/);
 
 await fp.put("chat-2", { metadata: { user: "43" } });
-await eraseChats("42");
+await moveChats("42", "44");
+await assert.rejects(history(fp, id, { owned_by: { user: "42" } }), { code: "not_owner" });
+await eraseChats("44");
 await assert.rejects(fp.get(id), { status: 404 });
 assert.equal((await fp.get("chat-2")).metadata.user, "43");

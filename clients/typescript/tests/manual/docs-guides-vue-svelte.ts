@@ -17,7 +17,7 @@ const currentUser = async (event: H3Event) => event.user;
 
 // The page's examples.
 
-const [post, serve, load, list, clear] = handlers;
+const [post, serve, load, list, name, clear] = handlers;
 const id = "chat-1";
 const jobs: Promise<void>[] = [];
 const body = JSON.stringify({ id, messages: [{ id: "m1", role: "user", parts: [{ type: "text", text: "Hello" }] }] });
@@ -28,15 +28,17 @@ function call(handler: Handler, user: string | undefined): Promise<Response> {
 }
 const read = async (handler: Handler, user = "42"): Promise<any> => (await call(handler, user)).json();
 
-assert.match(await (await call(post, "42")).text(), /data-listed/);
+assert.match(await (await call(post, "42")).text(), /text-delta/);
 await Promise.all(jobs);
 for (const handler of [serve, load]) assert.equal((await read(handler)).stored.messages.length, 2);
+assert.deepEqual([await read(name), await read(name)], [true, false]);
 assert.notEqual((await read(list))[0].title, "New chat");
 
 assert.deepEqual(await read(list, "43"), []);
-for (const handler of [post, serve, load, clear])
+for (const handler of [post, serve, load, name, clear])
   assert.deepEqual([(await call(handler, undefined)).status, (await call(handler, "43")).status], [401, 404]);
 
 await call(clear, "42");
+assert.equal(await read(name), false);
 assert.deepEqual([(await read(load)).stored.messages, await read(list)], [[], [{ id, title: "New chat" }]]);
 assert.equal((await fp.get(id)).policy?.strategy, "auto");
