@@ -18,6 +18,7 @@ import { eraseChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
 import { useLiveChats } from "@/lib/live-chats";
 import { locate } from "@/lib/locate";
+import { useSearch } from "@/lib/search";
 
 import { Problems } from "./problems";
 import { Sidebar } from "./sidebar";
@@ -35,7 +36,7 @@ export function Assistant({
   chats: Listed[];
 }): ReactNode {
   const router = useRouter();
-  const chats = useLiveChats(user, rendered);
+  const search = useSearch(useLiveChats(user, rendered));
   const [loaded] = useState(stored);
   const chat = useStoredChat({
     id,
@@ -79,7 +80,7 @@ export function Assistant({
       adapters: {
         threadList: {
           threadId: id,
-          threads: chats.map(({ id, title }) => ({ id, title, status: "regular" })),
+          threads: search.chats.map(({ id, title }) => ({ id, title, status: "regular" })),
           onSwitchToNewThread: () => router.push("/"),
           onSwitchToThread: (other) => router.push(`/chat/${other}`),
           async onDelete(erased) {
@@ -94,7 +95,7 @@ export function Assistant({
 
   return (
     <AssistantRuntimeProvider runtime={runtime}>
-      <Sidebar chats={chats} />
+      <Sidebar {...search} />
       <Thread problems={<Problems chat={chat} />} />
     </AssistantRuntimeProvider>
   );

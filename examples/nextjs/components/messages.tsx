@@ -24,6 +24,7 @@ export function UserMessage(): ReactNode {
         <Message.Parts />
       </div>
       <Actions.Root className="actions" hideWhenRunning>
+        <Copy />
         <Actions.Edit className="icon" aria-label="Edit">
           <Icon name="edit" />
         </Actions.Edit>
@@ -59,11 +60,22 @@ export function AssistantMessage(): ReactNode {
       <Message.Parts components={{ Text: Markdown, tools: { Fallback: ToolCall } }} />
       <Actions.Root className="actions" hideWhenRunning>
         <Versions />
+        <Copy />
         <Actions.Reload className="icon" aria-label="Regenerate">
           <Icon name="regenerate" />
         </Actions.Reload>
       </Actions.Root>
     </Message.Root>
+  );
+}
+
+/** Shows a tick for a moment after it has copied the message's text. */
+function Copy(): ReactNode {
+  return (
+    <Actions.Copy className="icon copy" aria-label="Copy">
+      <Icon name="copy" />
+      <Icon name="done" />
+    </Actions.Copy>
   );
 }
 

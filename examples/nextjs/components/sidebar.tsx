@@ -1,35 +1,103 @@
 import { ThreadListItemPrimitive as Item, ThreadListPrimitive as List } from "@assistant-ui/react";
-import type { ReactNode } from "react";
+import { type FormEvent, type ReactNode, useState } from "react";
 
+import { renameChat } from "@/app/actions";
 import type { Listed } from "@/lib/chats";
+import type { Search } from "@/lib/search";
+import { TITLE_MAX } from "@/lib/title";
 
 import { Icon } from "./icon";
 
-export function Sidebar({ chats }: { chats: Listed[] }): ReactNode {
-  const replying = new Set(chats.filter((chat) => chat.replying).map((chat) => chat.id));
+/** On a phone, only the header is visible until the user unfolds the list. */
+export function Sidebar({ query, setQuery, chats, notice }: Search): ReactNode {
+  const [isOpen, setIsOpen] = useState(false);
+  const fold = (): void => setIsOpen(false);
   return (
-    <List.Root className="sidebar" role="navigation">
-      <h1>Trip planner</h1>
-      <List.New className="new">
+    <List.Root className="sidebar" role="navigation" data-open={isOpen || undefined}>
+      <header>
+        <button className="icon round" aria-label="Chats" aria-expanded={isOpen} onClick={() => setIsOpen(!isOpen)}>
+          <Icon name={isOpen ? "close" : "menu"} />
+        </button>
+        <h1>Trip planner</h1>
+      </header>
+      <List.New className="new" onClick={fold}>
         <Icon name="add" />
         New chat
       </List.New>
+      <label className="search">
+        <Icon name="search" />
+        <input
+          type="search"
+          dir="auto"
+          aria-label="Search chats"
+          placeholder="Search chats"
+          value={query}
+          onChange={({ target }) => setQuery(target.value)}
+        />
+      </label>
       <div className="chats">
+        <p role="status">{notice}</p>
         <List.Items>
-          {({ threadListItem }) => (
-            <Item.Root className="chat">
-              <Item.Trigger className="title" dir="auto">
-                <Item.Title />
-              </Item.Trigger>
-              {replying.has(threadListItem.id) && <span className="replying" role="img" aria-label="Replying" />}
-              <Item.Delete className="icon" aria-label="Erase">
-                <Icon name="erase" />
-              </Item.Delete>
-            </Item.Root>
-          )}
+          {({ threadListItem }) => {
+            const chat = chats.find(({ id }) => id === threadListItem.id);
+            return chat && <Chat key={chat.id} chat={chat} onOpen={fold} />;
+          }}
         </List.Items>
       </div>
       <footer>Stored in Fastpaca</footer>
     </List.Root>
+  );
+}
+
+function Chat({ chat, onOpen }: { chat: Listed; onOpen: () => void }): ReactNode {
+  const [isRenaming, setIsRenaming] = useState(false);
+  if (isRenaming) return <Rename chat={chat} onEnd={() => setIsRenaming(false)} />;
+  return (
+    <Item.Root className="chat">
+      <Item.Trigger className="title" dir="auto" onClick={onOpen}>
+        {chat.title}
+        {chat.excerpt && (
+          <small dir="auto">
+            {chat.excerpt.map(({ text, isMatch }, at) => (isMatch ? <mark key={at}>{text}</mark> : text))}
+          </small>
+        )}
+      </Item.Trigger>
+      {chat.replying && <span className="replying" role="img" aria-label="Replying" />}
+      <button className="icon" aria-label="Rename" onClick={() => setIsRenaming(true)}>
+        <Icon name="edit" />
+      </button>
+      <Item.Delete className="icon" aria-label="Erase">
+        <Icon name="erase" />
+      </Item.Delete>
+    </Item.Root>
+  );
+}
+
+function Rename({ chat, onEnd }: { chat: Listed; onEnd: () => void }): ReactNode {
+  const [title, setTitle] = useState(chat.title ?? "");
+  const [hasFailed, setHasFailed] = useState(false);
+  function save(event: FormEvent): void {
+    event.preventDefault();
+    renameChat(chat.id, title).then(onEnd, () => setHasFailed(true));
+  }
+  return (
+    <form className="rename" onSubmit={save} onKeyDown={({ key }) => key === "Escape" && onEnd()}>
+      <input
+        dir="auto"
+        aria-label="Title"
+        autoFocus
+        maxLength={TITLE_MAX}
+        value={title}
+        onFocus={({ target }) => target.select()}
+        onChange={({ target }) => setTitle(target.value)}
+      />
+      <button className="icon" aria-label="Save title" disabled={title.trim() === ""}>
+        <Icon name="done" />
+      </button>
+      <button className="icon" aria-label="Keep title" type="button" onClick={onEnd}>
+        <Icon name="close" />
+      </button>
+      {hasFailed && <small role="alert">Not saved. Please try again.</small>}
+    </form>
   );
 }

@@ -1,11 +1,13 @@
 // Each chat has its user in its metadata. `owned_by` checks that key, and the list of chats filters by it.
 
-import { Fastpaca, type ListedConversation, Refused } from "fastpaca";
+import { Fastpaca, highlight, type Hit, type ListedConversation, Refused } from "fastpaca";
 import { cookies } from "next/headers";
 
 export const fp = new Fastpaca();
 
 const LISTED_MAX = 100;
+/** How many characters of an excerpt precede its first match, so that the match fits into the sidebar. */
+const LEAD_MAX = 20;
 
 export type Owner = { user: string };
 
@@ -13,6 +15,8 @@ export interface Listed {
   id: string;
   title: string;
   replying: boolean;
+  /** The part of a message in which a search has found its words. */
+  excerpt?: ReturnType<typeof highlight>;
 }
 
 /** `undefined` if nobody is signed in. */
@@ -33,12 +37,12 @@ export async function asUser(route: (owned_by: Owner) => Promise<Response>): Pro
 }
 
 /**
- * The user's newest chats. Without `FASTPACA_INDEXED_METADATA=user`, the server reads other users' chats too, and a
- * page may be empty although more follow.
+ * The user's newest chats, or those that match the search `q`. Without `FASTPACA_INDEXED_METADATA=user`, the server reads
+ * other users' chats too, and a page may be empty although more follow.
  */
-export async function listChats(owner: Owner): Promise<Listed[]> {
+export async function listChats(owner: Owner, q?: string): Promise<Listed[]> {
   const chats: Listed[] = [];
-  for await (const chat of fp.conversations({ metadata: owner, order: "updated" })) {
+  for await (const chat of fp.conversations({ metadata: owner, order: "updated", q })) {
     if (chats.push(asListed(chat)) === LISTED_MAX) break;
   }
   return chats;
@@ -50,6 +54,15 @@ export async function* watchChats(owner: Owner, signal: AbortSignal): AsyncGener
     yield page.conversations.map(asListed);
 }
 
-function asListed({ id, metadata, replying }: ListedConversation): Listed {
-  return { id, title: metadata.title, replying };
+function asListed({ id, metadata, replying, hit }: ListedConversation): Listed {
+  return { id, title: metadata.title, replying, ...(hit?.seq && { excerpt: excerptOf(hit) }) };
+}
+
+/** Omits the asterisks of Markdown. */
+function excerptOf(hit: Hit): Listed["excerpt"] {
+  return highlight(hit).map(({ text, isMatch }, at) => {
+    const plain = [...text.replaceAll("*", "")];
+    const isLongLead = at === 0 && !isMatch && plain.length > LEAD_MAX;
+    return { text: (isLongLead ? ["…", ...plain.slice(-LEAD_MAX)] : plain).join(""), isMatch };
+  });
 }

@@ -13,6 +13,9 @@ from fastpaca import Fastpaca
 from playwright.sync_api import Error, expect, sync_playwright
 
 expect.set_options(timeout=30_000)
+# A new window compiles 7 MB of scripts, which takes a busy machine longer than anything else here.
+LOAD_MS = 180_000
+PHONE = {"width": 360, "height": 740}
 
 
 @pytest.fixture(scope="module")
@@ -42,15 +45,25 @@ def browser():
 
 
 @pytest.fixture
-def page(browser, url):
-    """The page of a new user. An exception in it fails the test."""
+def context(browser, url):
+    """The browser of a new user. An exception in one of its pages fails the test."""
     errors = []
     with browser.new_context(base_url=url, viewport={"width": 1200, "height": 780}) as context:
+        context.set_default_timeout(LOAD_MS)
         context.on("weberror", lambda error: errors.append(error.error))
-        page = context.new_page()
-        load(page, lambda: page.goto("/"))
-        yield page
+        yield context
     assert errors == []
+
+
+@pytest.fixture
+def page(context):
+    return open_window(context, "/")
+
+
+def open_window(context, url):
+    page = context.new_page()
+    load(page, lambda: page.goto(url))
+    return page
 
 
 def load(page, action):
@@ -108,6 +121,7 @@ def test_the_list_has_a_users_chats_and_erases_them(page, browser, server):
         assert stranger.request.get(route).status == 404
 
     page.once("dialog", lambda dialog: dialog.dismiss())
+    page.locator(".chat").last.hover()
     button(page, "Erase").last.click()
     page.once("dialog", lambda dialog: dialog.accept())
     load(page, button(page, "Erase").first.click)
@@ -117,8 +131,7 @@ def test_the_list_has_a_users_chats_and_erases_them(page, browser, server):
 
 
 def test_two_tabs_list_each_others_chats_titles_and_running_replies(page, server):
-    second = page.context.new_page()
-    load(second, lambda: second.goto("/"))
+    second = open_window(page.context, "/")
     server.put("of-a-stranger", metadata={"user": "stranger", "title": "A secret"})
     send(second, "A day in Bern")
     shows(second, "Bern", "Evening")
@@ -135,33 +148,103 @@ def test_two_tabs_list_each_others_chats_titles_and_running_replies(page, server
         expect(tab.locator(".chat")).to_have_text(["Count", "Bears"])
 
 
-def test_three_windows_on_one_reply_leave_a_connection_free_and_outlive_each_other(page, server):
+def test_a_chat_is_renamed_in_its_place_and_found_by_its_title_or_its_messages(page, server):
+    user = {"user": page.context.cookies()[0]["value"]}
+    for id, owner, title, text in [
+        ("rome", user, "Rome", "We have two days, so where is the **Panthéon**?"),
+        ("oslo", user, "Oslo", "Where is the harbour?"),
+        ("paris", {"user": "stranger"}, "Paris", "Where is the Pantheon?"),
+    ]:
+        server.conversation(id, owned_by=owner).append({"role": "user", "content": text}, metadata={"title": title})
+    chats, search = page.locator(".chat"), page.get_by_label("Search chats")
+    expect(chats).to_have_text(["Oslo", "Rome"])
+
+    def rename(title, key):
+        chats.last.hover()
+        button(page, "Rename").last.click()
+        page.get_by_label("Title", exact=True).fill(title)
+        page.keyboard.press(key)
+
+    rename("Never mind", "Escape")
+    expect(chats).to_have_text(["Oslo", "Rome"])
+    rename(" Italy ", "Enter")
+    expect(chats).to_have_text(["Oslo", "Italy"])
+
+    search.fill("pantheon")
+    expect(chats).to_have_text(["Italy…ys, so where is the Panthéon?"])
+    expect(chats.locator("mark")).to_have_text("Panthéon")
+    rename("Temples", "Enter")
+    expect(chats).to_have_text([re.compile("^Temples")])
+    search.fill("oslo")
+    expect(chats).to_have_text(["Oslo"])
+    search.fill("paris")
+    expect(page.get_by_role("status")).to_have_text("No chat matches.")
+    search.fill("")
+    expect(chats).to_have_text(["Oslo", "Temples"])
+
+    page.route(lambda url: "/chat/" in url and "/api/" not in url, lambda route: route.abort())
+    rename("Lost", "Enter")
+    expect(page.locator(".rename")).to_contain_text("Not saved")
+    expect(page.get_by_label("Title", exact=True)).to_have_value("Lost")
+
+
+def test_on_a_phone_the_list_folds_away_and_a_reply_is_copied(page):
+    page.set_viewport_size(PHONE)
+    page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    send(page, "The weather in Bern")
+    shows(page, "Bern", "good day")
+    button(page, "Copy").last.click()
+    expect(button(page, "Copy").last).to_have_attribute("data-copied", "true")
+    assert page.evaluate("navigator.clipboard.readText()") == "Tomorrow is a good day to be outside."
+
+    for name, texts in [("New chat", []), ("The weather in Bern", ["Bern", "good day"])]:
+        expect(button(page, name)).to_be_hidden()
+        button(page, "Chats").click()
+        expect(button(page, "Send")).to_be_hidden()
+        load(page, button(page, name).click)
+        shows(page, *texts)
+        assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
+
+
+def test_three_windows_on_one_reply_leave_a_connection_free_and_outlive_each_other(context, server, url):
     def thinking():
         yield {"type": "start", "messageId": "reply"}
         yield {"type": "text-start", "id": "0"}
         yield {"type": "text-delta", "id": "0", "delta": "Thinking"}
-        is_over.wait(120)
+        is_over.wait()
 
-    send(page, "A day in Bern")
-    shows(page, "Bern", "Evening")
-    is_over = threading.Event()
-    chat = server.conversation(page.url.rpartition("/")[2], "ai-sdk")
-    chat.append({"id": "next", "role": "user", "parts": [{"type": "text", "text": "And then?"}]})
-    reply = chat.reply(thinking)
-    others = [page.context.new_page() for _ in range(2)]
-    for window in others:
-        window.goto(page.url)
-    for window in (page, *others):
-        expect(window.locator(".assistant .text").last).to_have_text("Thinking")
+    def shows_the_reply(window):
+        expect(window.locator(".assistant .text")).to_have_text("Thinking")
         expect(window.get_by_label("Replying")).to_have_count(1)
-    assert page.evaluate("fetch('/', { signal: AbortSignal.timeout(20_000) }).then((response) => response.ok)")
-    is_over.set()
+
+    requests, is_over = set(), threading.Event()
+    context.on("request", lambda request: requests.add(request))
+    for end in ("requestfinished", "requestfailed"):
+        context.on(end, lambda request: requests.discard(request))
+    context.add_cookies([{"name": "user", "value": "three", "url": url}])
+    chat = server.conversation("bern", "ai-sdk", owned_by={"user": "three"})
+    chat.append({"id": "first", "role": "user", "parts": [{"type": "text", "text": "A day in Bern"}]})
+    windows = [open_window(context, "/chat/bern")]
+    reply = chat.reply(thinking)
+    try:
+        shows_the_reply(windows[0])
+        for _ in range(2):
+            windows.append(open_window(context, "/chat/bern"))
+            shows_the_reply(windows[-1])
+        # Streams and long polls are counted, because the time that a request waits for a connection depends on load.
+        held = [it.url for it in requests if re.search(r"[?&](last|wait)=|/api/chats$", it.url)]
+        assert held.count(f"{url}/api/chats") == 1 and 4 <= len(held) < 6, held
+        assert windows[0].evaluate(f"fetch('/', {{ signal: AbortSignal.timeout({LOAD_MS}) }}).then((it) => it.ok)")
+        for window in windows:
+            shows_the_reply(window)
+    finally:
+        is_over.set()
     reply.wait()
 
     # The first window holds the stream of the list.
-    page.close()
+    windows[0].close()
     chat.update(metadata={"title": "Bears"})
-    for window in others:
+    for window in windows[1:]:
         expect(window.locator(".chat")).to_have_text(["Bears"])
 
 
@@ -183,8 +266,7 @@ def test_edits_and_regenerates_are_branches_and_any_of_them_continues(page):
 def test_a_second_tab_follows_and_a_stale_one_rewinds_nothing(page):
     send(page, "A day in Rome")
     shows(page, "Rome", "Evening")
-    second = page.context.new_page()
-    load(second, lambda: second.goto(page.url))
+    second = open_window(page.context, page.url)
     send(page, "Book a hotel")
     shows(second, "Rome", "Evening", "Book", "Approve")
 
@@ -316,8 +398,7 @@ def test_a_tab_that_was_away_ends_with_the_transcript_and_runs_its_tool_once(pag
     page.context.add_init_script(GEOLOCATION)
     send(page, "A day in Oslo")
     keeps(page, "Oslo", "Evening")
-    second = page.context.new_page()
-    load(second, lambda: second.goto(page.url))
+    second = open_window(page.context, page.url)
     page.route("**/api/chat", post)
     send(page, "What is nearby?")
     if stage.endswith("reply"):

@@ -4,6 +4,7 @@ import { after } from "next/server";
 
 import { agent } from "@/lib/agent";
 import { asUser, fp } from "@/lib/chats";
+import { asTitle } from "@/lib/title";
 
 export function POST(req: Request): Promise<Response> {
   return asUser(async (owned_by) => {
@@ -16,7 +17,7 @@ export function POST(req: Request): Promise<Response> {
       // The page's `seen` keeps a stale tab from doing the same.
       rewind: true,
       // A chat that has a title keeps it.
-      metadata: { title: String(body.messages?.[0]?.parts?.find(isTextUIPart)?.text ?? "New chat").slice(0, 80) },
+      metadata: { title: asTitle(body.messages?.[0]?.parts?.find(isTextUIPart)?.text) },
     });
     after(done);
     return createUIMessageStreamResponse({ stream: save(async () => toUIMessageStream(await agent.stream(request))) });
