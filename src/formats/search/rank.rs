@@ -322,6 +322,24 @@ mod tests {
     }
 
     #[test]
+    fn a_few_drafts_rank_above_passages_with_one_word_of_the_query() {
+        let drafts = [12000, 12450, 12900, 13350].map(|price| {
+            format!(
+                "Dear Ms Hartwig, thank you for your enquiry. We are pleased to offer the kitchen renovation at a \
+                 price of {price} euros, including materials, delivery and the disposal of the old units. Work \
+                 will take about two weeks. This quote is valid for thirty days."
+            )
+        });
+        let things = "tiles socket drawer hinge window plumber handle cupboard sink oven".split(' ');
+        let mentions =
+            |thing| ["kitchen", "price", "quote"].map(|word| format!("The {thing} and the {word}"));
+        let others = Vec::from_iter(things.flat_map(mentions));
+        let texts = Vec::from_iter(drafts.iter().chain(&others).flat_map(|text| [text.as_str(), "-"]));
+        let hits = ranked("kitchen quote price", &texts);
+        assert!(hits[..drafts.len()].iter().all(|hit| hit.contains("euros")), "{hits:?}");
+    }
+
+    #[test]
     fn a_year_at_the_beginning_of_a_line_is_no_line_number() {
         let facts = ["2021: we won the league title", "2023: we won the league title"];
         let hits = ranked("league title", &[facts[0], "-", facts[1], "-", "The title of the book"]);

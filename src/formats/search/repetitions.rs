@@ -17,7 +17,8 @@ use super::terms::is_separator;
 /// The score of a variant is halved for every this many triples of words that it shares with better ones.
 const TRIPLES_PER_HALVING: f32 = 50.0;
 /// People rarely state more facts than this in the same words. More variants suggest a template, so their
-/// scores fall faster, in proportion to their number.
+/// scores fall faster, in proportion to their number. The scores of fewer variants, such as four drafts of a
+/// letter, fall more slowly, but only by the square root, so that a week of daily reports fills no page.
 const FACTS_MAX: f32 = 30.0;
 /// A variant with a smaller share of its score left counts as a repetition. This bounds the comparisons.
 const SHARE_MIN: f32 = 0.02;
@@ -62,7 +63,8 @@ pub(super) fn repetitions_last(
         let repeated: usize = variants.clone().map(|other| shared_with[other]).sum();
         let all_occurrences: usize = shared[at].iter().map(|triple| occurrences[*triple]).sum();
         let family_size = all_occurrences as f32 / shared[at].len().max(1) as f32;
-        let weight = (family_size / FACTS_MAX).max(1.0);
+        let relative_size = family_size / FACTS_MAX;
+        let weight = relative_size.max(relative_size.sqrt());
         let share = 0.5_f32.powf(weight * repeated as f32 / TRIPLES_PER_HALVING);
         let own = LazyCell::new(|| wording(source(&passages[at]), passages[at].bytes.clone()));
         let has_same_words = |other: usize| {
