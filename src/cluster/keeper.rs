@@ -159,8 +159,10 @@ impl Keeper {
         if !to_preferred {
             return busy;
         }
-        let has_transferred = self.transfer_to_preferred(&led, state).await;
-        busy || (has_transferred && state.is_demoted(self.me))
+        self.transfer_to_preferred(&led, state).await;
+        // With a round trip of over a second, other nodes count as responsive only for moments. A demoted
+        // node that looked once a second could miss all of them.
+        busy || (state.is_demoted(self.me) && !led.is_empty())
     }
 
     /// Returns the groups that do not have the right members yet, each with its next step. The step is `None`
@@ -263,14 +265,14 @@ impl Keeper {
     }
 
     /// Transfers some leaderships to nodes that should rather have them. A snapshot that is being sent is
-    /// finished first, since the next leader may be unable to send it. Returns whether there were any.
-    async fn transfer_to_preferred(&self, led: &[Arc<Group>], state: &ClusterState) -> bool {
+    /// finished first, since the next leader may be unable to send it.
+    async fn transfer_to_preferred(&self, led: &[Arc<Group>], state: &ClusterState) {
         let transfers = led.iter().filter_map(|group| {
             let heir = self.better_leader(group, state)?;
             (group.claims_lead() && !group.store.is_exporting()).then(|| group.transfer(heir))
         });
         let most = if state.is_demoted(self.me) { DEMOTED_TRANSFERS_MAX } else { TRANSFERS_MAX };
-        !join_all(transfers.take(most)).await.is_empty()
+        join_all(transfers.take(most)).await;
     }
 
     /// The replica that should take over a group that is led here, and can do so now: the one that the state

@@ -60,9 +60,12 @@ impl Peer {
         self.linked && self.responded.is_some_and(|sent| sent.elapsed() < ELECTION_TIMEOUT)
     }
 
+    fn is_heard(&self) -> bool {
+        self.linked && self.heard.is_some_and(|heard| heard.elapsed() < ELECTION_TIMEOUT)
+    }
+
     fn may_lead(&self) -> bool {
-        let is_heard = self.heard.is_some_and(|heard| heard.elapsed() < ELECTION_TIMEOUT);
-        self.is_responsive() && is_heard && !self.condition.leaving
+        self.is_responsive() && self.is_heard() && !self.condition.leaving
     }
 
     fn is_halted(&self, group: u16) -> bool {
@@ -139,6 +142,11 @@ impl Liveness {
     /// Whether a node has responded recently enough to count on it.
     pub(crate) fn is_responsive(&self, node: u128) -> bool {
         self.peers.lock().get(&node).is_some_and(Peer::is_responsive)
+    }
+
+    /// Whether a node's heartbeats keep arriving, however long each one takes.
+    pub(crate) fn is_heard(&self, node: u128) -> bool {
+        self.peers.lock().get(&node).is_some_and(Peer::is_heard)
     }
 
     /// Whether a node responds, and its replica of the group is neither halted nor silent.
@@ -224,6 +232,16 @@ mod tests {
         let unready = Condition { unready: true, ..well };
         liveness.heard(NODE, 1, unready, Claims::new(), start);
         assert!(liveness.may_lead(NODE) && !liveness.others_take_appends(), "it is drained, or starting");
+    }
+
+    #[test]
+    fn a_node_that_responds_too_late_is_heard_until_its_link_breaks() {
+        let liveness = linked();
+        assert!(!liveness.is_heard(NODE));
+        liveness.heard(NODE, 1, Condition::default(), Claims::new(), Instant::now());
+        assert!(liveness.is_heard(NODE) && !liveness.is_responsive(NODE) && !liveness.may_lead(NODE));
+        liveness.set_linked(NODE, false);
+        assert!(!liveness.is_heard(NODE));
     }
 
     /// This ends the rest of the elections. What comes while they do not wait must not be missed.

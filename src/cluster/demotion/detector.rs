@@ -46,7 +46,8 @@ type Uptime = Duration;
 pub(in crate::cluster) enum Sample {
     OnTime,
     Late,
-    /// The peer does not respond to heartbeats either, so it loses its leaderships.
+    /// The peer's heartbeats have stopped too. Behind a link with a very long round trip they still arrive, so
+    /// such a peer is late. It loses its leaderships anyway, but only a demotion keeps reads away from it.
     Silent,
 }
 

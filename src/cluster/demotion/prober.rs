@@ -106,7 +106,7 @@ impl Prober {
             let response = calls::call::<()>(&self.peers, node, calls::PROBE, &opinion);
             match timeout(LATE_AFTER, response).await {
                 Ok(Ok(())) => (node, Sample::OnTime),
-                _ if self.node.is_responsive(node.0) => (node, Sample::Late),
+                _ if self.node.is_heard(node.0) => (node, Sample::Late),
                 _ => (node, Sample::Silent),
             }
         });

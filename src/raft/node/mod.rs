@@ -410,9 +410,9 @@ impl Node {
         self.heartbeats.is_ready()
     }
 
-    /// Whether another node responds to heartbeats soon enough to keep its leaderships.
-    pub fn is_responsive(&self, node: u128) -> bool {
-        self.context.liveness.is_responsive(node)
+    /// Whether another node's heartbeats keep arriving, however long each one takes.
+    pub fn is_heard(&self, node: u128) -> bool {
+        self.context.liveness.is_heard(node)
     }
 
     /// Sets the nodes whose replicas are the last to lead, and the first that a majority does without.
