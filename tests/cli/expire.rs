@@ -80,11 +80,15 @@ async fn only_idle_conversations_expire_and_only_after_the_grace() {
     assert_eq!(rows(&client, "id").await.len(), 7, "nothing expires within the grace");
 
     client.post(&path("written/events"), &json!({"event": message("Hello again")})).await.expect(201);
-    client
-        .put(&path("replying/replies/r"), &json!({"format": "text", "idle_seconds": 600}))
-        .await
-        .expect(201);
+    let reply = json!({"format": "text", "idle_seconds": 600});
+    let writer = client.put(&path("replying/replies/r"), &reply).await.expect(201).json["writer"].take();
+    let chunks = format!("replying/replies/r/chunks?writer={}&from=0", writer.as_str().unwrap());
+    client.post(&path(&chunks), &json!({"chunks": ["One moment"]})).await.expect(200);
     clock.shift(8 * DAY);
+    // The open reply postpones the expiry. The server then ends it, and its text renews the period.
+    let has_text =
+        async || client.get(&path("replying/events")).await.expect(200).text.contains("One moment");
+    until("the abandoned reply is stored", has_text).await;
     until("the idle one expires", async || client.get(&path("idle")).await.status == 404).await;
     assert_eq!(ids(&client, |_| true).await, ["deleted", "graph", "own", "pinned", "replying", "written"]);
 }
