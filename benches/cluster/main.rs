@@ -14,6 +14,7 @@
 mod clients;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod product;
 mod scenarios;
 mod watch;
 

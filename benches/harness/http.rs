@@ -62,6 +62,14 @@ impl Connection {
         (self.outbox.len(), self.inbox.len())
     }
 
+    /// A header of the last response.
+    pub(crate) fn header(&self, name: &str) -> Option<String> {
+        let response = String::from_utf8_lossy(&self.inbox);
+        let mut headers =
+            response.lines().take_while(|line| !line.is_empty()).filter_map(|it| it.split_once(':'));
+        headers.find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim().to_owned())
+    }
+
     /// Like [`Connection::send`], but a status other than 200 or 201 is an error.
     pub(crate) async fn call(&mut self, line: Arguments<'_>, headers: &str, body: &[u8]) -> Result<&[u8]> {
         match self.send(line, headers, body).await? {

@@ -3,6 +3,7 @@
 mod compare;
 mod faults;
 mod idle;
+mod product;
 mod replace;
 mod scale_out;
 mod steady;
@@ -31,6 +32,8 @@ pub(crate) enum Scenario {
     Reads,
     /// CPU of all nodes per append on 3, 6 and 9 nodes
     ScaleOut,
+    /// CPU of all nodes per turn of a chat product with open sidebars, on 3, 6 and 9 nodes
+    Product,
     /// Small appends while twenty clients upload photos
     Uploads,
     /// kill -9 of one node after the other under load, and their return
@@ -131,6 +134,9 @@ impl Bench {
         }
         if wanted(Scenario::ScaleOut) {
             self.scale_out()?;
+        }
+        if wanted(Scenario::Product) {
+            self.product()?;
         }
         if wanted(Scenario::Uploads) {
             self.uploads()?;
