@@ -17,6 +17,7 @@ pub struct Cpu {
     pub token_cores: f64,
     pub window_cores: f64,
     pub stream_cores: f64,
+    pub listing_cores: f64,
 }
 
 pub const APPEND: Rule = Rule {
@@ -58,6 +59,16 @@ pub const STREAMS: Rule = Rule {
     departs: "beyond some hundred replies, batches share entries and cost less. A node with more than two cores writes smaller batches, and so uses more. The disk, network and connections of replies are not counted.",
 };
 
+pub const LISTINGS: Rule = Rule {
+    id: "cpu.listings",
+    title: "CPU of listings and sidebars",
+    words: None,
+    inputs: "load.listings, nodes, figures",
+    source: "a listing reads all groups, so each node does a part of it, and confirms that it still leads its groups. Concurrent listings share that confirmation: \
+              `cargo bench --bench peers -- listing`, on one and on three nodes",
+    departs: "beyond three nodes, each node takes part in every listing, so more nodes hardly lower this cost. That is an estimate, which `cargo bench --bench cluster -- product` can check. The figures are for pages of 20 chats, by an indexed key.",
+};
+
 pub const IDLE: Rule = Rule {
     id: "cpu.idle",
     title: "CPU of a node with nothing to do",
@@ -90,9 +101,13 @@ impl Cpu {
     /// The cores of one of `nodes`. The formulas are named for [`At::PeakOneLost`], which `explain` prints.
     #[expect(unused_variables, reason = "`frames` and `chunks` are for readers of `explain`")]
     pub fn of(workload: &Workload, load: &Load, factors: &Factors, nodes: u64, at: At) -> Cpu {
-        let (appends_per_second_peak, windows_per_second_peak) = match at {
-            At::Mean => (load.appends_per_second_mean, load.windows_per_second_mean),
-            At::Peak | At::PeakOneLost => (load.appends_per_second_peak, load.windows_per_second_peak),
+        let (appends_per_second_peak, windows_per_second_peak, listings_per_second_peak) = match at {
+            At::Mean => {
+                (load.appends_per_second_mean, load.windows_per_second_mean, load.listings_per_second_mean)
+            }
+            At::Peak | At::PeakOneLost => {
+                (load.appends_per_second_peak, load.windows_per_second_peak, load.listings_per_second_peak)
+            }
         };
         let stream_frames_per_second_peak =
             load.stream_frames_per_second_peak * appends_per_second_peak / load.appends_per_second_peak;
@@ -143,10 +158,22 @@ impl Cpu {
                 (stream_frames_per_second_peak + all_batches) / serving * factors.frame_us / 1e6
                     + batches * batch_us / 1e6;
         }
-        Cpu { idle_cores, append_cores, token_cores, window_cores, stream_cores }
+        formula! { LISTINGS, lost:
+            serving = f64::max(nodes - lost, 1.0);
+            parts = listings_per_second_peak * f64::max(nodes - 2.0, 1.0) / serving;
+            rounds = if nodes > 1.0 { parts / (1.0 + parts * factors.listing_round_seconds) } else { 0.0 };
+            "cpu_peak_one_lost." listing_cores =
+                (parts * factors.listing_us + rounds * factors.listing_round_us) / 1e6;
+        }
+        Cpu { idle_cores, append_cores, token_cores, window_cores, stream_cores, listing_cores }
     }
 
     pub fn total_cores(&self) -> f64 {
-        self.idle_cores + self.append_cores + self.token_cores + self.window_cores + self.stream_cores
+        self.idle_cores
+            + self.append_cores
+            + self.token_cores
+            + self.window_cores
+            + self.stream_cores
+            + self.listing_cores
     }
 }

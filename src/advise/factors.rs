@@ -42,6 +42,12 @@ pub struct Factors {
     pub cluster_append_factor: f64,
     /// Extra cost of a read's quorum check, on all nodes together.
     pub cluster_read_us: f64,
+    /// Cost of one node's part of a listing.
+    pub listing_us: f64,
+    /// Cost of confirming the leaders for such a part, on all nodes together.
+    pub listing_round_us: f64,
+    /// Parts that arrive within this time share a confirmation.
+    pub listing_round_seconds: f64,
 
     /// Journal overhead of a message.
     pub frame_bytes: f64,
@@ -133,6 +139,10 @@ impl Factors {
             // Measured as 86 µs on a machine where a cluster's append takes 307 µs, against 291 here. Scaled,
             // and without the 10 µs of a single node's read, that is 72.
             cluster_read_us: 72.0,
+            // The next three fit the listings on three nodes in docs/benchmarks.md.
+            listing_us: 570.0,
+            listing_round_us: 2_600.0,
+            listing_round_seconds: 0.003,
             frame_bytes: 250.0,
             block_bytes: 4_096.0,
             batch_seconds: 0.000_5,

@@ -16,6 +16,10 @@ pub struct Load {
     pub appends_per_second_peak: f64,
     pub windows_per_second_mean: f64,
     pub windows_per_second_peak: f64,
+    pub open_sidebars: f64,
+    pub listings_per_second_mean: f64,
+    pub listings_per_second_peak: f64,
+    /// Includes the sidebars, which count towards the same limit.
     pub open_streams: f64,
     pub stream_frames_per_second_peak: f64,
     pub tokens_counted_per_second_peak: f64,
@@ -55,11 +59,20 @@ pub const WINDOWS: Rule = Rule {
     departs: "",
 };
 
+pub const LISTINGS: Rule = Rule {
+    id: "load.listings",
+    title: "open sidebars, and listings in a second",
+    words: None,
+    inputs: "load.active_users, load.appends, --sidebars-share, --listings-per-message",
+    source: "a sidebar is a waiting list of one user's chats. It costs a listing every 55 s, and two for each of that user's messages: one finds the change, and one begins the next wait",
+    departs: "a user with several tabs has a sidebar in each. Add 2 to --listings-per-message for each further tab.",
+};
+
 pub const STREAMS: Rule = Rule {
     id: "load.streams",
     title: "open streams, and frames sent on them",
     words: None,
-    inputs: "load.active_users, --streams-share, load.appends",
+    inputs: "load.active_users, --streams-share, load.appends, load.listings",
     source: "who has a conversation open follows it; half of the active users do",
     departs: "",
 };
@@ -96,8 +109,15 @@ impl Load {
             load.windows_per_second_mean = load.appends_per_second_mean * workload.windows_per_message;
             load.windows_per_second_peak = load.appends_per_second_peak * workload.windows_per_message;
         }
+        formula! { LISTINGS:
+            load.open_sidebars = load.active_users * workload.sidebars_share;
+            per_message = workload.listings_per_message + 2.0 * f64::min(workload.sidebars_share, 1.0);
+            renewed = load.open_sidebars / 55.0;
+            load.listings_per_second_mean = load.appends_per_second_mean * per_message + renewed;
+            load.listings_per_second_peak = load.appends_per_second_peak * per_message + renewed;
+        }
         formula! { STREAMS:
-            load.open_streams = load.active_users * workload.streams_share;
+            load.open_streams = load.active_users * workload.streams_share + load.open_sidebars;
             load.stream_frames_per_second_peak = load.appends_per_second_peak * workload.streams_share;
         }
         formula! { DAY:

@@ -136,10 +136,10 @@ impl Demand {
         };
         formula! { NEEDS:
             needs.cores_peak = cpu_peak.idle_cores + cpu_peak.append_cores + cpu_peak.token_cores
-                + cpu_peak.window_cores + cpu_peak.stream_cores;
+                + cpu_peak.window_cores + cpu_peak.stream_cores + cpu_peak.listing_cores;
             needs.cores_one_lost = cpu_peak_one_lost.idle_cores + cpu_peak_one_lost.append_cores
                 + cpu_peak_one_lost.token_cores + cpu_peak_one_lost.window_cores
-                + cpu_peak_one_lost.stream_cores;
+                + cpu_peak_one_lost.stream_cores + cpu_peak_one_lost.listing_cores;
             needs.memory_bytes = needs.resident_bytes + memory.system_bytes;
             sent = network.clients_out_bytes_per_second + network.streams_out_bytes_per_second;
             busier = f64::max(sent, network.clients_in_bytes_per_second) + network.peers_bytes_per_second;

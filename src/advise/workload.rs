@@ -25,6 +25,8 @@ pub struct Workload {
     pub window_messages: u64,
     pub streams_share: f64,
     pub chunks_per_message: f64,
+    pub sidebars_share: f64,
+    pub listings_per_message: f64,
     /// Days of messages that the disks are sized for. Only expiry deletes older ones.
     pub retention_days: u64,
     /// Conversations expire this long after their last write.
@@ -105,7 +107,7 @@ const PER_DAY: &str = "messages-per-day";
 const DAYS_MAX: u64 = 36_500;
 
 /// The workload's options, with their help texts.
-pub const OPTIONS: [(&str, &str); 21] = [
+pub const OPTIONS: [(&str, &str); 23] = [
     ("users", "Users in all"),
     (
         PER_DAY,
@@ -124,6 +126,14 @@ pub const OPTIONS: [(&str, &str); 21] = [
     (
         "chunks-per-message",
         "Chunks of streaming replies for each message appended, such as 150 if half of them are replies of 300 chunks; plans count their CPU, load tests send none",
+    ),
+    (
+        "sidebars-share",
+        "Waiting lists of chats for each active user; above 1 if idle users leave theirs open; plans count them, load tests open none",
+    ),
+    (
+        "listings-per-message",
+        "Listings that do not wait, for each message appended; plans count their CPU, load tests send none",
     ),
     (
         "retention-days",
@@ -164,6 +174,8 @@ impl Workload {
             window_messages: 50,
             streams_share: 0.5,
             chunks_per_message: 0.0,
+            sidebars_share: 0.0,
+            listings_per_message: 0.0,
             retention_days: 90,
             expires_in_days: None,
             tail_keep: None,
@@ -213,6 +225,10 @@ impl Workload {
             "streams-share" => self.streams_share = parse_from("streams-share", value, (0.0, 1.0))?,
             "chunks-per-message" => {
                 self.chunks_per_message = parse_from("chunks-per-message", value, (0.0, 1e6))?;
+            }
+            "sidebars-share" => self.sidebars_share = parse_from("sidebars-share", value, (0.0, 1e6))?,
+            "listings-per-message" => {
+                self.listings_per_message = parse_from("listings-per-message", value, (0.0, 1e6))?;
             }
             "retention-days" => self.retention_days = parse_days("retention-days", value)?,
             "expires-in" => self.expires_in_days = parse_expiry(value)?,
@@ -516,6 +532,8 @@ mod tests {
             ("windows-per-message", "-1"),
             ("window-messages", "0"),
             ("streams-share", "2"),
+            ("sidebars-share", "-1"),
+            ("listings-per-message", "many"),
             ("retention-days", "0"),
             ("tail-keep", "100"),
             ("nodes", "2"),

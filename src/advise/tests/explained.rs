@@ -17,6 +17,7 @@ fn plans() -> Vec<Plan> {
     for nodes in [Nodes::One, Nodes::Three] {
         workloads.push(Workload { nodes, postgres: true, ..preset("medium") });
     }
+    workloads.push(Workload { sidebars_share: 2.0, listings_per_message: 0.5, ..preset("large") });
     workloads.push(Workload { chunks_per_message: 150.0, ..preset("1k-users") });
     let long = Workload { messages_per_conversation: 1_000, windows_per_message: 2.5, ..preset("1k-users") };
     workloads.push(Workload { tail_keep: Some(200), postgres: true, ..long.clone() });

@@ -96,7 +96,7 @@ proptest! {
         // The total work does not depend on how it is divided among nodes.
         let factors = Factors::built_in();
         let cpu = Cpu::of(&workload, &load, &factors, plan.nodes, At::Peak);
-        let parts = cpu.idle_cores + cpu.append_cores + cpu.token_cores + cpu.window_cores + cpu.stream_cores;
+        let parts = cpu.idle_cores + cpu.append_cores + cpu.token_cores + cpu.window_cores + cpu.stream_cores + cpu.listing_cores;
         prop_assert!(near(parts, cpu.total_cores()));
         let disks: Vec<f64> = [1u64, 3, 6].iter().map(|nodes| Demand::of(&workload, &factors, *nodes).disk.live_bytes).collect();
         prop_assert!(near(disks[0], disks[1]) && disks[2] >= disks[1] * 0.499);

@@ -248,3 +248,16 @@ fn price_and_growth_are_of_one_provider() {
         assert!(text.contains(&part), "{part}: {text}");
     }
 }
+
+#[test]
+fn sidebars_take_cpu_and_count_as_streams() {
+    let three = Workload { nodes: Nodes::Three, ..preset("medium") };
+    let without = plan(three.clone()).unwrap();
+    let with = plan(Workload { sidebars_share: 2.0, ..three }).unwrap();
+    assert_eq!(without.node.cpu_peak.listing_cores, 0.0);
+    // 1,500 users are active, and append 250 messages a second at the peak.
+    assert_eq!(with.load.open_streams, 750.0 + 3_000.0);
+    assert_eq!(with.load.listings_per_second_peak.round(), 2.0 * 250.0 + 55.0);
+    assert!(with.limits.streams > without.limits.streams);
+    assert!(with.node.needs.cores_one_lost > without.node.needs.cores_one_lost + 0.5);
+}

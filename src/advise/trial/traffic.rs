@@ -30,7 +30,7 @@ impl Traffic {
             message_bytes: workload.message_bytes as usize,
             own_token_count: workload.tokens_per_message == 0,
             conversations: load.conversations_active.ceil() as u64,
-            streams: load.open_streams.round() as u64,
+            streams: (load.open_streams - load.open_sidebars).round() as u64,
         }
     }
 }
