@@ -17,7 +17,7 @@ from fastpaca import Refused, _server
 from fastpaca._adapters import guards
 from fastpaca._adapters.store import store_of
 from fastpaca.langchain import FastpacaMiddleware
-from fastpaca.langgraph import FastpacaSaver, _framework
+from fastpaca.langgraph import FastpacaSaver
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
@@ -216,7 +216,7 @@ def test_the_checkpoints_of_a_graph_stay_out(fastpaca, durability, meanwhile, is
             (graph if meanwhile == "run" else build(FastpacaSaver(fastpaca))).invoke({"notes": ["New"]}, config)
 
     # LangGraph passes the saver a copy of the run's config if the ID is not a string.
-    config = {"configurable": {"thread_id": 7 if _framework.copies_metadata() else "7"}, "metadata": {"app": "shop"}}
+    config = {"configurable": {"thread_id": 7}, "metadata": {"app": "shop"}}
     graph = build(saver := FastpacaSaver(fastpaca))
     if not is_first:
         graph.invoke({"notes": ["Secret"]}, config)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import secrets
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
@@ -90,7 +91,10 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
 
 def note_of_run(config: RunnableConfig, conversation: str) -> str | None:
     """Returns what `set_note_of_run` has recorded for the run to which this config belongs."""
-    return config.get("metadata", {}).get(NOTE_PREFIX + conversation)
+    note: str | None = config.get("metadata", {}).get(NOTE_PREFIX + conversation)
+    if note is None and config["configurable"].get("checkpoint_ns") and saves_only_at_exit(config):
+        return notes_for_subgraphs(control_of(config), conversation).get("note")
+    return note
 
 
 def set_note_of_run(config: RunnableConfig, conversation: str, note: str | None) -> None:
@@ -98,7 +102,19 @@ def set_note_of_run(config: RunnableConfig, conversation: str, note: str | None)
     # Change the metadata in place where possible, because `config` is a shallow copy if the thread's ID is no string.
     if not copies_metadata():
         config["metadata"] = dict(config.get("metadata", {}))
+        notes_for_subgraphs(control_of(config), conversation)["note"] = note
     config.setdefault("metadata", {})[NOTE_PREFIX + conversation] = note
+
+
+@functools.lru_cache(maxsize=10_000)
+def notes_for_subgraphs(control: object, conversation: str) -> dict[str, str | None]:
+    """Holds a run's note where LangGraph does not pass it on to the run's subgraphs."""
+    return {}
+
+
+def control_of(config: RunnableConfig) -> object:
+    """Returns the `RunControl`, which a run shares with its subgraphs."""
+    return getattr(config["configurable"].get("__pregel_runtime"), "control", None)
 
 
 def copies_metadata() -> bool:
