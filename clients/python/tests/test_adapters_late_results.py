@@ -105,6 +105,25 @@ def test_a_result_stays_conditional_in_a_busy_chat(fastpaca, fastpaca_server, pr
     assert ("Booked." in json.dumps(list(chat.events()))) == (last_change == "note")
 
 
+def test_the_agents_sdk_checks_each_call_of_a_response(fastpaca, chat):
+    def first() -> str:
+        until(has_started.is_set)
+        chat.rewind(2, if_replying="stop")
+        return "Kept."
+
+    def second() -> str:
+        has_started.set()
+        until(lambda: "Kept." in json.dumps(transcript(chat)))
+        return "Orphaned."
+
+    has_started = threading.Event()
+    model = ScriptedModel([[function_call(name, {}, call_id=name) for name in ("first", "second")]])
+    agent = Agent("shop", model=model, tools=[function_tool(first), function_tool(second)])
+    with pytest.raises(Refused):
+        asyncio.run(FastpacaSession("chat", fastpaca).run(agent, "Book."))
+    assert [event["parts"][0].get("output") for event in transcript(chat)] == [None, None, "Kept."]
+
+
 def unwrapped_graph(fastpaca, tool):
     """A graph whose results are stored only by its next model call."""
     history = FastpacaMiddleware(fastpaca)

@@ -25,14 +25,12 @@ Append = Callable[[Sequence[Json], int], Awaitable[Appended]]
 class StoredCalls:
     """The position of a model response's tool calls in the log. Appends the results of these calls.
 
-    The transcript contained the calls at `version`, and no event after `last_seq` belongs to the response.
+    At `version`, the result of any of these calls may be stored. No event after `last_seq` belongs to the response.
     """
 
     def __init__(self, version: int, last_seq: int) -> None:
-        self._version = version
+        self.version = version
         self._last_seq = last_seq
-        # The IDs of later turns' calls that have no result at `_version`.
-        self._newer_ids: set[str] = set()
         self._last_write: Future[None] | None = None
         self._mutex = threading.Lock()
 
@@ -41,7 +39,8 @@ class StoredCalls:
         """Finds the calls of these results by ID, if the run has not seen them stored. Raises if they are gone."""
         conversation = await chat.get()
         calls = cls(conversation["version"], conversation["last_seq"])
-        await calls._advance(chat, await calls._caller(chat, result_ids(results)), conversation["version"])
+        ids = result_ids(results)
+        await check_call(chat, await calls._caller(chat, ids), ids)
         return calls
 
     async def append_results(self, chat: Chat, results: Sequence[Json], append: Append) -> Appended:
@@ -49,32 +48,25 @@ class StoredCalls:
 
         Raises `moved_on` in those cases, or `erased` if the conversation was cleared.
         """
+        ids = result_ids(results)
         caller = None
+        holds_for_all = True
         async with self._one_at_a_time(chat):
+            version = self.version
             while True:
-                version = self.version_for(chat, results)
                 try:
                     appended = await append(results, version)
                     break
                 except Refused as rejection:
                     version = await chat.version_after(rejection, version)
                 # Read after learning the version, so that the next append fails after any change that a read misses.
-                caller = caller or await self._caller(chat, result_ids(results))
-                await self._advance(chat, caller, version)
-            if not appended.get("deduped"):
-                self._version = appended["version"]
+                caller = caller or await self._caller(chat, ids)
+                newer_ids = await check_call(chat, caller, ids)
+                # A rewind may have removed a later call of the response, or a newer call may have that call's ID.
+                holds_for_all = caller["seq"] == self._last_seq and not newer_ids
+            if holds_for_all and not appended.get("deduped"):
+                self.version = appended["version"]
             return appended
-
-    def version_for(self, chat: Chat, results: Sequence[Json]) -> int:
-        """Returns the `if_version` for a write of these results.
-
-        Raises if a later turn's call has the same ID and no result, because the server would pair the two.
-        """
-        if result_ids(results) & self._newer_ids:
-            message = f"A newer tool call in {chat.id!r} has the same ID as a late result, which was not stored."
-            log.warning(message)
-            raise Refused(409, {"error": "moved_on", "message": message})
-        return self._version
 
     @asynccontextmanager
     async def _one_at_a_time(self, chat: Chat) -> AsyncIterator[None]:
@@ -91,22 +83,29 @@ class StoredCalls:
         finally:
             write.set_result(None)
 
-    async def _advance(self, chat: Chat, caller: Json | None, version: int) -> None:
-        """Advances to a newer version. Raises if the transcript no longer contains the event with the calls."""
-        newer = await events_after(chat, caller) if caller else None
-        if newer is None:
-            raise call_is_gone(chat)
-        self._version = version
-        self._newer_ids = open_calls(list(dropwhile(lambda event: event["role"] != "user", newer)))
-
-    async def _caller(self, chat: Chat, ids: set[str]) -> Json | None:
+    async def _caller(self, chat: Chat, ids: set[str]) -> Json:
         """Reads the event in which the model made these calls, even if that event was rewound."""
         events = chat.events(to_seq=self._last_seq, order="desc", versions=True, media="link", limit=20)
         async with aclosing(events):
             async for event in events:
                 if ids & call_ids(event):
                     return event
-        return None
+        raise call_is_gone(chat)
+
+
+async def check_call(chat: Chat, caller: Json, ids: set[str]) -> set[str]:
+    """Raises unless the results for these calls of `caller` may be stored. Returns the IDs of later turns' open calls.
+
+    The server would pair a result with such a call if it had the same ID.
+    """
+    if (newer := await events_after(chat, caller)) is None:
+        raise call_is_gone(chat)
+    newer_ids = open_calls(list(dropwhile(lambda event: event["role"] != "user", newer)))
+    if ids & newer_ids:
+        message = f"A newer tool call in {chat.id!r} has the same ID as a late result, which was not stored."
+        log.warning(message)
+        raise Refused(409, {"error": "moved_on", "message": message})
+    return newer_ids
 
 
 def call_is_gone(chat: Chat) -> Refused:

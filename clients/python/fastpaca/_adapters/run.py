@@ -314,7 +314,7 @@ class Run:
     async def end_lock_with(self, lock: _reply.AsyncReply, events: Sequence[Json]) -> int | None:
         """Does the work of `unlock_with` for any lock, such as that of a `Claim`."""
         # Tool results need a condition, because a lock does not prevent the removal of their call.
-        if_version = self.calls.version_for(self.chat, events) if self.calls and is_tools(events[0]) else None
+        if_version = self.calls.version if self.calls and is_tools(events[0]) else None
         version = await locks.unlock_with(lock, list(events), self._format, if_version)
         self.belongs_to = version or self.belongs_to
         return version

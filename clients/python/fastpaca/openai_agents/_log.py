@@ -92,7 +92,7 @@ class SessionLog:
         if items and is_tools(items[0]) and result_ids(items[:1]):
             # A run that resumes an approval first uses the session after its tools have run.
             with run.saving_results():
-                run.calls = await StoredCalls.find(self.chat, items[:1])
+                run.calls = await StoredCalls.find(self.chat, items)
         await self._add(run, items)
         self.belongs_to[context] = run.belongs_to
 
