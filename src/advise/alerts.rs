@@ -53,14 +53,15 @@ fn scrape_alerts(job: &str, backups_job: &str) -> [Alert; 3] {
         Alert {
             name: "FastpacaBackupsDown".into(),
             // A runner that keeps crashing is scraped now and then. One whose pod or container is gone is no
-            // target any more.
+            // target any more. One that restarts at once is nearly always scraped. Its window is shorter than
+            // `minutes`, so that a few quick restarts by an operator raise no alert.
             expr: format!(
                 "avg_over_time({runner}[10m]) < 0.5 or (group by {CLUSTER_LABELS} (last_over_time({runner}[2d])) \
-                 unless on {CLUSTER_LABELS} {runner})"
+                 unless on {CLUSTER_LABELS} {runner}) or changes(fastpaca_backup_start_timestamp_seconds[9m]) > 1"
             ),
             minutes: 10,
             severity: "warning",
-            summary: format!("{CLUSTER_NAMED}: the backup runner is not scraped"),
+            summary: format!("{CLUSTER_NAMED}: the backup runner is not scraped, or keeps restarting"),
             description: "Read its log, and start it again.".into(),
             runbook: "backups_down",
         },

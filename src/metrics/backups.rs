@@ -2,6 +2,8 @@
 
 use prometheus::{Gauge, IntCounter, Registry};
 
+use crate::clock::now_ms;
+
 #[derive(Clone)]
 pub(crate) struct BackupMetrics {
     registry: Registry,
@@ -25,6 +27,8 @@ impl BackupMetrics {
             registry.register(Box::new(gauge.clone())).expect("the name is unique");
             gauge
         };
+        gauge("fastpaca_backup_start_timestamp_seconds", "When the runner started.")
+            .set(now_ms() as f64 / 1e3);
         let failures =
             IntCounter::new("fastpaca_backup_failures_total", "Rounds that failed or were incomplete.");
         let failures = failures.expect("the name is valid");

@@ -67,6 +67,7 @@ const RUNNER: &[(&str, &str)] = &[
     // The braces distinguish it from the nodes' `up` in the cases.
     ("up{}", "1x60"),
     ("fastpaca_backup_interval_seconds", "300x60"),
+    ("fastpaca_backup_start_timestamp_seconds", "0x60"),
     ("fastpaca_backup_rest_seconds", "0x60"),
     ("fastpaca_backup_failing_seconds", "0x60"),
     ("fastpaca_backup_newest_timestamp_seconds", "-300+60x60"),
@@ -141,6 +142,9 @@ const CASES: &[(&str, &str, &[&str])] = &[
     ("up{}", "1x20 stale", &["BackupsDown"]),
     ("up{}", "1x20 0x3 1 0x3 1 0x3 1 0x3 1", &["BackupsDown"]),
     ("up{}", "1x30 0x4 1x20", &[]),
+    // It is killed in every round, such as for lack of memory, and is back before the next scrape.
+    ("fastpaca_backup_start_timestamp_seconds", "0x20 1x2 2x2 3x2 4x2 5x2 6x2 7x2", &["BackupsDown"]),
+    ("fastpaca_backup_start_timestamp_seconds", "0x28 1 2 3x30", &[]),
     // Rounds fail from minute 20 on: at once, or each after the storage's timeouts of over four minutes.
     ("fastpaca_backup_failing_seconds", "0x20 35 75 155x2 315x4 615x4 915x4", &["BackupsFailing"]),
     ("fastpaca_backup_failing_seconds", "0x28 275x4 555x4 845x4", &["BackupsFailing"]),
