@@ -5,10 +5,11 @@
 //!
 //! - A peer is *slow* if a third of its responses were late in each quarter of the last [`WINDOW`] rounds.
 //!   So one stall is not enough.
-//! - A peer is *flapping* just after its second outage within [`OUTAGES_WITHIN`].
-//! - A node suspects a peer, and counts its outages, only while all its other peers are on time. So a node
+//! - A peer has an *outage* if it falls silent, without having announced a stop, in a round in which all
+//!   other peers respond on time. It is *flapping* just after its second outage within [`OUTAGES_WITHIN`].
+//! - A node suspects a peer only while all its other peers have been on time for a whole window. So a node
 //!   that is slow or cut off itself suspects no one, and nothing happens while several nodes are in trouble.
-//! - A node that is starting or stopping is not judged, and keeps the others from being judged.
+//! - A node that is starting or stopping is never slow, and keeps the others from being suspected.
 //! - A demotion needs the suspicion of most other nodes, and of at least two. It ends when half of them have
 //!   found the node healthy for long enough. These two conditions cannot hold together.
 
@@ -51,12 +52,22 @@ pub(in crate::cluster) enum Sample {
     Silent,
 }
 
+/// Where a node is between its start and its stop.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(in crate::cluster) enum Phase {
+    /// It has not become ready yet, and may be busy catching up.
+    #[default]
+    Starting,
+    Steady,
+    Stopping,
+}
+
 /// What a node tells its peers with each probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::cluster) struct Opinion {
-    /// Whether the sender has become ready and is not stopping. Until then it may be busy catching up.
-    pub is_steady: bool,
+    pub phase: Phase,
     /// The peer that should be demoted.
     pub suspect: Option<(NodeId, Symptom)>,
     /// The peer whose automatic demotion should end.
@@ -85,6 +96,8 @@ pub(in crate::cluster) struct Detector {
 struct History {
     /// Whether each response was late, the oldest first. It is emptied when the peer is silent or not steady.
     window: VecDeque<bool>,
+    /// Whether it was not silent in the previous round.
+    was_heard: bool,
     /// When its recent outages began.
     outages: Vec<Uptime>,
     healthy_since: Option<Uptime>,
@@ -104,40 +117,35 @@ impl Detector {
     pub(in crate::cluster) fn record(&mut self, samples: &BTreeMap<NodeId, Sample>, now: Uptime) {
         // To a node that has stood still itself, healthy peers look silent for a moment.
         if self.last_round.replace(now).is_some_and(|last| now.saturating_sub(last) > FRESH_FOR) {
-            self.peers.values_mut().for_each(|history| history.window.clear());
+            for history in self.peers.values_mut() {
+                history.window.clear();
+                history.was_heard = false;
+            }
         }
         self.peers.retain(|node, _| samples.contains_key(node));
         self.opinions.retain(|node, _| *node == self.me || samples.contains_key(node));
-        let mut fallen_silent = Vec::new();
+        let is_one_missing = samples.values().filter(|sample| **sample != Sample::OnTime).count() == 1;
         for (node, sample) in samples {
-            let is_steady = self.opinions.get(node).is_some_and(|(opinion, _)| opinion.is_steady);
+            let phase = self.opinions.get(node).map_or(Phase::Starting, |(opinion, _)| opinion.phase);
             let history = self.peers.entry(*node).or_default();
-            if is_steady && *sample == Sample::Silent && !history.window.is_empty() {
-                fallen_silent.push(*node);
+            let is_heard = *sample != Sample::Silent;
+            if history.was_heard && !is_heard && is_one_missing && phase != Phase::Stopping {
+                history.outages.push(now);
             }
-            history.add(if is_steady { *sample } else { Sample::Silent }, now);
-        }
-        if let Some((node, _)) = self.only_one_in_trouble()
-            && fallen_silent.contains(&node)
-        {
-            self.peers.entry(node).or_default().outages.push(now);
+            history.was_heard = is_heard;
+            history.add(if phase == Phase::Steady { *sample } else { Sample::Silent }, now);
         }
     }
 
     /// Forms this node's opinion, which also counts for its own [`Detector::verdict`].
-    pub(in crate::cluster) fn opine(
-        &mut self,
-        state: &ClusterState,
-        is_steady: bool,
-        now: Uptime,
-    ) -> Opinion {
+    pub(in crate::cluster) fn opine(&mut self, state: &ClusterState, phase: Phase, now: Uptime) -> Opinion {
         let in_trouble = self.only_one_in_trouble().filter(|_| self.is_enabled);
         let suspect = in_trouble.and_then(|(node, history)| Some((node, history.symptom(now)?)));
         let recovered = state.demotions.automatic().filter(|(node, wait)| {
             let healthy_since = self.peers.get(node).and_then(|history| history.healthy_since);
             !self.is_enabled || healthy_since.is_some_and(|since| now.saturating_sub(since) >= *wait)
         });
-        let opinion = Opinion { is_steady, suspect, recovered: recovered.map(|(node, _)| node) };
+        let opinion = Opinion { phase, suspect, recovered: recovered.map(|(node, _)| node) };
         self.heard(self.me, opinion, now);
         opinion
     }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-use super::detector::{Detector, LATE_AFTER, Opinion, ROUND, Sample, Verdict};
+use super::detector::{Detector, LATE_AFTER, Opinion, Phase, ROUND, Sample, Verdict};
 use crate::clock::now_ms;
 use crate::cluster::calls;
 use crate::cluster::change::StateChange;
@@ -72,7 +72,7 @@ impl Prober {
     pub(in crate::cluster) async fn leave(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         if let Some(document) = self.known.document().filter(|document| is_probed(document)) {
-            self.probe(&document.state, Opinion::default()).await;
+            self.probe(&document.state, Opinion { phase: Phase::Stopping, ..Opinion::default() }).await;
         }
     }
 
@@ -87,8 +87,14 @@ impl Prober {
             let state = &document.state;
             // After a drain, the node has to get its replicas again.
             was_ready = (was_ready || self.node.is_ready()) && state.is(self.me, NodeState::Active);
-            let is_steady = was_ready && !self.is_stopping.load(Ordering::Relaxed);
-            let opinion = self.detector.lock().opine(state, is_steady, self.started.elapsed());
+            let phase = if self.is_stopping.load(Ordering::Relaxed) {
+                Phase::Stopping
+            } else if was_ready {
+                Phase::Steady
+            } else {
+                Phase::Starting
+            };
+            let opinion = self.detector.lock().opine(state, phase, self.started.elapsed());
             // A change may take seconds, and the probes must go on meanwhile.
             if changing.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
                 let change = self.due_change(state);

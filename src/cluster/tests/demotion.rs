@@ -1,11 +1,11 @@
 //! Which node is demoted, when, and for how long. The nodes' detectors exchange opinions round by round.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::super::change::{Rejection, StateChange};
 use super::super::demotion::detector::Sample::{Late, OnTime, Silent};
-use super::super::demotion::detector::{Detector, Opinion, ROUND, Sample, Verdict};
+use super::super::demotion::detector::{Detector, Opinion, Phase, ROUND, Sample, Verdict};
 use super::super::demotion::{Evidence, Symptom, WAIT_MAX};
 use super::super::known_state::hosts_in_order;
 use super::super::plan::Observed;
@@ -49,7 +49,7 @@ struct Sim {
     state: ClusterState,
     detectors: BTreeMap<NodeId, Detector>,
     /// The nodes that are starting or stopping.
-    unsteady: BTreeSet<NodeId>,
+    unsteady: BTreeMap<NodeId, Phase>,
     /// The leader of the meta group, whose verdicts count.
     judge: NodeId,
     now: Duration,
@@ -60,7 +60,7 @@ impl Sim {
     fn of(nodes: u128) -> Sim {
         let state = cluster(nodes);
         let detectors = state.active().map(|node| (node, Detector::new(node, true))).collect();
-        let mut sim = Sim { state, detectors, unsteady: BTreeSet::new(), judge: A, now: Duration::ZERO };
+        let mut sim = Sim { state, detectors, unsteady: BTreeMap::new(), judge: A, now: Duration::ZERO };
         sim.stays(10, |_| OnTime);
         sim
     }
@@ -86,7 +86,8 @@ impl Sim {
     fn round(&mut self, ms: u64, link: &impl Fn(Probe) -> Sample) {
         let Sim { state, detectors, unsteady, now, .. } = self;
         for from in state.active() {
-            let opinion = detectors.get_mut(&from).unwrap().opine(state, !unsteady.contains(&from), *now);
+            let phase = unsteady.get(&from).copied().unwrap_or(Phase::Steady);
+            let opinion = detectors.get_mut(&from).unwrap().opine(state, phase, *now);
             let others = state.active().filter(|to| *to != from);
             let samples: BTreeMap<_, _> = others.map(|to| (to, link(Probe { from, to, ms }))).collect();
             for (to, _) in samples.iter().filter(|(_, sample)| **sample != Silent) {
@@ -177,7 +178,7 @@ fn nothing_is_demoted_while_a_node_is_down_starting_or_demoted() {
     let slow = |probe: Probe| probe.at(&[C], Late);
     Sim::of(4).stays(60, |probe| if probe.at(&[D], Silent) == Silent { Silent } else { slow(probe) });
     for starting in [C, D] {
-        let mut sim = Sim { unsteady: [starting].into(), ..Sim::of(4) };
+        let mut sim = Sim { unsteady: [(starting, Phase::Starting)].into(), ..Sim::of(4) };
         sim.stays(60, slow);
         sim.unsteady.clear();
         assert!(sim.changes_within(10, slow) >= Some(7), "what was measured before does not count");
@@ -206,6 +207,17 @@ fn a_flapping_node_is_demoted_at_its_second_outage_until_it_is_steady() {
 }
 
 #[test]
+fn an_outage_counts_right_after_a_start_and_after_late_responses_of_others() {
+    let mut sim = Sim { unsteady: [(C, Phase::Starting)].into(), ..Sim::of(3) };
+    sim.stays(1, |probe| probe.at(&[B], Late));
+    assert!(!sim.outage(C));
+    sim.unsteady.clear();
+    sim.stays(15, |_| OnTime);
+    assert!(sim.outage(C));
+    assert_eq!(sim.demoted(), [(C, "flapping")]);
+}
+
+#[test]
 fn outages_that_are_rare_shared_or_intended_do_not_count() {
     let mut sim = Sim::of(3);
     for _ in 0..3 {
@@ -219,7 +231,7 @@ fn outages_that_are_rare_shared_or_intended_do_not_count() {
     for _ in 0..3 {
         sim.stays(5, |_| Silent);
         sim.stays(15, |_| OnTime);
-        sim.unsteady.insert(C);
+        sim.unsteady.insert(C, Phase::Stopping);
         sim.stays(1, |_| OnTime);
         assert!(!sim.outage(C), "it has said that it stops");
         sim.unsteady.clear();
@@ -237,11 +249,11 @@ fn a_node_that_stood_still_counts_no_outage_of_a_peer() {
             let (passed, sample) = if round % 30 == 0 { (pause, Silent) } else { (ROUND, OnTime) };
             now += passed;
             for peer in [B, C] {
-                detector.heard(peer, Opinion { is_steady: true, ..Opinion::default() }, now);
+                detector.heard(peer, Opinion { phase: Phase::Steady, ..Opinion::default() }, now);
             }
             detector.record(&[(B, OnTime), (C, sample)].into(), now);
         }
-        detector.opine(&state, true, now).suspect.is_some()
+        detector.opine(&state, Phase::Steady, now).suspect.is_some()
     };
     assert!(suspects_after(ROUND) && !suspects_after(Duration::from_secs(5)));
 }
@@ -340,11 +352,14 @@ fn golden_bytes() {
     assert_eq!(state.encode(), text);
     assert_eq!(ClusterState::decode(&text).unwrap(), state);
 
-    let opinion =
-        Opinion { is_steady: true, suspect: Some((C, Symptom::Slow { late_percent: 70 })), recovered: None };
+    let opinion = Opinion {
+        phase: Phase::Steady,
+        suspect: Some((C, Symptom::Slow { late_percent: 70 })),
+        recovered: None,
+    };
     let text = concat!(
-        r#"{"is_steady":true,"suspect":["00000000000000000000000000000003",{"kind":"slow","late_percent":70}],"#,
-        r#""recovered":null}"#,
+        r#"{"phase":"steady","suspect":["00000000000000000000000000000003","#,
+        r#"{"kind":"slow","late_percent":70}],"recovered":null}"#,
     );
     assert_eq!(serde_json::to_string(&opinion).unwrap(), text);
     assert_eq!(serde_json::from_str::<Opinion>(text).unwrap(), opinion);
