@@ -47,8 +47,8 @@ type Uptime = Duration;
 pub(in crate::cluster) enum Sample {
     OnTime,
     Late,
-    /// The peer's heartbeats have stopped too. Behind a link with a very long round trip they still arrive, so
-    /// such a peer is late. It loses its leaderships anyway, but only a demotion keeps reads away from it.
+    /// The peer's heartbeats have stopped too. Behind a link with a very long round trip they still arrive,
+    /// so such a peer is late. It loses its leaderships anyway, but only a demotion keeps reads away from it.
     Silent,
 }
 

@@ -123,11 +123,16 @@ impl StateWriter {
     /// Hands over the lead of the meta group, if this node has it and another one can take it. A slow node
     /// may be unable to write its own demotion, because its lease ends before it is renewed.
     async fn step_aside(&self) {
-        let Some(group) = self.node.group(META_GROUP).filter(|group| group.is_leader()) else { return };
-        let Some(heir) = group.heir() else { return };
-        group.transfer(heir).await;
+        let led = self.node.group(META_GROUP).filter(|group| group.is_leader() && group.voters().len() > 1);
+        let Some(group) = led else { return };
         let succeeded = async {
             while group.leader().is_none_or(|leader| leader == self.me.0) {
+                // With a round trip of over a second, other nodes count as responsive only for moments.
+                if group.claims_lead()
+                    && let Some(heir) = group.heir()
+                {
+                    group.transfer(heir).await;
+                }
                 sleep(STEP_ASIDE_POLL).await;
             }
         };
