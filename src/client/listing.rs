@@ -57,6 +57,13 @@ impl<'a> Listing<'a> {
         metadata.iter().fold(self, |listing, (key, value)| listing.with(&format!("metadata.{key}"), value))
     }
 
+    /// Only conversations whose metadata has none of these values.
+    pub(crate) fn without_metadata(self, metadata: &[(String, String)]) -> Listing<'a> {
+        metadata
+            .iter()
+            .fold(self, |listing, (key, value)| listing.with(&format!("not.metadata.{key}"), value))
+    }
+
     /// Begins after this id.
     pub(crate) fn after(mut self, id: Option<&str>) -> Listing<'a> {
         self.cursor = id.map(cursor::after_id);

@@ -103,7 +103,7 @@ pub(crate) async fn run(args: &ExpireArgs, config: &Config) -> Result<String, Fa
     let mut excepted = 0;
     for (at, exception) in args.except_metadata.iter().enumerate() {
         let listing = run.selected().with_metadata(std::slice::from_ref(exception));
-        excepted += run.cancel(without(listing, &args.except_metadata[..at])).await?;
+        excepted += run.cancel(listing.without_metadata(&args.except_metadata[..at])).await?;
     }
     let count = run.set(period).await?;
     let mut report = format!("{set} the retention period of {}\n", conversations(count));
@@ -128,7 +128,7 @@ impl Run<'_> {
 
     /// The conversations that the period applies to.
     fn retained(&self) -> Listing<'_> {
-        without(self.selected(), &self.args.except_metadata)
+        self.selected().without_metadata(&self.args.except_metadata)
     }
 
     async fn cancel(&self, listing: Listing<'_>) -> Result<u64, ClientError> {
@@ -215,10 +215,6 @@ impl Run<'_> {
             conversations(all)
         ))
     }
-}
-
-fn without<'a>(listing: Listing<'a>, metadata: &[(String, String)]) -> Listing<'a> {
-    metadata.iter().fold(listing, |listing, (key, value)| listing.with(&format!("not.metadata.{key}"), value))
 }
 
 async fn next_rows(listing: &mut Listing<'_>) -> Result<Option<Vec<Row>>, ClientError> {

@@ -58,9 +58,7 @@ pub(crate) async fn run(args: &ListArgs, config: &Config) -> Result<String, Fail
     } else if args.created {
         listing = listing.with("order", "created");
     }
-    for (key, value) in &args.not_metadata {
-        listing = listing.with(&format!("not.metadata.{key}"), value);
-    }
+    listing = listing.without_metadata(&args.not_metadata);
     if let Some(words) = &args.search {
         listing = listing.with("q", words);
     }
