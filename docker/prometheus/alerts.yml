@@ -477,12 +477,12 @@ groups:
           description: "Start it again; a cluster of three goes on with two."
           runbook_url: "docs/operations.md#node_down"
       - alert: FastpacaBackupsDown
-        expr: "avg_over_time(up{job=\"fastpaca-backups\"}[10m]) < 0.5 or (group by (job, cluster, namespace) (last_over_time(up{job=\"fastpaca-backups\"}[2d])) unless on (job, cluster, namespace) up{job=\"fastpaca-backups\"})"
+        expr: "avg_over_time(up{job=\"fastpaca-backups\"}[10m]) < 0.5 or (group by (job, cluster, namespace) (last_over_time(up{job=\"fastpaca-backups\"}[2d])) unless on (job, cluster, namespace) up{job=\"fastpaca-backups\"}) or changes(fastpaca_backup_start_timestamp_seconds[9m]) > 1"
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}: the backup runner is not scraped"
+          summary: "{{ $labels.job }}{{ with $labels.namespace }} {{ . }}{{ end }}{{ with $labels.cluster }} {{ . }}{{ end }}: the backup runner is not scraped, or keeps restarting"
           description: "Read its log, and start it again."
           runbook_url: "docs/operations.md#backups_down"
       - alert: FastpacaClustersMixed
