@@ -176,9 +176,8 @@ class VersionCondition(TypedDict, total=False):
     if_version: int | None
     """Proceeds only if the conversation is still at this version, and otherwise raises `Refused` with the code
     `conflict`. By default, the version is not checked. An append or a sync that has nothing new to store succeeds at
-    any version. `complete` and `reply` check the version at their start, not when they store the model's response. The
-    `reply` of the LangChain and Pydantic AI adapters ignores the option if the run stores new input, whereas the Agents
-    SDK's adapter checks it even then. Do not pass it to `create`, since a missing conversation has no version."""
+    any version. `complete` and `reply` check the version at their start, not when they store the model's response. Do
+    not pass it to `create`, since a missing conversation has no version."""
 
 
 class PutOptions(Settings, VersionCondition, total=False):

@@ -218,8 +218,8 @@ class FastpacaHistory(AbstractCapability[Any]):
             reply_options: A dict that controls the streamed reply. The key `if_replying` decides what happens while
                 another reply is open: `"reject"` (the default, and always used for a queued message) raises `Refused`,
                 `"stop"` stops the other reply, and `"proceed"` runs both. `idle_seconds` (30 by default) is how long
-                the server keeps the reply open without hearing from this process. `ReplyOptions` also describes
-                `if_version`, `metadata` and `estimator`.
+                the server keeps the reply open without hearing from this process. `if_version` is ignored if the run
+                stores a new prompt. `ReplyOptions` also describes `metadata` and `estimator`.
             **run: Arguments for `Agent.run`, such as `deps` or `model`. `RunOptions` lists them with their defaults.
 
         Raises:
@@ -254,8 +254,8 @@ class FastpacaHistory(AbstractCapability[Any]):
             reply_options: A dict that controls the streamed reply. The key `if_replying` decides what happens while
                 another reply is open: `"reject"` (the default, and always used for a queued message) raises `Refused`,
                 `"stop"` stops the other reply, and `"proceed"` runs both. `idle_seconds` (30 by default) is how long
-                the server keeps the reply open without hearing from this process. `ReplyOptions` also describes
-                `if_version`, `metadata` and `estimator`.
+                the server keeps the reply open without hearing from this process. `if_version` is ignored if the run
+                stores a new prompt. `ReplyOptions` also describes `metadata` and `estimator`.
             **run: Arguments for `Agent.run`, such as `deps` or `model`. `RunOptions` lists them with their defaults.
         """
         id = self._store.id_of(conversation_id)
