@@ -155,8 +155,8 @@ def retention_runs_only_on_request() -> None:
     assert "CronJob/chat-expire" not in render()
     job = render(retention={"after": "90d", "exceptMetadata": ["pinned=true"]})["CronJob/chat-expire"]
     [container] = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
-    options = ["--after=90d", "--grace=7d", "--except-metadata=pinned=true", "--url=http://chat:4000"]
-    assert container["args"] == ["expire", *options]
+    assert container["args"] == ["expire", "--after=90d", "--grace=7d", "--except-metadata=pinned=true"]
+    assert {"name": "FASTPACA_URL", "value": "http://chat:4000"} in container["env"]
 
 
 def values_take_effect() -> None:
