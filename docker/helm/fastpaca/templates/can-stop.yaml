@@ -10,7 +10,10 @@ certificates of the running nodes. Only its image is new, since the running one 
 {{- $nodes := $running.spec.template.spec }}
 {{- $node := first $nodes.containers }}
 
-{{- /* `helm rollback` runs no such hook. An upgrade to an image that preceded the running one is a rollback too. */}}
+{{- /*
+`helm rollback` runs no such hook. An upgrade to an image that another has followed is a rollback too, or comes after
+one. That image may lack the command.
+*/}}
 {{- $firstUsed := dict }}
 {{- range (lookup "apps/v1" "ControllerRevision" .Release.Namespace "").items }}
   {{- if eq (dig "metadata" "labels" "app" "" .) $name }}
@@ -19,9 +22,13 @@ certificates of the running nodes. Only its image is new, since the running one 
     {{- $_ := set $firstUsed $image (sortAlpha $times | first) }}
   {{- end }}
 {{- end }}
-{{- $isRollback := and (hasKey $firstUsed .Values.image) (lt (get $firstUsed .Values.image) (get $firstUsed $node.image)) }}
+{{- $isRollback := and (hasKey $firstUsed .Values.image) (lt (get $firstUsed .Values.image) (values $firstUsed | sortAlpha | last)) }}
 
-{{- if not $isRollback }}
+{{- /* A rollout of a bad setting stalls at its first pod. The upgrade that undoes the setting replaces that pod first. */}}
+{{- $status := default dict $running.status }}
+{{- $isStalled := and (ne (get $status "currentRevision") (get $status "updateRevision")) (eq (int $status.updatedReplicas) 1) }}
+
+{{- if not (or $isRollback $isStalled) }}
 {{- $container := pick $node "env" "envFrom" "securityContext" }}
 {{- $_ := set $container "name" "can-stop" }}
 {{- $_ = set $container "image" .Values.image }}
