@@ -23,6 +23,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
@@ -109,16 +110,30 @@ class Release:
             return is_observed and is_current and len(pods) == self.values["replicas"]
 
         until("all pods are ready", are_ready)
-        restarted = [
-            pod["metadata"]["name"] for pod in self.pods() if pod["status"]["containerStatuses"][0]["restartCount"]
+        assert not (crashed := self.crashed_pods()), f"The containers of {crashed} have crashed or were killed."
+
+    def stall(self, **changes: object) -> None:
+        """Upgrades with a setting that no version knows, and waits until the first restarted pod has crashed."""
+        self.values |= changes
+        output_of(self.try_upgrade(settings={"FASTPACA_MISSPELLED": 1}))
+        until("a pod has crashed", self.crashed_pods)
+
+    def crashed_pods(self) -> list[str]:
+        return [
+            pod["metadata"]["name"]
+            for pod in self.pods()
+            if any(each["restartCount"] for each in pod["status"].get("containerStatuses", []))
         ]
-        assert not restarted, f"The containers of {restarted} have crashed or were killed."
 
     def pods(self) -> Any:
         return self.get("pods", f"--selector=app={self.name}")["items"]
 
     def pod(self, number: int) -> str:
         return f"{self.name}-{number}"
+
+    def runner_pod(self) -> Any:
+        [pod] = self.get("pods", f"--selector=app={self.name}-backups")["items"]
+        return pod
 
     def machine_of(self, number: int) -> str:
         return str(self.get("pod", self.pod(number))["spec"]["nodeName"])
@@ -156,10 +171,14 @@ def is_serving(pod: Any, revision: str | None) -> bool:
 class Load:
     """Clients that append and read through a Service. They never retry, so every failure counts."""
 
-    def __init__(self, url: str, key: str) -> None:
-        self._url = url
+    def __init__(self, host: str, port: int, key: str) -> None:
+        self.host = host
+        self._url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
         self._key = key
-        self._acknowledged: dict[str, dict[int, str]] = {}
+        # The seq of each acknowledged append, by its chat and text.
+        self._acknowledged: dict[tuple[str, str], int] = {}
+        # Appends that may or may not be stored.
+        self._in_doubt: set[tuple[str, str]] = set()
         self._numbers = count()
 
     def request(self, path: str, body: object = None) -> Any:
@@ -170,20 +189,22 @@ class Load:
             return json.load(response)
 
     @contextmanager
-    def running(self) -> Iterator[None]:
+    def running(self, *, may_fail: bool = False) -> Iterator[None]:
         """Runs the clients, and then checks that no request has failed and no append is lost."""
         stop = threading.Event()
         failures: list[str] = []
-        clients = [threading.Thread(target=self._work, args=(client, stop, failures)) for client in range(CLIENTS)]
+        before = len(self._acknowledged)
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            clients = [pool.submit(self._work, client, stop, failures) for client in range(CLIENTS)]
+            try:
+                yield
+            finally:
+                stop.set()
         for client in clients:
-            client.start()
-        try:
-            yield
-        finally:
-            stop.set()
-            for client in clients:
-                client.join()
-        assert not failures, f"{len(failures)} requests have failed: {failures[:5]}"
+            client.result()
+        appended = len(self._acknowledged) - before
+        print(f"    {appended} appends were acknowledged, and {len(failures)} requests have failed.", flush=True)
+        assert appended and (may_fail or not failures), failures[:5]
         self.check()
 
     def _work(self, client: int, stop: threading.Event, failures: list[str]) -> None:
@@ -192,23 +213,33 @@ class Load:
             chat, text = f"chat-{client}-{number % CHATS}", f"message {number}"
             body = {"create": {}, "event": {"role": "user", "content": text}}
             try:
-                seq = self.request(f"conversations/{chat}/events", body)["seq"]
-                self._acknowledged.setdefault(chat, {})[seq] = text
-                if self.request(f"conversations/{chat}")["last_seq"] < seq:
-                    failures.append(f"{chat} lacks event {seq}")
+                self._in_doubt.add((chat, text))
+                seq = self._acknowledged[chat, text] = self.request(f"conversations/{chat}/events", body)["seq"]
+                self._in_doubt.remove((chat, text))
+                assert self.request(f"conversations/{chat}")["last_seq"] >= seq, f"{chat} lacks event {seq}."
             except (OSError, http.client.HTTPException) as error:
                 failures.append(f"{time.strftime('%X')} {chat}: {error}")
 
+    @contextmanager
+    def backed_up(self) -> Iterator[None]:
+        """Runs the clients during a backup. Afterwards, only the appends from before this call must be stored."""
+        before = self._acknowledged.copy()
+        with self.running():
+            yield
+        self._in_doubt |= self._acknowledged.keys() - before.keys()
+        self._acknowledged = before
+
     def check(self) -> None:
-        assert self._acknowledged, "No append was acknowledged."
-        for chat, acknowledged in self._acknowledged.items():
-            stored: dict[int, str] = {}
+        """Checks that each acknowledged append is stored once, under its seq, and that nothing else is."""
+        stored = set()
+        for chat in {chat for chat, _ in self._acknowledged}:
             page: Any = {"has_more": True, "next_cursor": 0}
             while page["has_more"]:
                 page = self.request(f"conversations/{chat}/events?limit=1000&cursor={page['next_cursor']}")
-                stored |= {event["seq"]: event["parts"][0]["text"] for event in page["events"]}
-            assert stored == acknowledged, f"{chat} differs in {stored.items() ^ acknowledged.items()}"
-        print(f"    All {sum(map(len, self._acknowledged.values()))} acknowledged appends are stored.", flush=True)
+                stored |= {((chat, event["parts"][0]["text"]), event["seq"]) for event in page["events"]}
+        differences = [each for each in stored ^ self._acknowledged.items() if each[0] not in self._in_doubt]
+        assert not differences, f"{len(differences)} appends are lost or unexpected: {differences[:5]}"
+        print(f"    All {len(self._acknowledged)} expected appends are stored.", flush=True)
 
 
 def step(text: str) -> None:
@@ -227,8 +258,7 @@ def install(release: Release) -> Load:
     release.upgrade()
     release.await_backup()
     port = release.get("service/load")["spec"]["ports"][0]["nodePort"]
-    host = release.get("pod", release.pod(0))["status"]["hostIP"]
-    return Load(f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}", release.key)
+    return Load(release.runner_pod()["status"]["hostIP"], port, release.key)
 
 
 def delete_a_pod(release: Release) -> None:
@@ -263,12 +293,27 @@ def upgrade_and_roll_back(release: Release, image: str) -> None:
     previous = release.values["image"]
     step(f"Upgrade to {image}")
     release.upgrade(image=image)
-    step(f"Roll back to {previous}, which is not checked")
-    release.upgrade(image=previous)
+    release.await_backup()
+    step(f"Roll back to {previous} with a setting that it rejects, and then without. That is not checked")
+    release.stall(image=previous)
+    release.upgrade()
+    # A pipeline repeats its upgrade, although this image may lack the check's command.
+    release.upgrade()
     assert not release.helm("get", "hooks", release.name).stdout.strip()
-    step("Upgrade again, which is")
+    release.await_backup()
+    step("Upgrade again, which is checked")
     release.upgrade(image=image)
     assert "can-stop" in release.helm("get", "hooks", release.name).stdout
+
+
+def undo_a_bad_setting(release: Release) -> None:
+    step("Undo a bad setting with an upgrade, while its pod is down")
+    release.stall()
+    release.upgrade()
+    step("Undo it with helm rollback")
+    release.stall()
+    output_of(release.helm("rollback", release.name))
+    release.await_pods()
 
 
 def replace_a_volume(release: Release) -> None:
@@ -296,7 +341,8 @@ def grow_and_shrink(release: Release) -> None:
 
 def lose_all_and_restore(release: Release, load: Load) -> None:
     step("Lose all volumes, and restore")
-    release.await_backup()
+    with load.backed_up():
+        release.await_backup()
     output_of(release.helm("uninstall", release.name, "--wait", "--cascade=foreground"))
     release.kubectl("delete", "pvc", *(f"data-{release.pod(number)}" for number in range(3)))
     release.upgrade()
@@ -304,19 +350,22 @@ def lose_all_and_restore(release: Release, load: Load) -> None:
     output_of(release.fastpaca(release.runner, "restore", "--from", BACKUPS))
     output_of(release.fastpaca(release.runner, "backups", "adopt", BACKUPS))
     load.check()
-    release.await_backup()
-
-
-def cut_off_a_machine(release: Release, cut: str, reconnect: str) -> None:
-    [runner] = release.get("pods", f"--selector=app={release.name}-backups")["items"]
-    machine = min({release.machine_of(0), release.machine_of(1)} - {runner["spec"]["nodeName"]})
-    step(f"Cut off {machine}, while backups must continue")
-    subprocess.run([*shlex.split(cut), machine], check=True)
-    try:
+    with load.running():
         release.await_backup()
-    finally:
-        subprocess.run([*shlex.split(reconnect), machine], check=True)
-    release.await_pods()
+
+
+def cut_off_a_machine(release: Release, load: Load, cut: str, reconnect: str) -> None:
+    needed = {load.host, release.runner_pod()["status"]["hostIP"]}
+    machine = next(pod["spec"]["nodeName"] for pod in release.pods() if pod["status"]["hostIP"] not in needed)
+    step(f"Cut off {machine}, while backups must continue")
+    # The Service leads to the lost pod until Kubernetes notices the loss.
+    with load.running(may_fail=True):
+        subprocess.run([*shlex.split(cut), machine], check=True)
+        try:
+            release.await_backup()
+        finally:
+            subprocess.run([*shlex.split(reconnect), machine], check=True)
+        release.await_pods()
 
 
 def turn_tls_on(release: Release) -> None:
@@ -341,6 +390,14 @@ def turn_tls_on(release: Release) -> None:
     release.await_backup()
 
 
+def run_the_retention_job(release: Release) -> None:
+    step("Run the CronJob of the retention period once")
+    release.upgrade(retention={"after": "90d"})
+    release.kubectl("create", "job", "expire", f"--from=cronjob/{release.name}-expire")
+    release.kubectl("wait", "job/expire", "--for=condition=complete", f"--timeout={WAIT_MAX}s")
+    assert f"of {CLIENTS * CHATS} conversations" in (log := release.kubectl("logs", "job/expire")), log
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("context", help="the context of kubectl")
@@ -360,15 +417,17 @@ def main() -> None:
             drain_machines(release, options.image)
         with load.running():
             upgrade_and_roll_back(release, options.image)
+            undo_a_bad_setting(release)
         with load.running():
             replace_a_volume(release)
             grow_and_shrink(release)
         lose_all_and_restore(release, load)
         if options.cut:
-            cut_off_a_machine(release, options.cut, options.reconnect)
+            cut_off_a_machine(release, load, options.cut, options.reconnect)
         else:
             step("No machine is cut off, because --cut is missing")
         turn_tls_on(release)
+        run_the_retention_job(release)
     except BaseException:
         print(f"The namespace {release.name} is kept. Delete it when you have looked at it.", file=sys.stderr)
         raise
