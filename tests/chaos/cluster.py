@@ -124,7 +124,10 @@ class Node:
         """Stops the node. It starts again when the last of several overlapping outages ends."""
         self._outages += 1
         if gracefully:
-            self._signal(signal.SIGTERM)
+            # A node that is stopping already would take a second signal as the order to exit at once.
+            if self._outages == 1:
+                self._timeline.note(self.name, "receives SIGTERM")
+                self._signal(signal.SIGTERM)
             await until(f"{self.name} stops", self._has_exited, pause=0.1)
         self.kill()
         with self._timeline.during("an outage"):

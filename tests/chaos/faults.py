@@ -97,7 +97,6 @@ class Faults:
 
     async def _restart(self) -> None:
         async def restart(node: Node, seconds: float) -> None:
-            self._timeline.note(node.name, "receives SIGTERM")
             async with node.down(gracefully=True):
                 self._timeline.note(node.name, f"is stopped for {seconds:.1f} s")
                 await asyncio.sleep(seconds)
