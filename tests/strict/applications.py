@@ -28,7 +28,7 @@ from langchain.agents import create_agent
 from langchain.chat_models import init_chat_model
 from langchain_core.messages import HumanMessage, SystemMessage
 from langchain_core.tools import StructuredTool
-from langgraph._internal._queue import SyncQueue
+from langgraph._internal._queue import SyncQueue  # type: ignore[attr-defined]
 from prompts import MODELS
 from protocols import Json
 from pydantic_ai.models.anthropic import AnthropicModel
