@@ -6,7 +6,8 @@
 //! - A peer is *slow* if a third of its responses were late in each quarter of the last [`WINDOW`] rounds.
 //!   So one stall is not enough.
 //! - A peer has an *outage* if it falls silent, without having announced a stop, in a round in which all
-//!   other peers respond on time. It is *flapping* just after its second outage within [`OUTAGES_WITHIN`].
+//!   other peers respond on time. It is *flapping* just after its second outage within [`OUTAGES_WITHIN`],
+//!   unless another peer has had one within [`SHARED_WITHIN`].
 //! - A node suspects a peer only while all its other peers have been on time for a whole window. So a node
 //!   that is slow or cut off itself suspects no one, and nothing happens while several nodes are in trouble.
 //! - A node that is starting or stopping is never slow, and keeps the others from being suspected.
@@ -35,6 +36,9 @@ pub(in crate::cluster) const OUTAGES_WITHIN: Duration = Duration::from_secs(300)
 /// How long a peer is flapping after its latest outage. This is less than the shortest demotion, so that the
 /// same outages never demote it twice.
 const FLAPPING_FOR: Duration = Duration::from_secs(30);
+/// How long one peer's outage keeps the others from counting as flapping. When a trouble of all nodes ends,
+/// the last one to recover would otherwise be blamed. So this is longer than [`FLAPPING_FOR`].
+const SHARED_WITHIN: Duration = Duration::from_secs(60);
 /// How long a peer's opinion counts, and the longest pause between two rounds after which this node still
 /// trusts what it has measured.
 const FRESH_FOR: Duration = Duration::from_millis(1_500);
@@ -140,7 +144,10 @@ impl Detector {
     /// Forms this node's opinion, which also counts for its own [`Detector::verdict`].
     pub(in crate::cluster) fn opine(&mut self, state: &ClusterState, phase: Phase, now: Uptime) -> Opinion {
         let in_trouble = self.only_one_in_trouble().filter(|_| self.is_enabled);
-        let suspect = in_trouble.and_then(|(node, history)| Some((node, history.symptom(now)?)));
+        let is_recent = |outage: &Uptime| now.saturating_sub(*outage) < SHARED_WITHIN;
+        let with_outages = self.peers.values().filter(|history| history.outages.iter().any(is_recent));
+        let are_shared = with_outages.count() > 1;
+        let suspect = in_trouble.and_then(|(node, history)| Some((node, history.symptom(are_shared, now)?)));
         let recovered = state.demotions.automatic().filter(|(node, wait)| {
             let healthy_since = self.peers.get(node).and_then(|history| history.healthy_since);
             !self.is_enabled || healthy_since.is_some_and(|since| now.saturating_sub(since) >= *wait)
@@ -218,9 +225,9 @@ impl History {
             && (0..WINDOW).step_by(quarter).all(|start| 3 * late_from(start) >= quarter)
     }
 
-    fn symptom(&self, now: Uptime) -> Option<Symptom> {
+    fn symptom(&self, are_outages_shared: bool, now: Uptime) -> Option<Symptom> {
         match self.outages.as_slice() {
-            [_, .., latest] if now.saturating_sub(*latest) < FLAPPING_FOR => {
+            [_, .., latest] if !are_outages_shared && now.saturating_sub(*latest) < FLAPPING_FOR => {
                 Some(Symptom::Flapping { outages: self.outages.len() })
             }
             _ => self.is_slow().then(|| Symptom::Slow { late_percent: 100 * self.late() / WINDOW }),

@@ -240,6 +240,17 @@ fn outages_that_are_rare_shared_or_intended_do_not_count() {
 }
 
 #[test]
+fn the_last_node_to_recover_from_shared_outages_is_not_blamed() {
+    let mut sim = Sim::of(3);
+    for node in [A, B, C, A, B, C] {
+        assert!(!sim.outage(node));
+        sim.stays(1, |_| OnTime);
+    }
+    sim.stays(90, |_| OnTime);
+    assert!(sim.outage(C), "it is now the only one");
+}
+
+#[test]
 fn a_node_that_stood_still_counts_no_outage_of_a_peer() {
     let state = cluster(3);
     let suspects_after = |pause: Duration| {
