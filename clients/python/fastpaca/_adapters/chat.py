@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import aclosing
 from datetime import tzinfo
 from typing import Any, TypeVar
@@ -23,6 +23,7 @@ from .events import answers, digest, has_reasoning, is_rewritten, says, text
 from .family import needs_opening
 
 T = TypeVar("T")
+Written = TypeVar("Written")
 
 
 class Chat(AsyncConversation[Any]):
@@ -112,6 +113,10 @@ class Chat(AsyncConversation[Any]):
         if self._owned:
             await self._owned.check(self._settings if creates else None)
 
+    async def in_generation(self, since: int | None, write: Callable[[int | None], Awaitable[Written]]) -> Written:
+        """Calls `write` with an `if_version` until it passes. Raises `erased` after a clear since that version."""
+        return await in_generation(self._http, self.id, since, write)
+
     async def version_after(self, rejection: Refused, version: int) -> int:
         """Returns the version at which to repeat a write after a conflict. Raises any other rejection, or `erased`."""
         return await version_after(rejection, self._http, self.id, version)
@@ -132,13 +137,13 @@ class Chat(AsyncConversation[Any]):
     async def merge_metadata(self, metadata: Mapping[str, Any], since: int) -> None:
         """Merges keys into the metadata. Raises `erased` if the conversation was cleared after the version `since`."""
         patch = functools.partial(self._http.json, "PATCH", path(self.id, "metadata"), {"metadata": metadata})
-        await in_generation(self._http, self.id, since, lambda version: patch(if_version=version))
+        await self.in_generation(since, lambda version: patch(if_version=version))
 
     async def redact_since(self, seq: int, since: int) -> None:
         """Redacts an event. Raises `erased` if the conversation was cleared after the version `since`."""
         self._client._cache.forget(self.id)
         redact = functools.partial(self._event_request, "DELETE", seq)
-        await in_generation(self._http, self.id, since, lambda version: redact(if_version=version))
+        await self.in_generation(since, lambda version: redact(if_version=version))
 
     async def inline_files(self, value: Any) -> None:
         await links.inline_files(self._http, self.id, value)

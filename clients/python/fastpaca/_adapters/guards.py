@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from .._data.messages import is_note
 from .._http import Refused, Unreachable, log, patient
 from .._http.errors import ignoring
-from .._http.generation import cleared, in_generation
+from .._http.generation import cleared
 from .._http.outage import Outage
 from .._types import EditOptions, Format, Json
 from .chat import Chat
@@ -163,7 +163,7 @@ async def replace(chat: Chat, stored: Json, event: Json | None, format: Format |
     version = (await chat.get())["version"]
     if [each["inserted_at"] async for each in chat.events(seq, seq, media="link")] != [stored["inserted_at"]]:
         raise cleared(chat.id)
-    return int((await in_generation(chat._http, chat.id, version, write))["version"])
+    return int((await chat.in_generation(version, write))["version"])
 
 
 async def edit_during_reply(chat: Chat, seq: int, event: Json, given: EditOptions) -> Json:

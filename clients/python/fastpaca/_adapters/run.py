@@ -17,7 +17,7 @@ from .._data.history import History
 from .._data.messages import has_result, is_models, is_note, with_window
 from .._http import ATTEMPTS_MAX, Probe, Refused, path, patient, present, probe
 from .._http.errors import ignoring
-from .._http.generation import check_generation, in_generation
+from .._http.generation import check_generation
 from .._http.outage import saving_results
 from .._runtime import setting
 from .._types import Appended, AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
@@ -193,7 +193,7 @@ class Run:
     ) -> Written:
         """Calls `write` with the caller's `if_version`, if any. Raises `erased` if the conversation was cleared."""
         if if_version is None:
-            written = await in_generation(self.chat._http, self.chat.id, self.belongs_to, write)
+            written = await self.chat.in_generation(self.belongs_to, write)
         else:
             await self._check_not_cleared(if_version)
             written = await write(if_version)

@@ -310,12 +310,7 @@ class Step(Run):
         if "tool" not in map(role_of, self.graph.tail):
             return await self._plan_and_save(is_end)
         # A tool's result needs its call. So it is stored only if the log has not changed since the plan was made.
-        version = await self._version()
-        while True:
-            try:
-                return await self._plan_and_save(is_end, read_at=version or None)
-            except Refused as rejection:
-                version = await self.chat.version_after(rejection, version)
+        await self.chat.in_generation(await self._version(), lambda at: self._plan_and_save(is_end, read_at=at or None))
 
     async def _plan_and_save(self, is_end: bool, read_at: int | None = None) -> None:
         """`read_at` is the current version of the conversation, at which any new tool results are to be stored."""

@@ -117,6 +117,7 @@ def control_of(config: RunnableConfig) -> object:
     return getattr(config["configurable"].get("__pregel_runtime"), "control", None)
 
 
+@functools.cache
 def copies_metadata() -> bool:
     """Whether each run has its own metadata. Early versions of LangGraph use the application's dictionary."""
     given = {"key": "value"}
