@@ -76,6 +76,8 @@ struct Scale {
     around_replacement: Duration,
 }
 
+/// The numbers of nodes that are compared as a cluster grows.
+const SIZES: [usize; 3] = [3, 6, 9];
 /// Connections that prepare data. More of them would only queue.
 const PREPARING_CONNECTIONS: usize = 32;
 

@@ -1,6 +1,6 @@
 //! What a whole chat product costs as a cluster grows, with the same load on each node.
 
-use super::Bench;
+use super::{Bench, SIZES};
 use crate::Error;
 use crate::driver::block_on;
 use crate::nodes::Cluster;
@@ -9,7 +9,6 @@ use crate::report::Verdict;
 use crate::run::Measured;
 use std::time::Duration;
 
-const SIZES: [usize; 3] = [3, 6, 9];
 /// Most CPU per turn of the largest cluster, × that of the smallest.
 const GROWTH_MAX: f64 = 1.5;
 /// If turns take longer than this, × those on three nodes, the machine is overloaded. Writes then share

@@ -1,13 +1,12 @@
 //! What an append costs as a cluster grows. Every group keeps three replicas, so in an ideal cluster the CPU
 //! of all nodes per append stays the same, and capacity grows with each machine.
 
-use super::Bench;
+use super::{Bench, SIZES};
 use crate::Error;
 use crate::load::{APPEND, CONNECTIONS};
 use crate::nodes::Cluster;
 use crate::run::in_turns;
 
-const SIZES: [usize; 3] = [3, 6, 9];
 /// Most CPU per append of the largest cluster, × that of the smallest.
 const GROWTH_MAX: f64 = 1.2;
 
