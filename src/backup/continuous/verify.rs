@@ -68,7 +68,7 @@ async fn check_backup(name: &Name, path: &Path, header_ids: &mut HeaderIds) -> R
     // The path is that of a temporary copy, which means nothing to the operator.
     let reason = |error: BackupError| error.to_string().replace(&format!("{}: ", path.display()), "");
     let header = Reader::open(path).map_err(reason)?.header().clone();
-    // A parent that is missing or unreadable is reported by itself.
+    // A parent that is missing or unreadable has its own entry in the result.
     let previous = header.previous.map(|previous| previous.id);
     let expected = name.parent.and_then(|parent| header_ids.get(&parent).copied().or(previous));
     if previous != expected {

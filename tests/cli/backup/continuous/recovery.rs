@@ -169,7 +169,7 @@ async fn an_export_repeats_the_redactions_that_only_the_cluster_knows() {
         assert!(!said.contains("may return"), "{said}");
         let first = json_of(file.lines().next().unwrap());
         let updated_at: Timestamp = first["conversation"]["updated_at"].as_str().unwrap().parse().unwrap();
-        assert!(updated_at <= mistake.parse::<Timestamp>().unwrap(), "the export must not date it anew");
+        assert!(updated_at <= mistake.parse::<Timestamp>().unwrap(), "the export must keep its date");
     }
     let (_, said) = destination.exported(&["--all"]);
     assert!(said.contains("redacted text may return"), "{said}");

@@ -206,7 +206,7 @@ async fn date_back(client: &Client, picks: &Picks) -> Result<(), ClientError> {
         let Some(updated_at_ms) = picked.updated_at_ms else { continue };
         let body = format!(r#"{{"updated_at":"{:.3}"}}"#, timestamp(updated_at_ms));
         match client.patiently(Method::PUT, &path_of(id), body.into()).await {
-            // A deleted conversation cannot be changed, and its import dates it anew.
+            // A deleted conversation cannot be changed, and its import gives it a new date.
             Ok(_) | Err(ClientError::Rejected { status: 409, .. }) => {}
             Err(error) => return Err(error.about(id)),
         }
