@@ -155,6 +155,9 @@ class Chat:
         # A redaction reaches a fork that is still being copied.
         return word in self.redactions_begun or (self.source is not None and self.source.may_be_redacted(word))
 
+    def may_have_redaction(self) -> bool:
+        return any(map(self.may_be_redacted, self.sent))
+
     def first_rewound_by_edit(self, edited: int) -> int:
         """An edit between a tool call and its result also rewinds and copies the call."""
         for seq in range(1, edited):

@@ -191,13 +191,13 @@ class Pages:
 
 async def read_reply(cluster: Cluster, chat: Chat, reply: Reply, message: Message, chunks: list[str]) -> None:
     """Reads a reply to its end. Its chunks must arrive once and in order, and none that is committed may be missing."""
-    path = path_of(chat.id, f"/replies/{reply.id}/stream?as=text")
+    path = path_of(chat.id, f"/replies/{reply.id}")
     received: list[str] = []
 
     async def has_read_all() -> bool:
         last_event_id = f"{reply.id}:{len(received) - 1}" if received else ""
         headers = _stream_headers(chat, last_event_id)
-        response = await get(cluster, cluster.any_node(), path, chat.id, headers, expected=(204, 404))
+        response = await get(cluster, cluster.any_node(), f"{path}/stream?as=text", chat.id, headers, (204, 404))
         if response.status == 200:
             async with aclosing(response.body) as events:
                 async for event in events:
@@ -207,9 +207,22 @@ async def read_reply(cluster: Cluster, chat: Chat, reply: Reply, message: Messag
             return response.status in (204, 404)
         if response.status == 204:
             chat.require("".join(received) == message.acknowledged_text, f"{reply.id} has ended early: {received}")
-        elif response.status == 404:
-            chat.require(now() > reply.began + CHUNKS_KEPT or cluster.plan.clock_error, f"{reply.id} is not found")
+        elif response.status == 404 and now() <= reply.began + CHUNKS_KEPT and not cluster.plan.clock_error:
+            # Any redaction in the chat removes the stream of a reply that has ended without a message.
+            chat.require(chat.may_have_redaction(), f"{reply.id} is not found")
+            saw_end_without_message()
+        elif response.status == 200 and not received:
+            # A reader without a chunk has no ID to resume from, so it never receives a 204.
+            outcome = await get(cluster, cluster.any_node(), path, chat.id, {}, expected=(404,))
+            if outcome.is_ok and outcome.body.get("seqs") == []:
+                saw_end_without_message()
+                return True
         return response.status in (204, 404)
+
+    def saw_end_without_message() -> None:
+        chat.require(not message.acknowledged_text, f"{reply.id} has lost its committed chunks")
+        # No later read may show the message.
+        message.is_rejected = True
 
     def receive(event: ServerEvent) -> None:
         number = len(received)
