@@ -459,7 +459,7 @@ class Endpoints(Client):
     async def follow(
         self, /, conversation: Id, cursor: int | None = None, *, pings: bool = False, **query: Unpack[FollowQuery]
     ) -> AsyncGenerator[Json, None]:
-        """Yields a frame for each change to a conversation, such as a new message, until it is deleted or erased.
+        """Yields a frame for each change to the conversation, such as a new message, until it is deleted or erased.
 
         After a lost connection, it reconnects without missing a frame.
 

@@ -601,7 +601,7 @@ class FoundConversations(ConversationPage, SearchDamage):
     """One page of the conversations that match a search."""
 
     has_more: bool
-    """Whether another page may have further results."""
+    """Whether another page may have further matching conversations."""
 
     trimmed: bool
     """Whether some old messages were not searched, because they were removed from the server's disk, and remain only in
@@ -615,10 +615,10 @@ class FoundEvents(SearchDamage):
     """The matching messages, each with a `hit` that shows the match."""
 
     next_cursor: int | None
-    """The `cursor` for the next page, or `None` on the last page."""
+    """The `cursor` for the next page of messages, or `None` on the last page."""
 
     has_more: bool
-    """Whether another page may have further results."""
+    """Whether another page may have further matching messages."""
 
     trimmed: bool
     """Whether some old messages were not searched, because they were removed from the server's disk, and remain only in

@@ -848,7 +848,7 @@ export interface Synced {
  */
 export interface Appended {
   seq: number;
-  /** The conversation's version. */
+  /** The conversation's version after the append. */
   version: number;
   token_estimate: number;
   first_seq?: number;
@@ -876,7 +876,7 @@ export interface QueueOptions extends Omit<AppendOptions, "if_replying" | "rewin
 export interface Queued {
   /** The ID (not a count) of the queue entry that contains these messages. Pass it to `withdraw` to remove them. */
   queued: number;
-  /** The conversation's version. */
+  /** The conversation's version after the messages were queued. */
   version: number;
   /**
    * What the conversation's queued messages wait for. Absent if the queue is empty and no message from the queue still
@@ -913,7 +913,7 @@ export interface RewindOptions {
 }
 
 export interface Rewound {
-  /** The conversation's version. */
+  /** The conversation's version after the rewind. */
   version: number;
   events: LogEvent[];
 }
@@ -921,7 +921,7 @@ export interface Rewound {
 export type SwitchOptions = Omit<RewindOptions, "idempotency_key" | "format">;
 
 export interface Switched {
-  /** The conversation's version. */
+  /** The conversation's version after the switch. */
   version: number;
   /**
    * The seq that the event you switched to now has in the transcript. The seq differs from the one you passed if the
@@ -953,7 +953,7 @@ export interface EditOptions extends Omit<RewindOptions, "if_replying"> {
 
 /** The result of an edit. */
 export interface Edited {
-  /** The conversation's version. */
+  /** The conversation's version after the edit. */
   version: number;
   /** The seq of the new message. */
   seq: number;
@@ -965,7 +965,7 @@ export interface Edited {
 
 /** A message's metadata after a patch. */
 export interface Patched {
-  /** The conversation's version. */
+  /** The conversation's version after the patch. */
   version: number;
   seq: number;
   metadata: Metadata;

@@ -214,7 +214,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[ReplyOptions],
     ) -> Reply:
-        """Runs an agent in the background, and streams its text into a reply that any client can follow or stop.
+        """Runs a LangChain agent in the background. Its text streams into a reply that clients can follow or stop.
 
         Returns once the input is stored and the reply has begun.
 
@@ -321,7 +321,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         await self._store.run(self._store.conversation(self._id(thread_id), owner).clear())
 
     def recall_tool(self, max_tokens: int | None = None) -> BaseTool:
-        """Returns a tool with which the model searches the current conversation, including what has left the window.
+        """Returns a LangChain tool that searches the current conversation, including what has left the window.
 
         Args:
             max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.

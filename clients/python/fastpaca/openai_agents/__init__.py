@@ -90,7 +90,7 @@ class RunOptions(TypedDict, total=False):
 
 
 def recall_tool(max_tokens: int | None = None) -> FunctionTool:
-    """Returns a tool with which the model searches the current conversation, including what has left the window.
+    """Returns an Agents SDK tool that searches the current conversation, including what has left the window.
 
     Args:
         max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.
@@ -202,7 +202,7 @@ class FastpacaSession(SessionABC):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[RunOptions],
     ) -> AsyncReply:
-        """Runs an agent in the background, and streams its text into a reply that any client can follow or stop.
+        """Runs an Agents SDK agent in the background. Its text streams into a reply that clients can follow or stop.
 
         Returns once the input is stored.
 
@@ -240,7 +240,7 @@ class FastpacaSession(SessionABC):
         reply_options: ReplyOptions | None = None,
         **options: Unpack[RunOptions],
     ) -> Reply:
-        """The blocking version of `reply`. It needs a `Fastpaca` client, and runs the agent on a thread.
+        """The blocking version of `FastpacaSession.reply`. Needs a `Fastpaca` client, and runs the agent on a thread.
 
         Args:
             agent: The agent that begins the run.

@@ -203,7 +203,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> AsyncReply:
-        """Runs an agent in the background, and streams its text into a reply that any client can follow or stop.
+        """Runs a Pydantic AI agent in the background. Its text streams into a reply that clients can follow or stop.
 
         Returns once the prompt, if any, is stored and the reply has begun.
 
@@ -241,7 +241,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         reply_options: ReplyOptions | None = None,
         **run: Unpack[RunOptions],
     ) -> Reply:
-        """The blocking version of `reply`. It needs a `Fastpaca` client, and runs the agent on a thread.
+        """The blocking version of `FastpacaHistory.reply`. Needs a `Fastpaca` client, and runs the agent on a thread.
 
         Args:
             agent: The agent to run. This capability is added to the run if the agent does not have it.
@@ -264,7 +264,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         return self._store.reply_blocking(id, text, options)
 
     def recall_tool(self, max_tokens: int | None = None) -> Tool[Any]:
-        """Returns a tool with which the model searches the current conversation, including what has left the window.
+        """Returns a Pydantic AI tool that searches the current conversation, including what has left the window.
 
         Args:
             max_tokens: The most tokens that one result of the tool may contain. Defaults to 2,000.
