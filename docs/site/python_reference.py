@@ -161,7 +161,10 @@ def class_sections(item: griffe.Class, twin: griffe.Class | None, *, is_adapter:
         yield section(f"### {item.name}", signature(item.name, constructor), item, constructor)
     else:
         yield section(f"### {item.name}", "", item)
-    for name, member in sorted(found.items()):
+    # An asynchronous version, such as `aput`, follows its blocking method, which describes the parameters of both.
+    blocking = {f"a{name}": name for name in found}
+    for name in sorted(found, key=lambda name: (blocking.get(name, name), name in blocking)):
+        member = found[name]
         if twin and not member.is_function:
             member = members(twin).get(name, member)
         if name.startswith("_") or not (member.docstring or member.is_function):
