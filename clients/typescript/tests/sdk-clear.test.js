@@ -39,9 +39,12 @@ for (const [moment, request] of Object.entries(MOMENTS))
 
 test("the result of a tool stays out, and so does a queued message", async (t) => {
   warnings(t);
-  const during = () => app.enqueue("Secret").then(() => app.chat.clear());
+  let cleared;
+  const during = () => (cleared = app.enqueue("Secret").then(() => app.chat.clear()));
   const app = new App([calls("look")], { context: 50_000, during });
   await (await app.page()).ask("Secret");
+  // The erasure ends the turn, which does not wait for its tool. So the chat may not have been created again yet.
+  await cleared;
   await assertBeginsAnew(app);
 });
 
