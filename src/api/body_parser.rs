@@ -14,7 +14,7 @@ use crate::metrics::Metrics;
 use crate::tokens::{Estimator, LARGE_TEXT_BYTES};
 use crate::workers::available_cores;
 
-/// Larger bodies are not even parsed on the thread of the request. That takes about a millisecond.
+/// Larger bodies are parsed on a blocking thread. Parsing this many bytes takes about a millisecond.
 const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// Parses bodies with the node's token estimator. Long texts are counted on other threads, at most as many as
@@ -35,7 +35,7 @@ pub(crate) struct Counter<'a> {
 /// Why a body was not parsed.
 pub(crate) enum NotParsed {
     Rejected(ApiError),
-    /// It must be parsed again on a thread that may block.
+    /// The body must be parsed again on a thread that may block.
     TooLong,
 }
 
@@ -87,7 +87,8 @@ impl BodyParser {
         }
     }
 
-    /// As [`Counter::count`], on a thread that may block.
+    /// Counts the tokens of messages and converts them to their stored form. Unlike [`Counter::count`], it
+    /// does not limit their size, so long texts need a thread that may block.
     pub(crate) fn count_blocking(
         &self,
         messages: Vec<Message<'_>>,
@@ -151,7 +152,8 @@ impl Counter<'_> {
         }));
         for (part, (tokens, marker_tokens)) in parts.iter_mut().zip(message.part_tokens) {
             part.tokens = tokens;
-            // A restore tells calls from other parts by whether their marker has tokens.
+            // A restore recognises tool calls by their marker tokens, so a count is replaced only by another
+            // one above zero.
             if part.marker_tokens > 0 && marker_tokens > 0 {
                 part.marker_tokens = marker_tokens;
             }

@@ -1,4 +1,4 @@
-//! The vocabularies of the API: two, and a mixture of them.
+//! The API's dialects: two vocabularies, and a mixture of them.
 //!
 //! Every route exists once per dialect and has the same handler; the dialect only chooses words. A client of
 //! one dialect never sees a word of the other, error messages included. The first clients use a mixture:
@@ -17,7 +17,8 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// A path of the primary dialect in the words of this one. Only paths of conversations differ.
+    /// Translates a path of the primary dialect into this dialect. Only paths under `/v1/conversations`
+    /// differ.
     pub(crate) fn path(self, primary: &str) -> String {
         let Some(rest) = primary.strip_prefix("/v1/conversations") else { return primary.to_owned() };
         let words = rest.split('/').map(|word| match word {
@@ -28,7 +29,7 @@ impl Dialect {
         format!("/v1/{}{}", self.resources(), words.collect::<Vec<_>>().join("/"))
     }
 
-    /// One of two names in the API document.
+    /// Selects a name or schema for the API document: `primary` for `Conversations`, otherwise `other`.
     pub(crate) fn pick<T>(self, primary: T, other: T) -> T {
         if self == Dialect::Conversations { primary } else { other }
     }
@@ -49,7 +50,7 @@ impl Dialect {
         }
     }
 
-    /// As [`Dialect::resource`], at the beginning of a sentence.
+    /// What one resource is called at the beginning of a sentence.
     pub(crate) fn resource_capitalised(self) -> &'static str {
         match self {
             Dialect::Conversations | Dialect::Mixed => "Conversation",

@@ -1,5 +1,5 @@
-//! What handlers take from a request: arguments that axum makes, in the order in which a handler names them.
-//! The error of the first one that fails becomes the response.
+//! The axum extractors of the handlers. They run in the order of a handler's arguments, and the first error
+//! becomes the response.
 
 use std::convert::Infallible;
 
@@ -24,7 +24,7 @@ pub(crate) struct Id(pub ConversationId);
 pub(crate) enum EventName {
     /// Digits are always a seq.
     Seq(u64),
-    /// The id that its client gave it. An ID of digits is given as `by-id?id=ID`.
+    /// The id that the client gave the event. An id that consists of digits is sent as `by-id?id=ID`.
     Id(String),
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct NodeName(pub String);
 /// The `{erasure}` of a path: the number of an erasure.
 pub(crate) struct ErasureNumber(pub u64);
 
-/// The parameters of the query, as what the handler makes of them.
+/// The query parameters, parsed into the handler's type `T`.
 pub(crate) struct Params<T>(pub T);
 
 /// Rejects a client that does not accept JSON.
@@ -52,7 +52,8 @@ pub(crate) struct BatchBody(pub Received);
 /// A [`BatchBody`] that is rejected if it is large and too many large messages are waiting already.
 pub(crate) struct PacedBody(pub Received);
 
-/// `if_version` in the body of a `DELETE`. Most have no body, and any other one is ignored.
+/// `if_version` from the body of a `DELETE`. Most such requests have no body, and any other content is
+/// ignored.
 pub(crate) struct VersionInBody(pub Option<u64>);
 
 /// An encoded piece of a conversation that is being restored. Any media type is accepted.
@@ -92,7 +93,7 @@ impl FromRequestParts<Scope> for EventName {
             return Ok(EventName::Id(id.to_owned()));
         }
         if name.bytes().all(|byte| byte.is_ascii_digit()) {
-            // No event has a seq that is too large for a number.
+            // A seq that overflows `u64` becomes `u64::MAX`, which no event has.
             return Ok(EventName::Seq(name.parse().unwrap_or(u64::MAX)));
         }
         Ok(EventName::Id(name.into()))
@@ -159,7 +160,8 @@ impl FromRequestParts<Scope> for ConditionalGet {
     type Rejection = Infallible;
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<ConditionalGet, Infallible> {
-        // An ETag names the current version, which a share token must not learn. And links expire.
+        // An ETag contains the current version, which a share token must not learn. A response with file
+        // links cannot be revalidated either, because links expire.
         if scope.principal.shared_version().is_some()
             || head.uri.query().is_some_and(|query| query.contains("media=link"))
         {

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const HEADER: HeaderName = HeaderName::from_static("fastpaca-history");
 
-/// The history of this cluster. Applications store it, so every release must compute the same.
+/// The name of this cluster's history. Applications store it, so every release must compute the same name.
 pub(crate) struct History(HeaderValue);
 
 impl History {

@@ -63,14 +63,15 @@ impl Origins {
     }
 }
 
-/// Where a request comes from, as the browser says. No page can forge this.
+/// Whether a request is same-origin, according to the browser's `Sec-Fetch-Site`. No page can forge that
+/// header.
 #[derive(PartialEq, Eq)]
 enum Site {
     Own,
     Foreign,
 }
 
-/// `None` for programs that are not browsers, and for browsers over plain HTTP.
+/// Reads `Sec-Fetch-Site`. `None` for clients that are not browsers, and for browsers over plain HTTP.
 fn site(headers: &HeaderMap) -> Option<Site> {
     match headers.get(SEC_FETCH_SITE)?.as_bytes() {
         b"same-origin" => Some(Site::Own),

@@ -1,8 +1,8 @@
 //! Conditional writes: `If-Match` and `If-None-Match` (RFC 9110, 13.1), and `if_version`. If a header does
 //! not hold, the response is `412`. If the version differs, it is `409`.
 //!
-//! Conditions are judged when the write is applied. So if several clients write at the same moment under the
-//! same condition, only one of them succeeds.
+//! Preconditions are checked when the write is applied. So if several clients write at the same moment under
+//! the same precondition, only one of them succeeds.
 //!
 //! For compactions, and for appends that do nothing else, `If-Match` stands for an `if_version`. So a retry
 //! under the same idempotency key still gets its first response, although the first attempt has changed the
@@ -68,7 +68,8 @@ impl Preconditions {
         Ok(Preconditions { if_replying: in_body.or(self.if_replying), ..self })
     }
 
-    /// Whether the body or the query says `queue`. The caller then sees to that.
+    /// Returns whether `if_replying` is `queue` in the body or the query, and clears that flag. The caller
+    /// must then queue the write.
     pub(crate) fn take_queue(&mut self, in_body: bool) -> Result<bool, ApiError> {
         let queues = std::mem::take(&mut self.queues) || in_body;
         if queues && self.if_replying.is_some() {
@@ -90,7 +91,8 @@ impl Preconditions {
         version
     }
 
-    /// Forgets the headers, once a step of the same request has passed them and changed the conversation.
+    /// Drops `If-Match` and `If-None-Match`, after an earlier step of the same request has satisfied them and
+    /// changed the conversation.
     pub(crate) fn forget_revisions(&mut self) {
         self.if_match = None;
         self.if_none_match = None;
@@ -133,8 +135,8 @@ impl Preconditions {
         Ok(scope.app.shards.propose_if(id, self.guard(if_version)?, action).await?)
     }
 
-    /// As [`Preconditions::propose`], for an action that creates the conversation if there is none. A new
-    /// conversation is rejected if its ID can be mistaken for another one. Existing ones keep working.
+    /// Proposes an action that creates the conversation if it does not exist. A new conversation is rejected
+    /// if its ID can be mistaken for another ID. Existing conversations with such IDs keep working.
     pub(crate) async fn propose_or_create(
         mut self,
         scope: &Scope,
@@ -170,8 +172,9 @@ impl Preconditions {
         Ok(scope.app.shards.fork(id, self.guard(if_version)?, source, at_seq).await?)
     }
 
-    /// The version that `If-Match` requires before an append or a compaction. It is checked again when the
-    /// write is applied. `If-None-Match` need not be: a conversation never comes back to a revision.
+    /// Returns the version that `If-Match` requires before an append or a compaction. That version is checked
+    /// again when the write is applied. `If-None-Match` is checked only here, because a conversation never
+    /// returns to an earlier revision.
     pub(crate) async fn expected_version(
         &self,
         scope: &Scope,
@@ -184,7 +187,7 @@ impl Preconditions {
         if required.is_none() && self.if_none_match.is_none() {
             return Ok(None);
         }
-        // Boxed, since most appends do without it and should not take memory for it.
+        // Boxed, so that this rarely needed future does not enlarge the future of every append.
         let current = Box::pin(scope.revision(id)).await?.ok_or(ApiError::NotFound)?;
         let guard = Guard { none_of: self.if_none_match.clone(), ..Guard::default() };
         guard.check_revision(Some(current))?;

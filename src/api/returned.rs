@@ -1,5 +1,5 @@
-//! Undoes what a read has done to messages that a client sends back: links become files again, and patched
-//! keys leave the metadata. So they are the same messages as those in the log.
+//! Restores messages that a client sends back after reading them: links become files again, and metadata
+//! patches are undone. The messages then equal those in the log.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -19,11 +19,12 @@ use crate::formats::json::{fields_of, get_field, integer, items};
 use crate::formats::redacted::is_redacted;
 use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
 
-/// Every append is searched for these, and making a finder costs more than the search.
+/// Every append is searched for these markers. The finders are cached, because building one costs more than
+/// the search.
 static FILE_LINK: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("/files"));
 static INSERTED_AT: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#""inserted_at""#));
 
-/// What a body with links is for.
+/// How the messages of a body with links will be used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose<'a> {
     /// All of its messages are stored.
@@ -51,7 +52,7 @@ pub(super) async fn with_files(
     let mut memory = Vec::new();
     let mut bytes = text.len();
     for (link, at) in links.collect::<Vec<_>>() {
-        // Boxed, since nearly all requests do without it and should not take memory for it.
+        // Boxed, so that this rarely needed future does not enlarge the future of every request.
         let Some(file) = Box::pin(linked(scope, &link, purpose)).await? else { continue };
         bytes += file.len();
         if bytes > limit_bytes {
@@ -86,8 +87,9 @@ async fn unredacted(scope: &Scope, id: &ConversationId, seq: u64) -> Result<Opti
     Ok(read(scope, id, seq).await?.map(|event| event.body).filter(|body| !is_redacted(body)))
 }
 
-/// In an append that deduplicates, gives events of this conversation the values that their patched keys had
-/// when they were appended. Only the stored form has those keys, and it is recognised by its stamps.
+/// For an append that deduplicates, resets the patched metadata keys of this conversation's events to their
+/// values at append time. Only the stored form of a message contains patched keys, and it is recognised by
+/// its fields `seq` and `inserted_at`.
 pub(super) async fn without_patches(
     scope: &Scope,
     id: &ConversationId,
@@ -122,7 +124,7 @@ pub(super) async fn without_patches(
     changed(scope, &body, text, found)
 }
 
-/// The body as text, if it has these bytes. Nearly no body has, and this is all that it costs then.
+/// Returns the body as text if it contains `marker`. Few bodies do, and the others cost only this search.
 fn text_with<'b>(body: &'b Received, marker: &Finder<'_>) -> Option<&'b str> {
     marker.find(&body.bytes).and_then(|_| std::str::from_utf8(&body.bytes).ok())
 }

@@ -30,7 +30,8 @@ use crate::shards::{
 };
 use crate::tokens::Estimator;
 
-/// Most files that are read and decoded at a time. No other limit counts them until they are responses.
+/// The maximum number of files that are read and decoded at a time. No other limit covers a file until its
+/// response is built.
 const DECODED_FILES_MAX: usize = 16;
 
 /// What a handler gets: the node's state, the caller, and the dialect of the response.
@@ -48,12 +49,12 @@ impl Scope {
         self.template.param(path, name)
     }
 
-    /// What encrypts the cursors of a listing, if they may name ids outside the caller's prefix.
+    /// Returns the cipher for a listing's cursors, if they may name ids outside the caller's prefix.
     pub(super) fn cursor_seal(&self, order: ListOrder) -> Option<&CursorSeal> {
         (order != ListOrder::Id && self.principal.prefix().is_some()).then_some(&self.app.access.cursors)
     }
 
-    /// How the caller sees the events of a conversation. `links`: it has asked for links instead of files.
+    /// How the caller sees the events of a conversation. With `links`, files are replaced by links.
     pub(crate) fn viewer(&self, id: &ConversationId, links: bool) -> Viewer {
         let links =
             links.then(|| FileLinks { id: id.clone(), signer: self.app.access.signer(&self.principal) });
@@ -73,11 +74,11 @@ impl Scope {
         {
             return Err(ApiError::Forbidden("A share token sees no other versions"));
         }
-        // `min_version` would tell whether the conversation has gone on, and a stale read may miss a
-        // redaction.
+        // Ignore the caller's read options. `min_version` would reveal whether the conversation has
+        // continued, and a stale read may miss a redaction.
         query.selection = Some(Selection::SharedVersion(version));
         *options = ReadOptions::default();
-        // Boxed, so that other callers take no memory for it.
+        // Boxed, so that the fingerprint check does not enlarge the future of other callers.
         if let signed @ Some(_) = self.principal.fingerprint()
             && Box::pin(self.app.shards.fingerprint(id, version, *options)).await? != signed
         {
@@ -119,7 +120,7 @@ pub(crate) struct AppState {
     pub limits: Limits,
     /// Memory for responses that are not sent yet.
     pub unsent: Arc<ResponseBudget>,
-    /// One for each file that is being read and decoded.
+    /// Holds one permit for each file that is being read and decoded.
     pub decoded_files: Arc<Semaphore>,
     pub bodies: Bodies,
     pub uploads: Uploads,
@@ -201,7 +202,7 @@ impl StreamPermit {
         StreamPermit::of(scope, of_caller, &app.streams, app.limits.streams, &app.metrics.streams)
     }
 
-    /// For the stream of a single reply, or a wait for its end.
+    /// Takes a permit for streaming a single reply, or for waiting for its end.
     pub(crate) fn to_read_reply(scope: &Scope) -> Result<StreamPermit, ApiError> {
         let app = &scope.app;
         let of_caller = scope.principal.open_stream()?;
@@ -214,10 +215,11 @@ impl StreamPermit {
         )
     }
 
-    /// For a pipe, or a batch of chunks that waits for its log entry. Readers cannot take these slots.
+    /// Takes a permit for a pipe, or for a batch of chunks that waits to be committed. Readers cannot take
+    /// these slots.
     pub(crate) fn to_write_reply(scope: &Scope) -> Result<StreamPermit, ApiError> {
         let app = &scope.app;
-        // The limit of a key does not apply, or the pages of its users could stop its replies.
+        // The key's stream limit does not apply, or its users' open streams could block its replies.
         let of_caller = CallerStream::default();
         StreamPermit::of(
             scope,

@@ -3,7 +3,7 @@
 //!
 //! `axum::serve` sets no timer and no limit, so hyper is driven here directly. Every wait for a peer is
 //! bounded ([`super::transport::watchdog`]), the number of connections is limited, and a shutdown finishes
-//! the requests at work within a time limit.
+//! the requests in flight within a time limit.
 
 use std::io;
 use std::net::SocketAddr;
@@ -66,8 +66,8 @@ const SHOWS_MAX: Duration = Duration::from_secs(5);
 const LAST_REQUEST_MAX: Duration = Duration::from_secs(1);
 
 /// Serves connections until `shutdown`. Then closes the listener and the streams, and finishes, within a time
-/// limit, requests that are at work or still come on open connections. Connections that do not end in time
-/// are dropped.
+/// limit, requests that are in flight or still arrive on open connections. Connections that do not end in
+/// time are dropped.
 pub async fn serve(listener: TcpListener, app: App, shutdown: CancellationToken) {
     let builder = Arc::new(builder());
     let tasks = TaskTracker::new();
@@ -77,8 +77,8 @@ pub async fn serve(listener: TcpListener, app: App, shutdown: CancellationToken)
         let is_reserved = app.is_reserved(&permit);
         let activity = Arc::new(Activity::new(app.shortage()));
         let connection = Connection { app: app.clone(), permit, peer, activity };
-        // Each connection asks for the shutdown at every step. With a token of its own it takes no lock that
-        // all of them share.
+        // Each connection checks for the shutdown on every poll. A child token avoids a lock that all
+        // connections share.
         let builder = builder.clone();
         let shutdown = shutdown.child_token();
         let abort = abort.clone();
@@ -119,7 +119,7 @@ pub async fn serve(listener: TcpListener, app: App, shutdown: CancellationToken)
         abort.cancel();
         tasks.wait().await;
     }
-    // This comes last, since the requests at work may still need other nodes.
+    // This comes last, since requests in flight may still need other nodes.
     app.close_peer_connections().await;
 }
 
@@ -310,7 +310,7 @@ async fn handle_request(
     }
     let number = running.number;
     if response.body().size_hint().exact().is_none() {
-        // The response is streamed, so the request is at work until the body ends.
+        // The response is streamed, so the request stays in flight until the body ends.
         let hold = move |frame| {
             let _running = &running;
             frame

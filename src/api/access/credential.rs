@@ -11,7 +11,7 @@ pub(super) struct Credential<'r> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Carrier {
-    /// `Authorization: Bearer TEXT`, the only one for keys.
+    /// `Authorization: Bearer TEXT`, the only carrier in which a key is accepted.
     Header,
     /// The subprotocol `bearer.TEXT`, because a `WebSocket` can send no other header.
     Subprotocol,

@@ -12,10 +12,10 @@ use ring::hmac;
 use crate::api::error::ApiError;
 use crate::config::{Config, Secret};
 
-/// Cursors are padded to a multiple of this, so that their length says little about the id.
+/// Cursors are padded to a multiple of this size, so that their length reveals little about the id.
 const PADDED_BYTES: usize = 128;
 
-/// The preferred key comes first.
+/// The keys that encrypt cursors. The first key encrypts, and any of them decrypts.
 pub(crate) struct CursorSeal(Vec<LessSafeKey>);
 
 impl CursorSeal {
@@ -43,7 +43,7 @@ impl CursorSeal {
         Ok(URL_SAFE_NO_PAD.encode([&nonce[..], &bytes].concat()))
     }
 
-    /// `None` unless a node of this cluster has sealed the text.
+    /// Decrypts a cursor. Returns `None` unless a node of this cluster encrypted it.
     pub(crate) fn open(&self, sealed: &str) -> Option<String> {
         let bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
         let (nonce, encrypted) = bytes.split_first_chunk()?;

@@ -11,7 +11,7 @@ use sha2::Sha256;
 
 use crate::config::Secret;
 
-/// The library's own providers would bring AWS-LC or RSA into the build.
+/// A minimal HS256 provider, because those of `jsonwebtoken` would bring AWS-LC or RSA into the build.
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, key| Ok(Box::new(Hs256::new(key.as_bytes()))),
     verifier_factory: |_, key| Ok(Box::new(Hs256::new(key.try_get_as_bytes()?))),
@@ -34,7 +34,8 @@ pub(crate) fn sign(claims: &Value, key_name: &str, secret: &Secret) -> Result<St
     key.and_then(|key| jsonwebtoken::encode(&header, claims, &key)).map_err(|error| error.to_string())
 }
 
-/// The name of the key that a token claims to be signed with. `None` if it brings a key of its own.
+/// Returns the name of the key that a token claims to be signed with. `None` if the token's header embeds or
+/// links to a key.
 pub(super) fn key_name(token: &[u8]) -> Option<String> {
     let Header { kid, jwk, jku, x5c, x5u, .. } = jsonwebtoken::decode_header(token).ok()?;
     if jwk.is_none() && jku.is_none() && x5c.is_none() && x5u.is_none() { kid } else { None }

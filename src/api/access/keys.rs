@@ -43,7 +43,7 @@ impl ApiKeys {
 /// A named key that is or was in force.
 pub(crate) struct Key {
     pub(super) entry: NamedKey,
-    /// Shared with the key's tokens.
+    /// The request rate limit, which the key shares with its tokens.
     pub(super) rate: Option<RateLimit>,
     /// How many streams the key and its tokens have open. The count survives a change of the key's limits.
     pub(super) streams: Arc<AtomicU64>,
@@ -52,7 +52,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// `previous` is the key that has this name so far.
+    /// `previous` is the key that had this name before the keys file was reloaded.
     fn new(entry: NamedKey, previous: Option<Arc<Key>>) -> Arc<Key> {
         let (revoked, streams) = match previous {
             Some(previous) if previous.entry == entry => return previous,
@@ -95,7 +95,8 @@ impl NamedKeys {
         self.0.read().by_name.get(&key.entry.name).is_some_and(|current| Arc::ptr_eq(current, key))
     }
 
-    /// Puts the file's keys in force if it has changed. If it is faulty, the keys stay as they are.
+    /// Replaces the keys if the keys file has changed. If the file is invalid, the current keys stay in
+    /// force.
     pub(crate) fn load(&self, file: &mut KeysFile) -> Result<(), ConfigError> {
         let Some(entries) = file.changed()? else { return Ok(()) };
         let mut index = Index::default();
@@ -116,7 +117,7 @@ impl NamedKeys {
         Ok(())
     }
 
-    /// Loads the file again and again.
+    /// Reloads the keys file at the interval `every`.
     pub(crate) async fn reload(self: Arc<Self>, mut file: KeysFile, every: Duration) {
         loop {
             tokio::time::sleep(every).await;

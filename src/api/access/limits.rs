@@ -17,7 +17,8 @@ const REQUESTS_PER_SECOND: u64 = 20;
 const BURST: u64 = 100;
 const STREAMS_MAX: usize = 16;
 
-/// One `sub` of one key. It outlives its tokens, so that a new token resets no limit.
+/// The limits of one user: one `sub` of one key. They outlive the user's tokens, so a new token resets no
+/// limit.
 pub(crate) struct User {
     pub(super) rate: RateLimit,
     streams: Arc<Semaphore>,
@@ -82,14 +83,14 @@ impl Drop for KeyStream {
     }
 }
 
-/// A limit on concurrent requests or streams. Tokens together get three quarters of the slots, so that
-/// backends still get in.
+/// A limit on concurrent requests or streams. All tokens together may use only three quarters of the slots,
+/// so that slots remain for backends.
 pub(crate) struct Slots {
     all: Arc<Semaphore>,
     of_tokens: Arc<Semaphore>,
 }
 
-/// One of the [`Slots`], until it is dropped.
+/// Holds one of the [`Slots`] until it is dropped.
 pub(crate) struct Slot {
     _permit: OwnedSemaphorePermit,
     _of_tokens: Option<OwnedSemaphorePermit>,
@@ -100,7 +101,7 @@ impl Slots {
         Slots { all: semaphore(limit), of_tokens: semaphore(limit - limit / 4) }
     }
 
-    /// `full` makes the error if all slots are taken.
+    /// Takes a slot. If all slots are taken, returns the error that `full` creates.
     pub(crate) fn take(&self, caller: &Principal, full: impl FnOnce() -> ApiError) -> Result<Slot, ApiError> {
         let share = || permit_of(&self.of_tokens, "Tokens already use their share of this node");
         let of_tokens = caller.is_token().then(share).transpose()?;

@@ -18,12 +18,14 @@ use crate::config::Config;
 
 /// The query parameter with the signature: `EXPIRY.KEY.TAG`.
 pub(crate) const PARAMETER: &str = "link";
-/// Links expire at multiples of this. So they stay the same for that long, and browsers can cache them.
+/// Links expire at multiples of this period. A link thus stays the same for a period, and browsers can cache
+/// its file.
 const PERIOD_SECONDS: u64 = 3_600;
-/// The links of a token that ends this soon end with it, since its backend wants access to be brief.
+/// If a token expires within this time, its links expire with it instead of at the end of the period, because
+/// its backend wants access to be brief.
 const BRIEF_SECONDS_MAX: u64 = 60;
 
-/// The preferred key comes first.
+/// Derives the keys that sign links. The first key signs, and any of them verifies.
 pub(super) fn signing_keys(config: &Config) -> Vec<Digest> {
     let secrets = if config.cluster_secrets.is_empty() { &config.api_keys } else { &config.cluster_secrets };
     secrets.iter().map(|secret| digest(format!("fastpaca link {}", secret.expose()))).collect()
@@ -45,7 +47,7 @@ impl Signer {
         Signer { signing_key, key, until }
     }
 
-    /// The query of the link with this path.
+    /// Returns the query string that carries the signature for `path`.
     pub(crate) fn query(&self, path: &str) -> String {
         let until = self.until.unwrap_or_else(|| (now_ms() / 1_000 / PERIOD_SECONDS + 2) * PERIOD_SECONDS);
         let name = URL_SAFE_NO_PAD.encode(self.key.as_ref().map_or("", |(name, _)| name));
@@ -53,7 +55,8 @@ impl Signer {
         format!("?{PARAMETER}={until}.{name}.{}", URL_SAFE_NO_PAD.encode(hmac::sign(&key, &message)))
     }
 
-    /// The path is decoded, because proxies may encode it in another way.
+    /// Returns the HMAC key and the message to sign. The path is percent-decoded, because proxies may
+    /// re-encode it.
     fn signed(&self, path: &str, until: u64) -> (hmac::Key, Vec<u8>) {
         let secret = self.key.as_ref().map_or([0; 32], |(_, secret)| *secret);
         let message = secret.into_iter().chain(until.to_be_bytes()).chain(percent_decode_str(path));
@@ -62,7 +65,8 @@ impl Signer {
 }
 
 impl Access {
-    /// `None` if the node requires no key, so that links need no signature.
+    /// Returns the caller's link signer. `None` if the node requires no key, because links then need no
+    /// signature.
     pub(crate) fn signer(&self, caller: &Principal) -> Option<Signer> {
         if self.is_open() {
             return None;
@@ -75,7 +79,8 @@ impl Access {
         Some(Signer::new(*signing_key, caller.key(), until))
     }
 
-    /// The key on whose behalf a link reads its file. `None` if the query has no signature.
+    /// Verifies a signed link, and returns the principal on whose behalf it reads. `None` if the query has no
+    /// signature.
     pub(in crate::api) fn authenticate_link(&self, uri: &http::Uri) -> Option<Result<Principal, ApiError>> {
         let link =
             uri.query()?.split('&').find_map(|pair| pair.strip_prefix(PARAMETER)?.strip_prefix('='))?;

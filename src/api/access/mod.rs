@@ -51,27 +51,30 @@ pub(super) enum Right {
     AnyKey,
     /// Keys that may read.
     Read,
-    /// `Read`, and tokens that see everything.
+    /// Keys that may read, and tokens whose view is `all`.
     Inspect,
-    /// `Read`, and all tokens but those for sharing. The handler must apply the caller's view.
+    /// Keys that may read, and all tokens except share tokens. The handler must apply the caller's view.
     View,
-    /// `View`, and share tokens. The handler must read events through [`Scope`](super::scope::Scope).
+    /// Keys that may read, and all tokens, including share tokens. The handler must read events through
+    /// [`Scope`](super::scope::Scope).
     Shared,
-    /// `Shared`, and a signed link to the file.
+    /// Keys that may read, all tokens, and signed links to the file.
     File,
-    /// `View`, and the token may be in the URL or in a websocket's subprotocol.
+    /// Keys that may read, and all tokens except share tokens. A token may also be sent in the URL or in a
+    /// websocket's subprotocol.
     Follow,
-    /// `Read`, `Backup`, and tokens with a prefix. The handler must apply the caller's prefix and view.
+    /// Keys that may read or take backups, and tokens with a prefix. The handler must apply the caller's
+    /// prefix and view.
     List,
     /// Keys that may write.
     Write,
-    /// `Write`, and tokens of such keys with the claim `stop`.
+    /// Keys that may write, and their tokens that have the claim `stop`.
     Stop,
     /// Keys that may operate the cluster.
     Operate,
     /// Keys that may take backups.
     Backup,
-    /// `Operate` or `Backup`: a backup records which cluster it is of.
+    /// Keys that may operate the cluster or take backups. A backup needs the status to record its cluster.
     Status,
     /// `FASTPACA_API_KEY` alone.
     Root,
@@ -80,7 +83,7 @@ pub(super) enum Right {
 /// The credentials that a node accepts.
 pub(crate) struct Access {
     api_keys: ApiKeys,
-    /// `None` without a keys file.
+    /// The named keys. `None` if no keys file is configured.
     named: Option<Arc<NamedKeys>>,
     verified: Cache<Digest, Arc<Token>>,
     users: Users,
@@ -109,9 +112,10 @@ impl Access {
         self.named.clone()
     }
 
-    /// Finds out who sent a request. `is_stream`: its route has [`Right::Follow`].
+    /// Authenticates a request. `is_stream` is true if its route has [`Right::Follow`].
     pub(super) fn authenticate(&self, request: &Request, is_stream: bool) -> Result<Principal, ApiError> {
-        // Without tokens, a parameter `token` or a subprotocol may be meant for a proxy that adds the key.
+        // Without a keys file there are no tokens. A `token` parameter or a subprotocol is then ignored,
+        // because it may be meant for a proxy that adds the key.
         let credential =
             if self.named.is_some() { Credential::only(request) } else { Credential::in_header(request) };
         let Credential { text, carrier } = credential.ok_or(ApiError::Unauthorized)?;

@@ -1,5 +1,5 @@
-//! Who sent a request, and what follows from that: which routes, which conversations, what of them, and for
-//! how long.
+//! The caller of a request, and its permissions: which routes and conversations it may access, what it sees
+//! of them, and for how long.
 
 use std::future::pending;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
@@ -23,14 +23,14 @@ use crate::formats::view::View;
 pub(crate) enum Principal {
     /// The caller of a public route, whose credentials are not looked at.
     Nobody,
-    /// Has `FASTPACA_API_KEY`, or the node requires no key.
+    /// A caller with `FASTPACA_API_KEY`, or any caller if the node requires no key.
     Root,
     Key(Arc<Key>),
     Token(Arc<Token>, Arc<User>),
 }
 
 impl Principal {
-    /// The named key, or the one that signed the token.
+    /// The caller's named key, or the key that signed the caller's token.
     pub(super) fn key(&self) -> Option<&Key> {
         match self {
             Principal::Nobody | Principal::Root => None,
@@ -64,7 +64,7 @@ impl Principal {
             Principal::Key(key) => (key.entry.rights, None),
             Principal::Token(token, _) => (token.key.entry.rights, Some(&token.claims)),
         };
-        // A token needs both: it never may do more than its key.
+        // Both the key and the token must allow the route, because a token may never do more than its key.
         let (key_may, token_may): (bool, fn(&Claims) -> bool) = match right {
             Right::Public => (true, |_| true),
             Right::AnyKey => (true, |_| false),
@@ -89,7 +89,7 @@ impl Principal {
         }
     }
 
-    /// Whether the caller may access the conversation with this id, decoded.
+    /// Fails unless the caller may access the conversation. `id` is percent-decoded.
     pub(crate) fn check_id(&self, id: &str) -> Result<(), ApiError> {
         let is_within = match self.claims().map(|claims| &claims.reach) {
             Some(Reach::Conversation(only)) => id == only,
@@ -98,7 +98,7 @@ impl Principal {
         if is_within { Ok(()) } else { Err(ApiError::Forbidden("The key or token is for other ids")) }
     }
 
-    /// What all ids that the caller may access begin with. `None` if it is not confined.
+    /// The prefix of all ids that the caller may access. `None` if the caller may access any id.
     pub(crate) fn prefix(&self) -> Option<&str> {
         match self.claims().map(|claims| &claims.reach) {
             Some(Reach::Conversation(start) | Reach::Prefix(start)) => Some(start),
@@ -111,18 +111,18 @@ impl Principal {
         self.claims().map_or(View::All, |claims| claims.view)
     }
 
-    /// The version whose transcript is all that a share token sees.
+    /// For a share token, the conversation version whose transcript it shows. The token sees nothing else.
     pub(crate) fn shared_version(&self) -> Option<u64> {
         self.claims()?.at_version
     }
 
-    /// The fingerprint that this version must have.
+    /// For a share token, the fingerprint that the shared version must have.
     pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
         self.claims()?.fingerprint
     }
 
-    /// Stands for the user of a search. A backend searches for many users, and only what it selects tells
-    /// them apart.
+    /// Returns a hash that identifies the user on whose behalf a search runs. A backend searches for many
+    /// users with one key, so for a key the hash is of `selected`, the search's filters.
     pub(crate) fn searcher(&self, selected: impl Hash) -> u64 {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         match self {
@@ -135,12 +135,14 @@ impl Principal {
         Some(self.claims()?.follow_until_ms)
     }
 
-    /// The keys of a conversation's metadata that the caller sees. `None` if it sees all, and settings too.
+    /// The metadata keys of a conversation that the caller sees. `None` if the caller sees all metadata and
+    /// the settings.
     pub(crate) fn visible_metadata(&self) -> Option<&[String]> {
         self.claims().filter(|claims| claims.view != View::All).map(|claims| claims.metadata.as_slice())
     }
 
-    /// Counts a request against the user's rate, and then the key's: one user cannot use up that of the key.
+    /// Counts a request against the user's rate limit, and then against the key's. In this order, one user
+    /// cannot exhaust the key's limit.
     pub(in crate::api) fn check_rate(&self) -> Result<(), ApiError> {
         if let Principal::Token(_, user) = self {
             user.rate.check("This user has sent too many requests")?;
@@ -155,7 +157,7 @@ impl Principal {
 
     /// Resolves once the caller's key is revoked.
     pub(crate) fn revoked(&self) -> impl Future<Output = ()> + Send + use<> {
-        // With a token of its own, a stream takes no lock that all streams of the key share.
+        // A child cancellation token lets each stream poll without a lock that all streams of the key share.
         let revoked = self.key().map(|key| key.revoked.child_token().cancelled_owned());
         async move {
             if OptionFuture::from(revoked).await.is_none() {

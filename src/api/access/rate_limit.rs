@@ -25,7 +25,7 @@ impl RateLimit {
         RateLimit { start: Instant::now(), interval_ns, burst_ns, due_ns: AtomicU64::new(0) }
     }
 
-    /// Admits one request. Otherwise the error has this message, and says how long to wait.
+    /// Admits one request, or fails with `message` and the time to wait before a retry.
     pub(crate) fn check(&self, message: &'static str) -> Result<(), ApiError> {
         self.admit_at(self.now_ns()).map_err(|wait| ApiError::RateLimited {
             message,

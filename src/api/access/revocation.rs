@@ -1,7 +1,8 @@
 //! Ends the requests of a key, and of its tokens, when the key is revoked.
 //!
-//! A read is cancelled. A write is not, since its outcome would be unknown. Instead its body breaks off, so
-//! nothing that is sent later has an effect. Streamed responses end themselves, each in its own protocol.
+//! A read is cancelled. A write is not cancelled, since its outcome would be unknown. Instead its request
+//! body fails, so data sent after the revocation has no effect. Each streamed response ends itself, in its
+//! own protocol.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,5 @@
-//! The claims of a token, and the rules for using one. Only a correctly signed token learns what is wrong.
+//! The claims of a token, and the rules for using it. An error names the broken rule only if the token's
+//! signature is correct.
 
 use std::sync::Arc;
 
@@ -13,12 +14,12 @@ use crate::conversation::Fingerprint;
 use crate::formats::view::View;
 
 const AUDIENCE: &str = "fastpaca";
-/// Older nodes ignore `at_version`, so a token with it has an audience that they reject.
+/// The audience of share tokens. Older nodes would ignore `at_version`, but they reject this audience.
 const SHARE_AUDIENCE: &str = "fastpaca-share";
 const TOKEN_BYTES_MAX: usize = 2 << 10;
-/// How far `exp` and `follow_until` may be ahead.
+/// How far in the future `exp` and `follow_until` may be.
 const AHEAD_MS_MAX: u64 = 3_600_000;
-/// How far `exp` may be ahead in a URL, which proxies write to their logs.
+/// How far in the future `exp` may be if the token is in a URL. Proxies write URLs to their logs.
 const AHEAD_IN_URL_MS_MAX: u64 = 60_000;
 /// The clocks of the backend and the node may differ by this much.
 const LEEWAY_MS: u64 = 10_000;
@@ -26,7 +27,7 @@ const LEEWAY_MS: u64 = 10_000;
 /// A token whose signature is correct.
 pub(crate) struct Token {
     pub(super) key: Arc<Key>,
-    /// Identifies the key's name and `sub`.
+    /// A digest of the key's name and `sub`, which identifies the user.
     pub(super) user: Digest,
     pub(super) claims: Claims,
 }
@@ -38,9 +39,10 @@ pub(super) struct Claims {
     /// The visible keys of a conversation's metadata.
     pub metadata: Vec<String>,
     pub may_stop: bool,
-    /// Set for a share token.
+    /// The conversation version that a share token shows. `None` for other tokens.
     pub at_version: Option<u64>,
-    /// Of that version. Without it, the token applies to whichever history has reached the version.
+    /// The fingerprint of `at_version`. Without one, the token applies to any history that has reached that
+    /// version.
     pub fingerprint: Option<Fingerprint>,
     not_before_ms: u64,
     expires_ms: u64,
@@ -155,7 +157,7 @@ impl Claims {
     }
 }
 
-/// A claim that may be missing or null. `rule` is the error if it has another form than `read` takes.
+/// Reads a claim that may be missing or null. Fails with `rule` if `read` rejects the claim's value.
 fn optional<T>(
     claim: &Value,
     read: impl Fn(&Value) -> Option<T>,

@@ -14,11 +14,11 @@ use crate::api::routes::Found;
 use crate::config::{AccessLogLevel, Config};
 use crate::logging::ACCESS_TARGET;
 
-/// The most lines about requests that no other limit bounds: those without a valid credential, and those that
-/// exceed a rate limit.
+/// The rate limit for log lines that no other limit bounds: those about requests that have no valid
+/// credential or exceed a rate limit.
 const UNBOUNDED_LINES_PER_SECOND: u64 = 10;
 const UNBOUNDED_LINES_BURST: u64 = 100;
-/// A client can send a method of any length.
+/// The logged HTTP method is truncated to this length, because a client can send a method of any length.
 const METHOD_BYTES_MAX: usize = 16;
 
 pub(super) struct AccessLog {
@@ -26,7 +26,7 @@ pub(super) struct AccessLog {
     /// The name under which `FASTPACA_API_KEY` is logged. `None` if the node requires no key.
     root_name: Option<&'static str>,
     unbounded_lines: RateLimit,
-    /// How many lines that limit has dropped since the last line was written.
+    /// How many lines `unbounded_lines` has dropped since the last line was written.
     dropped: AtomicU64,
 }
 
@@ -67,7 +67,7 @@ impl AccessLog {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        // `202` is the status of an erasure.
+        // `202` is the status of an erasure, and the log must not name an erased conversation.
         let may_name = served.error_code.is_none() && status != StatusCode::ACCEPTED;
         let route = served.found.nearest();
         let conversation_id =

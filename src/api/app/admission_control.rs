@@ -1,5 +1,5 @@
-//! Decides which requests are served: by the caller's rights, by origin, by rate, and by how many are at
-//! work.
+//! Decides which requests are served: by the caller's rights, by origin, by rate, and by the number of
+//! requests in flight.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Tells clients which node serves a conversation without forwarding.
 //!
-//! The headers have opaque labels instead of addresses. A client learns the label of each URL that it was
-//! given from the responses of that URL, so no response can send it, or its key, anywhere else.
+//! The headers contain opaque labels instead of addresses. A client learns the label of each configured URL
+//! from that URL's responses. So no response can direct the client, or its key, to another address.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 

@@ -62,8 +62,8 @@ impl App {
                 (rejection.into_response(), None)
             }
         };
-        // Responses to writes and to operators are small and always sent. Only a rewind may have a large one,
-        // for which its handler reserves memory. Reads reserve it here.
+        // Reads reserve memory for their responses here. Responses to writes and to operators are small and
+        // always sent. The exception is a rewind, whose handler reserves the memory itself.
         let needs_memory =
             method == Method::GET && !matches!(found.class(), Class::Monitoring | Class::Operator);
         if let Some(admission) = admission.as_mut()
@@ -93,7 +93,7 @@ impl App {
                 && response.status().is_success()
                 && !is_private
             {
-                // Boxed, since most requests do without it and should not take memory for it.
+                // Boxed, so that this rarely needed future does not enlarge the future of every request.
                 Box::pin(reply_status::add(response.headers_mut(), &inner.state.shards, &id, &reply)).await;
             }
         }
@@ -119,7 +119,8 @@ impl App {
             metrics.requests(status);
         }
         if let Some(span) = &mut span {
-            // Traces outlive a conversation that is erased. So from then on they do not name it.
+            // Traces outlive an erasure, so a span omits the id of a conversation that is erased or does not
+            // exist.
             let has_erased = response.status() == StatusCode::ACCEPTED;
             let is_nameless = has_erased || error.as_ref().is_some_and(|error| error.has_no_conversation());
             let route = found.nearest().filter(|_| is_nameless).map(|route| route.path());

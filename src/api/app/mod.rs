@@ -1,4 +1,4 @@
-//! The node's HTTP application: its state, and what the server tells and asks it.
+//! The node's HTTP application: its state, and the methods that the server calls on it.
 //!
 //! `middleware` has what happens around every handler.
 
@@ -103,24 +103,24 @@ impl App {
         self.0.tls.get()
     }
 
-    /// Sets what serves operators' requests about the cluster. Until then they are rejected.
+    /// Sets the backend for operators' requests about the cluster. They are rejected until it is set.
     pub fn set_cluster(&self, control: Arc<dyn ClusterControl>) {
         let _ = self.0.state.control.set(control);
     }
 
-    /// Empties the cache of windows, which may still have what was erased.
+    /// Clears the caches of windows and of reduced messages, which may still contain erased content.
     pub fn forget_windows(&self) {
         self.0.state.windows.clear();
         self.0.state.shards.forget_placeholders();
     }
 
-    /// Sets what runs connections from other nodes. Until then they are rejected.
+    /// Sets the acceptor for connections from other nodes. They are rejected until it is set.
     pub fn set_peer_acceptor(&self, acceptor: Arc<dyn PeerAcceptor>) {
         self.0.peer_upgrades.set_acceptor(acceptor);
     }
 
-    /// Responds to another node's request for an upgrade. It needs no API key and does not count as a request
-    /// at work. `connection` is kept until the other side has proven to be a node.
+    /// Responds to another node's request to upgrade the connection. The request needs no API key and does
+    /// not count as in flight. `connection` is held until the peer has proven to be a node.
     pub(crate) fn accept_peer<B: Send + 'static>(
         &self,
         request: http::Request<B>,

@@ -1,5 +1,6 @@
-//! Tells the writer of a reply whether that is still open, in the response to any of its requests. An agent
-//! must know this before each model call and tool, and would otherwise send a heartbeat each time.
+//! Tells a reply's writer whether the reply is still open, in the response to any of the writer's requests.
+//! An agent must know this before each model call and tool call, and would otherwise send a heartbeat each
+//! time.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -14,7 +15,8 @@ pub(super) fn asked(headers: &HeaderMap) -> Option<ReplyId> {
     ReplyId::parse(str::from_utf8(headers.get(REPLY)?.as_bytes()).ok()?).ok()
 }
 
-/// Adds the status, unless it cannot be read. The request itself has succeeded, so it must not fail now.
+/// Adds the reply's status header. If the status cannot be read, the header is omitted, because the request
+/// itself has already succeeded.
 pub(super) async fn add(headers: &mut HeaderMap, shards: &Shards, id: &str, reply: &ReplyId) {
     let Ok(id) = ConversationId::parse(id) else { return };
     if let Ok(page) = shards.reply(&id, reply, None, ReadOptions::default()).await {

@@ -8,9 +8,9 @@ pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id"
 /// Longest request id taken from a client.
 const REQUEST_ID_BYTES_MAX: usize = 64;
 
-/// Makes the ids. They are unique during the generation of the process.
+/// Generates request ids that are unique for the lifetime of the process.
 pub(super) struct RequestIds {
-    /// What they all begin with.
+    /// The random prefix of all ids that this process generates.
     process: String,
     next: AtomicU32,
 }
@@ -33,7 +33,8 @@ impl RequestIds {
         }
     }
 
-    /// Every request gets an id, and `format!` would take several times as long.
+    /// Generates an id. This runs for every request, so it avoids `format!`, which takes several times as
+    /// long.
     fn make(&self) -> String {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let digits = (0..8_u32).rev().filter_map(|at| char::from_digit((number >> (4 * at)) & 0xf, 16));

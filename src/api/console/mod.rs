@@ -73,8 +73,8 @@ pub(super) fn paths() -> impl Iterator<Item = &'static str> {
     ASSETS.iter().map(|asset| asset.path)
 }
 
-/// The file, or `304` for a browser that already has it. A new release changes the ETag, so browsers see it
-/// immediately.
+/// Serves a file of the console, or `304` if the browser has it cached. The ETag is a hash of the content, so
+/// browsers see a new release immediately.
 pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Result<Response, ApiError> {
     let asset = ASSETS.iter().find(|asset| asset.path == uri.path()).ok_or(ApiError::NoRoute)?;
     let etag = format!("W/\"{:016x}\"", xxh3_64(asset.text.as_bytes()));

@@ -26,7 +26,7 @@ pub(crate) const BODY_SETTING: &str = "FASTPACA_BODY_MAX_BYTES";
 pub(crate) const BATCH_SETTING: &str =
     "FASTPACA_BATCH_BODY_MAX_BYTES; for one message also FASTPACA_BODY_MAX_BYTES";
 
-/// The commands recognise these two texts, also in the responses of released servers.
+/// The CLI recognises errors by these two texts, also in the responses of released servers.
 pub(crate) const LOST_MESSAGE: &str =
     "A message is damaged, and no replica in reach has it: an operator must run `fastpaca scrub`";
 pub(crate) const SAFE_TO_RETRY: &str = "Not applied, safe to retry: ";
@@ -51,15 +51,16 @@ pub(crate) enum ApiError {
     /// The token's signature is correct, but it breaks this rule.
     InvalidToken(&'static str),
     TokenExpired,
-    /// The caller is known, and may not do this. It does not learn whether the conversation exists.
+    /// The caller is authenticated, but lacks permission. The response does not reveal whether the
+    /// conversation exists.
     Forbidden(&'static str),
-    /// A web page of this origin sent the request.
+    /// The request comes from a web page of this origin, which is not allowed.
     ForeignOrigin(String),
     /// The conversation does not exist.
     NotFound,
     /// The conversation has no such event.
     NoSuchEvent,
-    /// The event has no such file, or not any more.
+    /// The event has no such file, or no longer has it.
     NoSuchFile,
     /// The conversation has no such reply, or has forgotten it.
     NoSuchReply,
@@ -82,10 +83,10 @@ pub(crate) enum ApiError {
     PreconditionFailed {
         current: Option<u64>,
     },
-    /// The state of the cluster does not allow it. The text says what would have to change.
+    /// The cluster's state does not allow the operation. The text says what would have to change.
     ClusterRejects(String),
     Tombstoned,
-    /// The conversation was erased a moment ago. For this long, only `PUT` creates it again.
+    /// The conversation was just erased. For `retry_after_ms`, only `PUT` can create it again.
     Erased {
         retry_after_ms: u64,
     },
@@ -93,7 +94,7 @@ pub(crate) enum ApiError {
     EventIdTaken {
         seq: u64,
     },
-    /// The conversation to be created exists, and is another one.
+    /// A different conversation already has the id of the conversation to be created.
     Exists,
     IdempotencyConflict,
     /// The range of a summary has changed since its `read_version`.
@@ -162,9 +163,9 @@ pub(crate) enum ApiError {
     Internal(String),
     /// Not applied; safe to retry.
     Unavailable(String),
-    /// Part of what was asked for is only in the archive, which cannot be read.
+    /// Some of the requested events are only in the archive, which cannot be read.
     ArchiveUnavailable(String),
-    /// It may or may not have been applied.
+    /// The write may or may not have been applied.
     UnknownOutcome(String),
     TooManyStreams {
         limit: usize,
@@ -176,9 +177,9 @@ pub(crate) enum ApiError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MovedOn {
     History(sync::MovedOn),
-    /// Its base was erased, and nothing tells which messages that had.
+    /// The sync's base version was erased, and the request does not say which messages it contained.
     Erased,
-    /// Its base is of another history, such as one that a restore has lost.
+    /// The sync's base version belongs to another history, such as one that a restore has lost.
     UnknownBase,
 }
 
@@ -188,8 +189,8 @@ impl ApiError {
         ApiError::InvalidId(format!("A {} id {why}", dialect.resource()))
     }
 
-    /// The error for a reply that is not a success: its rejection, or a fault if the reply does not fit the
-    /// command.
+    /// Converts an outcome that the handler did not expect: a rejection to its error, and any other outcome
+    /// to an internal error.
     pub(crate) fn unexpected(reply: Outcome) -> ApiError {
         match reply {
             Outcome::Rejected(rejection) => rejection.into(),
@@ -197,7 +198,7 @@ impl ApiError {
         }
     }
 
-    /// The table: status and code of every error.
+    /// Returns the error's HTTP status and code.
     fn class(&self) -> (StatusCode, &'static str) {
         match self {
             ApiError::InvalidJson(_) => (StatusCode::BAD_REQUEST, "invalid_json"),

@@ -18,11 +18,13 @@ pub(crate) struct FramedChange {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The window may show something else. There is no frame if the client does not want or see the change.
+    /// A change that may affect the window's content. It has no frame if the client did not ask for it or may
+    /// not see it.
     Content(Option<Frame>),
-    /// Like `Content`, for all versions since the change before it.
+    /// A change of content whose one frame replaces those of all versions since the previous change.
     Rewrite(Frame),
-    /// Settings, metadata or a relation. The frame says how full the window is, which needs a lookup.
+    /// A change of settings, metadata or a relation. Its frame reports the window's size, which needs a
+    /// lookup.
     Settings,
     Tombstoned,
 }
@@ -78,7 +80,7 @@ impl FramedChange {
         matches!(&self.kind, Kind::Content(Some(frame)) | Kind::Rewrite(frame) if frame.is_large())
     }
 
-    /// See [`StreamMemory::hold`].
+    /// Counts a large frame against the memory for unsent responses. See [`StreamMemory::hold`].
     pub(crate) fn held(self, memory: &mut StreamMemory) -> Option<FramedChange> {
         let kind = match self.kind {
             Kind::Content(Some(frame)) => Kind::Content(Some(frame.held(memory)?)),

@@ -36,7 +36,8 @@ impl Frame {
         })
     }
 
-    /// `removed`: there is no summary, and the client takes these events out of what it shows.
+    /// Reports a compaction. If `removed` is true, there is no summary, and the client stops showing the
+    /// range.
     pub(crate) fn compaction(version: u64, from_seq: u64, to_seq: u64, removed: bool) -> Frame {
         Frame::new("compaction", version, 128, |json| {
             json.raw(r#","range":{"#).range(from_seq..=to_seq).raw("}");
@@ -46,15 +47,15 @@ impl Frame {
         })
     }
 
-    /// The client takes these events out of what it shows.
+    /// Reports a rewind. The client stops showing the events in the range.
     pub(crate) fn rewind(version: u64, from_seq: u64, to_seq: u64) -> Frame {
         Frame::new("rewind", version, 128, |json| {
             json.raw(r#","range":{"#).range(from_seq..=to_seq).raw("}");
         })
     }
 
-    /// Stands for all frames of an edit, a switch or a sync with copies. The client gives the events that it
-    /// has their new seqs, and reads those that it lacks.
+    /// Replaces all frames of an edit, a switch or a sync with copies. The client renumbers the events that
+    /// it already has, and reads the missing ones.
     pub(crate) fn rewrite(Rewrite { version, rewound, appended, kept }: Rewrite) -> Frame {
         Frame::new("rewrite", version, 256, |json| {
             if let Some((from_seq, to_seq)) = rewound {
@@ -74,14 +75,15 @@ impl Frame {
         })
     }
 
-    /// Keys were merged into the metadata of this event. The frame has all of its metadata.
+    /// Reports that keys were merged into an event's metadata. The frame contains the event's whole metadata.
     pub(crate) fn metadata(version: u64, event: &Viewed<'_>) -> Frame {
         Frame::new("metadata", version, 256, |json| {
             json.raw(r#","seq":"#).number(event.seq).raw(r#","metadata":"#).raw_on_one_line(event.metadata());
         })
     }
 
-    /// It has no message, since only the current queue is kept. The client reads that.
+    /// Reports a change of the queue. The frame contains no message, because only the current queue is
+    /// stored. The client reads the queue instead.
     pub(crate) fn queue(version: u64, change: QueueChange) -> Frame {
         Frame::new("queue", version, 96, |json| {
             match change {
@@ -106,7 +108,7 @@ impl Frame {
         Frame::new("tombstoned", version, 64, |_| {})
     }
 
-    /// The conversation is gone, and all that the client has of it should go too.
+    /// Reports that the conversation was erased. The client should discard everything that it has of it.
     pub(crate) fn erased(version: u64) -> Frame {
         Frame::new("erased", version, 64, |_| {})
     }
@@ -137,8 +139,8 @@ impl Frame {
         })
     }
 
-    /// A chunk that the client does not get is `null`, so that the others keep their numbers. `replaced`
-    /// are the numbers of chunks that new attempts among these have replaced.
+    /// A chunk that is hidden from the client is `null`, so that the other chunks keep their numbers.
+    /// `replaced` lists the ranges of chunks that a new attempt within `chunks` has replaced.
     pub(crate) fn chunks<'a>(
         version: u64,
         reply: &ReplyId,
@@ -175,12 +177,12 @@ impl Frame {
         Frame::new("ping", version, 64, |_| {})
     }
 
-    /// Whether it counts against the memory for unsent responses. Then it must not be copied.
+    /// Whether the frame counts against the memory for unsent responses. Such a frame must not be copied.
     pub(crate) fn is_large(&self) -> bool {
         self.text.len() > SMALL_BYTES_MAX
     }
 
-    /// See [`StreamMemory::hold`].
+    /// Counts a large frame against the memory for unsent responses. See [`StreamMemory::hold`].
     pub(crate) fn held(self, memory: &mut StreamMemory) -> Option<Frame> {
         if self.is_large() {
             Some(Frame { text: memory.hold(self.text.into())?, ..self })

@@ -5,9 +5,9 @@
 //! most one page of memory for two streams. Large frames are not kept, since they would hold on to the memory
 //! for unsent responses after everybody has read them.
 //!
-//! To find out how full the window is takes longer than everything else that a stream does for a change. If
-//! hundreds of streams follow a conversation, some are a few versions behind the others. So the `window`
-//! frames of the last versions are kept.
+//! Computing the window's size takes longer than everything else that a stream does for a change. If hundreds
+//! of streams follow a conversation, some are a few versions behind the others. So the `window` frames of the
+//! last versions are kept.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -21,7 +21,7 @@ use crate::api::frames::FramedChange;
 use crate::api::wire::viewed::Viewer;
 use crate::conversation::ConversationId;
 
-/// Most `window` frames that are kept.
+/// The maximum number of `window` frames that an audience keeps.
 const WINDOWS_MAX: usize = 16;
 
 /// Streams share frames if they follow the same conversation, in the same dialect, see it alike, and want the
@@ -35,7 +35,7 @@ pub(crate) struct Wanted {
     pub rewrites: bool,
 }
 
-/// What the streams of this node share. Has an entry for each audience, which goes with its last stream.
+/// The frames that this node's streams share, by audience. An entry is removed when its last stream ends.
 #[derive(Clone, Default)]
 pub(crate) struct Followed(Arc<Mutex<HashMap<Audience, Weak<Newest>>>>);
 
@@ -56,7 +56,7 @@ impl Followed {
 /// What one audience shares: one page of changes, and `window` frames.
 pub(crate) struct Newest {
     page: Mutex<Page>,
-    /// By version.
+    /// The recent `window` frames, by version.
     windows: Mutex<BTreeMap<u64, Frame>>,
     waves: Waves,
     audience: Audience,
@@ -99,7 +99,7 @@ impl Newest {
         has_all
     }
 
-    /// Replaces the changes by those after `after`.
+    /// Replaces the shared page with `changes`, which follow the version `after`.
     pub(crate) fn set_changes(&self, after: u64, changes: &[FramedChange]) {
         let version = changes.last().map_or(0, |change| change.version);
         let page = Page { after, version, changes: changes.into() };
@@ -112,7 +112,8 @@ impl Newest {
         self.windows.lock().get(&version).cloned()
     }
 
-    /// Leaves a `window` frame to other streams. One that is older than all others is not kept.
+    /// Stores a `window` frame for other streams. Beyond `WINDOWS_MAX`, the frame of the oldest version is
+    /// dropped.
     pub(crate) fn set_window(&self, frame: Frame) {
         let mut windows = self.windows.lock();
         windows.insert(frame.version, frame);

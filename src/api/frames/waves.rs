@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 /// a third longer. With 4, it is no shorter, and takes more CPU.
 const PER_WORKER: usize = 8;
 
-/// The tasks that wait for their wave, oldest first. They hold nothing that others wait for, so one that is
-/// not polled any more delays nobody.
+/// The tasks that wait for their wave, oldest first. A waiting task holds no resource, so it delays no other
+/// task if it is no longer polled.
 #[derive(Clone, Default)]
 pub(super) struct Waves(Arc<Mutex<VecDeque<oneshot::Sender<()>>>>);
 
@@ -39,7 +39,7 @@ impl Waves {
         let _ = released.await;
     }
 
-    /// Runs as long as tasks wait.
+    /// Releases one wave after another, until no task waits.
     async fn release(self) {
         let size = PER_WORKER * Handle::current().metrics().num_workers();
         let mut is_last = false;

@@ -184,10 +184,10 @@ async fn apply(
         copies: Copies::default(),
     };
     if !only_appends {
-        // Boxed, since most appends do without it and should not take memory for it.
+        // Boxed, so that this rarely needed future does not enlarge the future of every append.
         return Box::pin(write_guarded(scope, id, conditions, if_version, Box::new(write), queues)).await;
     }
-    // Here `If-Match` stands for a version, see `precondition`.
+    // For a plain append, `If-Match` is converted to an expected version. See `precondition`.
     let expected = conditions.expected_version(scope, id).await?;
     let if_version = precondition::agreed(if_version, expected)?;
     let older = older_idempotency.map(|older| Box::new(Write { idempotency: Some(older), ..write.clone() }));
@@ -206,7 +206,7 @@ async fn apply(
     }
 }
 
-/// Proposes a write that does more than append. Apply judges all of its conditions.
+/// Proposes a write that does more than append. All its preconditions are checked when it is applied.
 async fn write_guarded(
     scope: &Scope,
     id: &ConversationId,

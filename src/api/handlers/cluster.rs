@@ -165,7 +165,7 @@ impl FromRequest<Scope> for MeantNode {
     }
 }
 
-/// The name in a body, which may be empty.
+/// Reads `name` from a request body. The body may be empty.
 fn name_in(bytes: &[u8]) -> Result<Option<String>, ApiError> {
     #[derive(Deserialize)]
     struct Named<'a> {

@@ -35,7 +35,7 @@ pub(crate) async fn put(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let request::Settings { put, fork_of, if_version } = request::Settings::parse(&body.bytes)?;
-    // Copies are boxed, since hardly any request is one.
+    // The futures of forks and shared copies are boxed, since few requests need them.
     let outcome = match fork_of {
         None => conditions.propose_or_create(&scope, &id, if_version, Action::Put(put)).await?,
         Some(ForkOf::Log { id: source, at_seq }) => {
@@ -173,7 +173,7 @@ pub(crate) fn delete_doc(dialect: Dialect) -> Operation {
 
 /// The parameters of a deletion.
 pub(crate) struct Deletion {
-    /// Nothing of the conversation remains, and its id is free again. Else reads go on.
+    /// True erases the conversation and frees its id. False tombstones it, so it can still be read.
     erase: bool,
 }
 

@@ -50,13 +50,13 @@ pub(crate) async fn patch(
     }
     let (event, at_version) = named(&scope, &id, name, ReadOptions::default(), false).await?;
     let appended = std::str::from_utf8(&event.body).ok().and_then(|body| get_field(body, "metadata"));
-    // The pin is in the message's record, so a patch would only change what a page shows of it.
+    // Pinning is stored in the message's record, so a patch would only change the metadata that reads show.
     let is_about_pin = |window| get_field(window, "pinned").is_some() || appended.is_some_and(is_pinned);
     if keys().any(|key| key.name == "window" && is_about_pin(key.value)) {
         let message = "A message is pinned or not when it is appended. To change that, append it again";
         return Err(ApiError::InvalidRequest(message.into()));
     }
-    // Requests read the stored message, which a patch does not change.
+    // Model requests are built from the stored message, which a patch does not change.
     let is_about_time = |window| get_field(window, "timed").is_some() || appended.is_some_and(is_timed);
     if keys().any(|key| key.name == "window" && is_about_time(key.value)) {
         let message = "A patch cannot change metadata.window.timed. Set it when you append the message";

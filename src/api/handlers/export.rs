@@ -1,9 +1,8 @@
 //! Exports a range of the log as lines (`application/x-ndjson`), one event per line.
 //!
 //! The range ends at the last event that existed when the export began. One chunk is in memory at a time, and
-//! the next one is read only when the client has taken it. An error half way breaks the transfer, so that an
-//! incomplete export cannot look complete. So does the erasure of the conversation, or the revocation of the
-//! caller's key.
+//! the next is read only when the client has taken it. An error aborts the transfer, so that an incomplete
+//! export cannot look complete. Erasing the conversation or revoking the caller's key also aborts it.
 
 use std::io;
 
@@ -46,7 +45,7 @@ pub(super) async fn lines(
     let permit = StreamPermit::take(scope)?;
     let skips = query.skip_rewound || query.selection.is_some() || query.search.is_some();
     if let (true, Some(from_seq @ ..0)) = (skips, query.from_seq) {
-        // Only a host knows where the newest events of the transcript begin.
+        // Only a node that hosts the conversation can resolve a negative `from_seq` within the transcript.
         let oldest = EventsQuery {
             from_seq: Some(from_seq),
             skip_rewound: true,
@@ -110,7 +109,7 @@ struct Export {
     viewer: Viewer,
     /// The version of the conversation when the first page was read.
     version: u64,
-    /// The version at which it began. If the id gets a new generation, that has another one.
+    /// The version at which the conversation began. It differs if the id is erased and created again.
     first_version: u64,
     memory: StreamMemory,
     /// Lines that were not handed out yet.
@@ -125,8 +124,9 @@ impl Export {
         // A search may have found nothing in a page.
         while self.chunk.as_ref().is_none_or(Bytes::is_empty) && self.has_more {
             self.memory.ready().await;
-            // The first read was as up to date as the client asked for. If another node serves this one, it
-            // must have reached the same version: events that it lacks would look like the end of the range.
+            // The first read had the consistency that the client asked for. Any node that serves a later read
+            // must have reached the same version, because missing events would look like the end of the
+            // range.
             let local = ReadOptions { consistency: Consistency::Local, min_version: Some(self.version) };
             let page = self.shards.events(&self.id, self.query.clone(), local).await;
             let page = page.map_err(BrokenOff::Unreadable)?;
@@ -173,7 +173,7 @@ impl Export {
                 tracing::error!(event = "export_broken_off", conversation_id = id, seq, %error);
             }
             BrokenOff::Revoked => tracing::info!(event = "export_broken_off", error = "the key was revoked"),
-            // The log must not name it.
+            // The log must not name an erased conversation.
             BrokenOff::Erased => {
                 tracing::info!(event = "export_broken_off", error = "the conversation was erased");
             }

@@ -22,7 +22,8 @@ use crate::shards::ReadOptions;
 
 const BYTES: &str = "application/octet-stream";
 const PDF: &str = "application/pdf";
-/// Types besides those of vendors, such as spreadsheets, that a download keeps. Browsers run none of them.
+/// The media types that a download keeps, besides vendor types such as spreadsheets. Browsers execute none of
+/// them.
 const DOWNLOADS: [&str; 7] = [
     "text/csv",
     "text/markdown",
@@ -32,7 +33,7 @@ const DOWNLOADS: [&str; 7] = [
     "application/rtf",
     "application/zip",
 ];
-/// Most characters of a name. Proxies reject long headers.
+/// The maximum number of characters in a file name. Proxies reject long headers.
 const NAME_CHARS_MAX: usize = 200;
 /// Even a browser that opens the file as a page must run nothing of it, and give it no origin.
 const POLICY: &str = "sandbox; default-src 'none'; img-src 'self'; media-src 'self'";
@@ -44,7 +45,7 @@ pub(crate) async fn read(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    // Authentication has used it, so it must not be reported as ignored.
+    // Mark the `link` parameter as read. Authentication has used it, so it must not be reported as ignored.
     Query::new(uri.query()).text(LINK_PARAMETER)?;
     let digest = scope.param(uri.path(), "file").and_then(|digest| parse_digest(&digest));
     let digest = digest.ok_or(ApiError::NoSuchFile)?;
@@ -84,7 +85,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
 fn response(request: &HeaderMap, digest: u128, decode: impl FnOnce() -> File) -> Response {
     let text = |name| request.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let etag = format!(r#""{digest:032x}""#);
-    // Browsers ask each time, so that a redacted file is not shown again.
+    // Browsers must revalidate each time, so that a redacted file is not shown again.
     let response =
         Response::builder().header(header::CACHE_CONTROL, "private, no-cache").header(header::ETAG, &etag);
     if text(header::IF_NONE_MATCH).is_some_and(|known| known.contains(&etag)) {
@@ -95,7 +96,7 @@ fn response(request: &HeaderMap, digest: u128, decode: impl FnOnce() -> File) ->
     let response = response
         .header(header::CONTENT_TYPE, media_type)
         .header(header::CONTENT_DISPOSITION, with_name(disposition, name.as_deref()))
-        // Chrome shows no PDF in a sandbox. Its viewer has one of its own.
+        // Chrome does not show a PDF under a `sandbox` policy. Its PDF viewer has its own sandbox.
         .header(header::CONTENT_SECURITY_POLICY, if media_type == PDF { "script-src 'none'" } else { POLICY })
         .header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
         .header(header::ACCEPT_RANGES, "bytes");
@@ -103,7 +104,8 @@ fn response(request: &HeaderMap, digest: u128, decode: impl FnOnce() -> File) ->
         Some((first, last)) => response
             .status(StatusCode::PARTIAL_CONTENT)
             .header(header::CONTENT_RANGE, format!("bytes {first}-{last}/{}", bytes.len()))
-            // A slice would keep the whole file, while only its own size counts as unsent.
+            // Copy the range. A slice would keep the whole file in memory, but count only its own size as
+            // unsent.
             .body(bytes[first..=last].to_vec().into()),
         None => response.body(bytes.into()),
     };
@@ -114,7 +116,7 @@ fn response(request: &HeaderMap, digest: u128, decode: impl FnOnce() -> File) ->
 fn presentation(declared: &str) -> (&str, &'static str) {
     let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte));
     match declared.split_once('/') {
-        // `<img>` needs the type, and runs no script.
+        // SVG keeps its type, because `<img>` needs it and runs no scripts. As a page, it is only downloaded.
         Some(("image", "svg+xml")) => (declared, "attachment"),
         Some(("image" | "audio" | "video", name)) if is_name(name) => (declared, "inline"),
         Some(("application", "pdf")) => (PDF, "inline"),
@@ -128,20 +130,20 @@ fn presentation(declared: &str) -> (&str, &'static str) {
 /// A `Content-Disposition` with the name of the file (RFC 6266). The name is untrusted input, too.
 fn with_name(disposition: &str, name: Option<&str>) -> String {
     let Some(name) = name else { return disposition.to_owned() };
-    // Marks of direction can disguise an extension.
+    // Bidirectional control characters can disguise a file extension.
     let is_safe = |it: char| {
         !it.is_control() && !matches!(it, '/' | '\\' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    // The end is kept, since it has the extension.
+    // Truncate the beginning of the name, since the end contains the extension.
     let kept = name.chars().skip(name.chars().count().saturating_sub(NAME_CHARS_MAX));
     let name: String = kept.map(|it| if is_safe(it) { it } else { '_' }).collect();
-    // curl reads only the form in ASCII.
+    // curl reads only the ASCII `filename` parameter.
     let ascii = name.replace(|it: char| !it.is_ascii() || matches!(it, '"' | '%'), "_");
     format!(r#"{disposition}; filename="{ascii}"; filename*=UTF-8''{}"#, utf8_percent_encode(&name, ENCODED))
 }
 
-/// The first and the last byte of a `Range`. Safari plays no video without one. `None` for several ranges or
-/// an empty one, which get the whole file.
+/// Parses a `Range` header into its first and last byte. Safari plays no video without range support. Returns
+/// `None` for multiple ranges or an empty range, and the whole file is then sent.
 fn byte_range(header: &str, len: usize) -> Option<(usize, usize)> {
     let end = len.checked_sub(1)?;
     let (first, last) = match header.strip_prefix("bytes=")?.split_once('-')? {

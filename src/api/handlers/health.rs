@@ -46,7 +46,7 @@ pub(crate) fn ready_doc(_: Dialect) -> Operation {
         .done()
 }
 
-/// Whether this node should get traffic, its state, and why that is not `ok`.
+/// Returns the HTTP status of the readiness check, the node's state, and the reason if the state is not `ok`.
 fn state(scope: &Scope) -> (StatusCode, &'static str, String) {
     const UNREADY: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
     if scope.app.closing.is_cancelled() {

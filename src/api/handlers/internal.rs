@@ -80,7 +80,7 @@ pub(crate) async fn inventory(
     Ok(response::json(StatusCode::OK, &scope.app.shards.inventory(group, after).await?))
 }
 
-/// What was erased in a group, for restores of what was saved before that.
+/// Lists a group's erasures, so that they can be applied when an earlier backup is restored.
 pub(crate) async fn erasures(
     State(scope): State<Scope>,
     Params(ErasuresSince(query)): Params<ErasuresSince>,

@@ -44,7 +44,7 @@ pub(crate) async fn list(
         if search.is_some() || query.cursor.is_some() {
             return Err(ApiError::InvalidRequest("wait cannot be combined with q or cursor".into()));
         }
-        // Boxed, so that other listings take no memory for it.
+        // Boxed, so that the long poll does not enlarge the future of other listings.
         return Box::pin(poll(&scope, query, wait, &headers)).await;
     }
     let Some(mut search) = search else { return Page::read(&scope, query).await?.respond(&scope, &headers) };
@@ -72,7 +72,8 @@ fn confine(scope: &Scope, query: &mut ListQuery) -> bool {
     requested.starts_with(own)
 }
 
-/// Responds with the page once it differs from the client's, or with `304` when the wait or the node ends.
+/// Responds with the page once it differs from the client's. Responds with `304` if the wait times out or the
+/// node shuts down.
 async fn poll(
     scope: &Scope,
     query: ListQuery,
@@ -234,7 +235,7 @@ fn parse(
     let statuses = [Status::Active, Status::Tombstoned].map(|status| (status.as_str(), status));
     let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated), ("created", ListOrder::Created)];
     let queue = params.choice("queue", &QueueState::ALL.map(|state| (state.as_str(), state)))?;
-    // Only that order has an index of queues.
+    // Only the order `updated` has an index of queues.
     let implied = (is_search || queue.is_some()).then_some(ListOrder::Updated);
     let order = params.choice("order", &orders)?.or(implied).unwrap_or_default();
     let parse_cursor = |text: &str| {

@@ -1,4 +1,4 @@
-//! Lists what was done to a log other than appending. With the events, that is enough to copy a conversation.
+//! Lists a log's changes other than appends. Together with the events, they suffice to copy a conversation.
 
 use axum::extract::State;
 use axum::response::Response;
@@ -118,7 +118,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-/// Repeats a relation of another log, and with `append` the copies that it is about.
+/// Records a relation from a log that is being copied. With `append`, also appends the copies that the
+/// relation describes.
 pub(crate) async fn relate(
     State(scope): State<Scope>,
     Id(id): Id,
@@ -161,7 +162,7 @@ pub(crate) fn relate_doc(dialect: Dialect) -> Operation {
 }
 
 impl Edit {
-    /// `messages` are those of all summaries, by version.
+    /// `messages` contains the messages of all summaries, sorted by version.
     fn of((after_seq, edit): LogEdit, messages: &[SummaryMessage]) -> Option<serde_json::Result<Edit>> {
         let (r#type, range) = match edit {
             StreamedVersion::Rewound { from_seq, to_seq, .. } => ("rewind", Some((from_seq, to_seq))),

@@ -27,7 +27,7 @@ const PAGE_DEFAULT: usize = 100;
 pub(super) const PAGE_MAX: usize = 1_000;
 /// Bytes of message bodies on a page. A page that reaches this limit ends early, with `has_more`.
 pub(super) const PAGE_BYTES_MAX: u64 = 8 << 20;
-/// Like [`PAGE_BYTES_MAX`], for a page with `media=link`.
+/// The upper bound for the bytes of stored messages on a page with `media=link`.
 const LINKED_PAGE_BYTES_MAX: u64 = 32 << 20;
 /// The longest wait of a long poll.
 const WAIT_SECONDS_MAX: u64 = 60;
@@ -128,10 +128,10 @@ async fn page(
     Ok(with_etag(cached, response, revision(scope, id, page.version).await))
 }
 
-/// The page that a client asks for. If its cursor is from an earlier generation of the conversation, the
-/// client knows no event of this one. Then it gets the first page, and the result has `true`.
+/// Reads the requested page. If the cursor is from an earlier generation of the conversation, the client
+/// knows none of the current events, so this returns the first page and `true`.
 ///
-/// Only a cursor past the end of the log shows that. Others may be of this generation.
+/// Only a cursor past the end of the log is recognised as outdated. Any other cursor may be current.
 async fn first_page(
     shards: &Shards,
     id: &ConversationId,
@@ -146,14 +146,14 @@ async fn first_page(
     if query.descending || query.selection.is_some() || !is_past_the_end(&page) {
         return Ok((page, false));
     }
-    // A node that lacks the newest events finds the same. So this read is linearizable.
+    // On a lagging replica, a valid cursor is also past the end. So confirm with a linearizable read.
     let from_first = EventsQuery { cursor: Some(0), ..query.clone() };
     match shards.events(id, from_first.clone(), ReadOptions::default()).await {
         Ok(Some(first)) if is_past_the_end(&first) => {
             *query = from_first;
             Ok((first, true))
         }
-        // If there is no leader, a later request tells.
+        // If there is no leader, a later request detects the outdated cursor.
         _ => Ok((page, false)),
     }
 }
@@ -166,8 +166,8 @@ pub(super) fn check_branch(query: &EventsQuery, page: &EventPage) -> Result<(), 
     }
 }
 
-/// A page after a cursor. If it is empty, waits until an event comes, none can come any more, or the time is
-/// up.
+/// Long-polls for the page after a cursor. If the page is empty, waits until an event arrives, the
+/// conversation is deleted, or the time is up.
 async fn poll(
     scope: &Scope,
     id: &ConversationId,
@@ -306,9 +306,9 @@ impl FromRequestParts<Scope> for EventsForm {
 
 /// An event that the client names by the id that it gave it.
 enum Named {
-    /// Only this one is wanted.
+    /// `id=`: only this event is returned.
     Only(String),
-    /// It is the cursor.
+    /// `after=`: this event is the cursor.
     Cursor(String),
 }
 
@@ -333,9 +333,9 @@ impl Named {
 /// The parameters of a request for events.
 pub(crate) struct EventsRequest {
     pub(super) query: EventsQuery,
-    /// Its position in the log replaces part of the query.
+    /// An event that the request names by id. Once looked up, its seq becomes the query's range or cursor.
     named: Option<Named>,
-    /// The version at which that position was looked up.
+    /// The conversation version at which the named event was looked up.
     pub(super) found_at: Option<u64>,
     pub(super) format: Option<Format>,
     pub(super) links: bool,
@@ -459,9 +459,10 @@ impl FromQuery for TailRequest {
     }
 }
 
-/// How many bytes of stored messages a page has. Files that become links make the response no larger.
+/// Returns the limit for the bytes of stored messages on a page. It is higher with `links`, because files
+/// that become links do not enlarge the response.
 fn page_bytes(scope: &Scope, links: bool) -> u64 {
-    // The page may come from another node, which sends the files.
+    // The page may come from another node, which sends it with the files, so the limit between nodes applies.
     if links {
         scope
             .app
@@ -478,7 +479,8 @@ fn skips_rewound(params: &Query<'_>) -> Result<bool, ApiError> {
     Ok(!params.flag("include_taken_back", true)?)
 }
 
-/// Where to read on: after the last event of the page, or, if it has none, where the page would have begun.
+/// Returns the next cursor: the last event that was read or, for an empty page, the position where the page
+/// would have begun.
 fn next_cursor(query: &EventsQuery, page: &EventPage) -> Option<u64> {
     let last_read = page.last_read().or(query.cursor);
     last_read.or(match (query.descending, query.from_seq) {
@@ -503,8 +505,8 @@ pub(super) async fn unchanged(
     Ok(cached.has(revision).then(|| cached.not_modified(revision)))
 }
 
-/// The conversation at a version that was just read. `None` if it has changed since: its newer ETag would
-/// later tell the client that this page is the newest.
+/// Returns the conversation's revision at `version`, which was just read. `None` if the conversation has
+/// changed since, because the newer ETag would later mark this stale page as current.
 pub(super) async fn revision(scope: &Scope, id: &ConversationId, version: u64) -> Option<Revision> {
     let options = ReadOptions { consistency: Consistency::Local, min_version: Some(version) };
     let described = scope.app.shards.describe(id, options).await.ok()??;

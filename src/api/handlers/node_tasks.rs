@@ -21,7 +21,7 @@ pub(crate) async fn list_lost(State(scope): State<Scope>) -> Result<Response, Ap
     delegate(&scope, NodeTask::ListLost).await
 }
 
-/// The body is a command of a backup, as for a restore.
+/// Repairs lost messages from a backup. The body is an encoded restore command.
 pub(crate) async fn repair(
     State(scope): State<Scope>,
     PieceBody(body): PieceBody,
@@ -29,7 +29,7 @@ pub(crate) async fn repair(
     delegate(&scope, NodeTask::Repair(body.bytes.clone())).await
 }
 
-/// `?id=`.
+/// Redacts the lost messages of the conversation that `?id=` names.
 pub(crate) async fn give_up(State(scope): State<Scope>, uri: Uri) -> Result<Response, ApiError> {
     let id = internal::id(&Query::new(uri.query()))?;
     delegate(&scope, NodeTask::GiveUp(id)).await

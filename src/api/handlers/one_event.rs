@@ -1,4 +1,4 @@
-//! One event, by its seq or by the id that its client gave it: reads it, or redacts it.
+//! Reads or redacts one event, which is named by its seq or by the id that its client gave it.
 //!
 //! Ids are looked up by their digests. So an event is also found after it was redacted.
 
@@ -88,7 +88,7 @@ pub(crate) async fn redact(
     let Outcome::Redacted { mut index, mut version, mut summaries } = first else {
         return Err(ApiError::unexpected(first));
     };
-    // Before the search of the log, so that no message joins it unnoticed.
+    // Withdraw before searching the log, so that no queued message joins the log unnoticed.
     let is_still_queued = match &name {
         EventName::Id(event_id) => queue::withdraw_by_id(&scope, &id, event_id, &mut version).await?,
         EventName::Seq(_) => false,
@@ -125,7 +125,8 @@ struct Target {
     event: StoredEvent,
     /// The version at which it was read.
     version: u64,
-    /// Then its body is a placeholder already. It must still be redacted, or a repair would bring it back.
+    /// Whether the message is lost. `event` then has a placeholder as its body, but must still be redacted,
+    /// or a repair would restore the content.
     is_lost: bool,
 }
 
@@ -143,16 +144,17 @@ async fn target(
     Ok(Target { event, version, is_lost })
 }
 
-/// The command that redacts an event, which was read at `version`. The message that stands in for it is made
-/// here, so that replicas need not read the old one.
+/// Builds the command that redacts an event, which was read at `version`. The placeholder is created here, so
+/// that replicas need not read the original message.
 fn redaction(StoredEvent { seq, body, .. }: &StoredEvent, version: u64) -> Result<Action, ApiError> {
     let placeholder = std::str::from_utf8(body).ok().and_then(placeholder);
     let placeholder = placeholder.ok_or_else(|| ApiError::Internal(format!("event {seq} cannot be read")))?;
     Ok(Action::Redact { seq: *seq, placeholder, at_version: Some(version) })
 }
 
-/// The other events that a redaction of `seq` under this name reaches, at `version` or later. Also
-/// whether the whole log could be searched: if the archive is down, the texts that were found must still go.
+/// Finds the other events that must be redacted along with `seq`, at `version` or later. Also returns whether
+/// the whole log could be searched: if the archive is down, the events that were found must still be
+/// redacted.
 async fn others(
     scope: &Scope,
     id: &ConversationId,
@@ -205,7 +207,8 @@ pub(super) async fn named(
     read_named(scope, id, name, options, |seq| EventsQuery { with_versions, ..EventsQuery::only(seq) }).await
 }
 
-/// Like [`named`], with the query that `query_for` makes for the event's seq.
+/// Reads the named event with the query that `query_for` builds from its seq. Also returns the version at
+/// which it was read.
 async fn read_named(
     scope: &Scope,
     id: &ConversationId,
@@ -248,8 +251,8 @@ impl FromQuery for EventRequest {
     }
 }
 
-/// Finds the newest event with this id. Returns its seq if there is one, and how to read it next: as fresh as
-/// it was found.
+/// Finds the newest event with this id. Returns its seq, if any, and read options that make the next read at
+/// least as fresh as this lookup.
 pub(super) async fn find(
     scope: &Scope,
     id: &ConversationId,
@@ -263,7 +266,8 @@ pub(super) async fn find(
     if scope.principal.view() == View::All && !is_shared {
         return Ok((found.seq, as_fresh));
     }
-    // Otherwise a cursor would confirm a guess at the id of a hidden event.
+    // Check that the caller may see the event. Otherwise a cursor would confirm a guess at a hidden event's
+    // id.
     let mut seq = found.seq;
     if is_shared {
         // The shared version may have an older event with this id.

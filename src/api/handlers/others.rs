@@ -1,7 +1,7 @@
 //! Recall across chats: runs the tool for a model, and expands the references that it has returned.
 //!
-//! The application states the scope, and a model supplies the other arguments. So a wrong scope gets an
-//! error, but a wrong argument gets a text that says so.
+//! The application states the scope, and a model supplies the other arguments. So an invalid scope causes an
+//! HTTP error, but an invalid argument causes a tool result that explains the mistake to the model.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -73,12 +73,12 @@ pub(crate) struct Filters {
 pub(crate) struct SearchRequest {
     filters: Filters,
     max_tokens: u32,
-    /// Or what to tell the model about its arguments.
+    /// What the model asked for, or the advice to return to it if its arguments are invalid.
     wanted: Result<Wanted, &'static str>,
 }
 
 enum Wanted {
-    /// Without a query, the openings of the chats.
+    /// A search. Without a query, returns the beginnings of the chats.
     Hits {
         query: Option<String>,
         period: Period,
@@ -151,7 +151,8 @@ pub(crate) async fn expand(
                 Some(_) => (Vec::new(), vec![Expanded::UNREACHABLE]),
                 None => (Vec::new(), vec![Expanded::GONE]),
             };
-            // Only what is missing counts, so a further reference that is whole changes nothing.
+            // The digest covers only missing excerpts, so adding a fully available reference does not change
+            // it.
             for (position, missing) in each.iter().enumerate().filter(|(_, it)| it.place.is_none()) {
                 let is_gone = matches!(missing.source, Source::Gone);
                 (&texts[at], position, is_gone).hash(lacks.get_or_insert_with(Xxh3::new));
@@ -164,7 +165,7 @@ pub(crate) async fn expand(
     Ok(response::json(StatusCode::OK, &expanded.map_err(|error| ApiError::Internal(error.to_string()))?))
 }
 
-/// How many of the last references one expansion can take.
+/// Returns how many references, counted from the end, fit within the limits of one expansion.
 fn within_limits(references: &[Option<Reference>]) -> usize {
     let (mut hits, mut tokens) = (0, 0);
     let has_room = |reference: &&Option<Reference>| {
@@ -186,7 +187,8 @@ impl OthersExpanded {
 }
 
 impl Filters {
-    /// `None` if the calling chat is not in the scope itself. So a wrong ID opens nobody else's history.
+    /// Returns the scope to search. `None` if the calling chat is not in that scope itself, so that a wrong
+    /// ID does not expose another user's history.
     async fn others_of(self, scope: &Scope, calling: ConversationId) -> Result<Option<Others>, ApiError> {
         let Filters { stated, not_metadata } = self;
         let described = scope.app.shards.describe(&calling, ReadOptions::default()).await?;
@@ -229,7 +231,7 @@ impl FromQuery for SearchRequest {
 
 impl Wanted {
     fn from_query(params: &Query<'_>) -> Result<Wanted, &'static str> {
-        // Models fill the arguments that they do not need with 0 or nothing.
+        // Models fill unused arguments with 0 or an empty value, so treat those as absent.
         let is_given = |text: &&str| !matches!(*text, "" | "0" | "null" | "None");
         let [at, after, before, older, offset] = ["at", "after", "before", "older", "offset"]
             .map(|name| params.text(name).ok().flatten().map(str::trim).filter(is_given));

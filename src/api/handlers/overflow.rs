@@ -53,7 +53,7 @@ pub(crate) async fn report(
 ) -> Result<Response, ApiError> {
     let OverflowReport { receipt, overflow, added_tokens, if_version } = OverflowReport::parse(&body.bytes)?;
     let overflow = overflow.ok_or(ApiError::NotAnOverflow)?;
-    // The limit for a minute holds for later requests, even if this window cannot explain the excess.
+    // A tokens-per-minute limit applies to later requests, even if this window cannot explain the excess.
     let per_minute = overflow.context_tokens.filter(|_| overflow.is_per_minute);
     let max_tokens = overflow.max_tokens(receipt, added_tokens.into()).or(per_minute);
     let max_tokens = max_tokens.ok_or(ApiError::NotAnOverflow)?;
@@ -62,7 +62,8 @@ pub(crate) async fn report(
 }
 
 impl OverflowRecorded {
-    /// Adds the provider's figures, and what keeps the `rejected` request from becoming smaller.
+    /// Adds the provider's token figures, and any required message that keeps the `rejected` request from
+    /// shrinking.
     pub(super) async fn explained(
         self,
         scope: &Scope,

@@ -45,7 +45,7 @@ pub(crate) async fn plan(
     respond(&scope, &id, request, None, Model::default()).await
 }
 
-/// Plans for the windows that are read with the same call in the body.
+/// Plans a summary for windows that are read with the model call in the request body.
 pub(crate) async fn plan_to_fit(
     State(scope): State<Scope>,
     Id(id): Id,

@@ -48,7 +48,7 @@ struct QueueTaken {
     seqs: Vec<u64>,
 }
 
-/// Makes a write one that is queued if it has to wait.
+/// Marks a write to be queued if it cannot be appended at once. Fails if such a write cannot be queued.
 pub(super) async fn prepare(scope: &Scope, id: &ConversationId, write: &mut Write) -> Result<(), ApiError> {
     let fault = if write.may_rewind() || write.close {
         "if_replying: queue excludes rewind_to, replace and close"

@@ -1,6 +1,7 @@
 //! Runs the recall tool for a model: searches the transcript, or reads one message in pages.
 //!
-//! The arguments come from a model, so one that finds nothing gets a text that says so, and not an error.
+//! The arguments come from a model. So if they match nothing, the tool's result says so, and the request does
+//! not fail.
 
 use axum::extract::State;
 use axum::response::Response;
@@ -25,7 +26,7 @@ use crate::tokens::Estimator;
 const TOKENS_DEFAULT: u64 = 2_000;
 const TOKENS_MIN: u32 = 200;
 const TOKENS_MAX: u32 = 100_000;
-/// Most scans of one call. Each reads some thousand messages, or some megabytes.
+/// The maximum number of scans for one tool call. Each reads a few thousand messages or a few megabytes.
 const SCANS_MAX: usize = 4;
 
 #[derive(Serialize, ToSchema)]
@@ -70,7 +71,8 @@ pub(crate) async fn recall(
     Ok(response::json(StatusCode::OK, &RecallResult { text }))
 }
 
-/// Reads the newest messages `before` a seq. The rank of one depends on all others.
+/// Reads the newest messages before the seq `before`. All are collected first, because each message's rank
+/// depends on the others.
 async fn scan(
     scope: &Scope,
     id: &ConversationId,
@@ -124,7 +126,7 @@ async fn events(
     scope.app.shards.events(id, query, options).await?.ok_or(ApiError::NotFound)
 }
 
-/// A message may have megabytes.
+/// Runs `work` on a blocking thread, because a message may be megabytes long.
 async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
     tokio::task::spawn_blocking(work).await.map_err(internal)
 }
@@ -158,7 +160,7 @@ pub(crate) fn recall_doc(dialect: Dialect) -> Operation {
 
 impl FromQuery for RecallRequest {
     fn from_query(params: &Query<'_>) -> Result<RecallRequest, ApiError> {
-        // Models fill the arguments that they do not need with 0 or nothing.
+        // Models fill unused arguments with 0 or an empty value, so treat those as absent.
         let number = |name| params.number(name, 1..=i64::MAX as u64).ok().flatten();
         let max_tokens = params.number("max_tokens", u64::from(TOKENS_MIN)..=u64::from(TOKENS_MAX))?;
         Ok(RecallRequest {

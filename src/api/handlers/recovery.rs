@@ -62,7 +62,8 @@ pub(crate) async fn report(
     Ok(response::json(StatusCode::OK, &recovery))
 }
 
-/// A probe that was announced before has led to no reply, so the client is told to skip it.
+/// Records that the client is about to send a probe. If the same probe was announced before, it led to no
+/// reply, so the client is told to skip it.
 ///
 /// The announcement is stored as the idempotency key of a write that keeps the whole transcript and appends
 /// nothing. That adds no version, and every node finds it.
@@ -83,7 +84,8 @@ async fn announced(scope: &Scope, id: &ConversationId, report: RecoveryReport) -
     getrandom::fill(&mut nonce).map_err(|error| ApiError::Internal(error.to_string()))?;
     let write = Write {
         rewind_to: i64::try_from(last_seq).ok(),
-        // By the log, not the transcript: a probe whose reply was rewound did get its verdict.
+        // Keyed by the log's last seq, not the transcript's: a probe did complete even if its reply was
+        // rewound.
         idempotency: Some(report.announcement(page.last_seq, nonce)),
         ..Write::default()
     };
@@ -115,13 +117,15 @@ async fn failed(
     scope.app.metrics.model_errors.of(position(&MODEL_ERRORS, reason)).inc();
     let reason = Some(reason);
     let retry = Retry::after(report.attempt, report.receipt.window.tokens, rejection);
-    // To the client, a lifted limit that meets an outage, or is held again, is a rejected probe.
+    // A request with a lifted limit counts as a rejected probe if it meets an outage, or if its retry applies
+    // the limit again.
     let was_lifted = matches!(report.attempt.passed_on.limit, Limit::Lifted(_))
         && (rejection == Rejection::Other || matches!(retry, Some(Retry::Exactly(_, Limit::Held(_)))));
     let retry = retry.map(|retry| retry.to_string());
     let retry = retry.filter(|_| report.may_fall_back || matches!(rejection, Rejection::Overflow(_)));
     if report.attempt.probe != Probe::None || was_lifted {
-        // The steps in force may prevent an overflow too, so nothing is recorded.
+        // The active fallback steps, which the probe omitted, may prevent an overflow too. So none is
+        // recorded.
         return Ok(Recovery { retry, reason, probe: Some(true), ..Recovery::default() });
     }
     let Rejection::Overflow(figures) = rejection else {
@@ -149,7 +153,7 @@ async fn succeeded(
     }
     let mut overflow = None;
     if let (Step::Half, Limit::Once(budget_tokens)) = (recipe.step, passed_on.limit) {
-        // Only now is it known that the size was the cause.
+        // The halved request succeeded, which shows that the size caused the rejection.
         let preamble = report.receipt.reserved.map_or(0, |reserved| reserved.preamble);
         let max_tokens = preamble + u64::from(budget_tokens) + u64::from(report.added_tokens);
         overflow = Some(overflow::record(scope, id, conditions, None, max_tokens).await?);

@@ -65,11 +65,12 @@ pub(crate) async fn edit(
     };
     let (mut edit, if_version, if_replying) = scope.app.body_parser.parse(&body, read).await?;
     let mut conditions = conditions.with_if_replying(if_replying)?;
-    // Apply knows only the redactions that were made in this conversation, and not those that a fork or an
-    // import has brought. A condition that cannot hold lets only a retry pass.
+    // The state machine knows only the redactions made in this conversation, not those inherited through a
+    // fork or an import. So add a precondition that always fails, which only an idempotent retry bypasses.
     if was_redacted {
         conditions = conditions.if_absent();
-        // The text may be the redacted one, so it reaches the journal only if a retry is recognised by it.
+        // The new text may be the redacted text, so it is written to the journal only if it is needed to
+        // recognise a retry.
         if edit.idempotency.is_some() || !was_rewound {
             edit.message.body.clear();
         }
@@ -88,7 +89,8 @@ pub(crate) async fn edit(
     }
 }
 
-/// The JSON of the message that replaces `old`. Fails if it lacks something that an edit must keep.
+/// Returns the JSON of the message that replaces `old`. Fails if the new message omits something that an edit
+/// must keep.
 fn replacing(old: &StoredEvent, request: &Edit<'_>, dialect: Dialect) -> Result<String, ApiError> {
     let unreadable = || ApiError::Internal(format!("event {} cannot be read", old.seq));
     let old_json = format!("{{{}}}", String::from_utf8_lossy(&old.body));

@@ -37,8 +37,8 @@ pub(crate) async fn rewind(
         response::rewound(scope.dialect, format, version, from_seq..=to_seq, rewound)
     };
     let response = respond(rewound.as_ref());
-    // The client must learn that the events were rewound. If there is no memory for them, it reads them
-    // later.
+    // The client must learn that the rewind succeeded. If there is no memory for the rewound events, the
+    // response omits them, and the client reads them later.
     Ok(match scope.app.unsent.reserve(&response) {
         Ok(Some(memory)) => hold_until_sent(response, memory),
         Ok(None) => response,
@@ -59,8 +59,8 @@ pub(crate) fn rewind_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-/// The events that were rewound, without the `earlier` ones, which had been rewound before. `None` if
-/// there are none, or if they cannot be read now. They are rewound all the same, so that is no error.
+/// Reads the events that were just rewound, without the `earlier` ranges, which had been rewound before.
+/// `None` if there are none or the read fails. A failed read is no error, because the rewind has succeeded.
 async fn read(
     scope: &Scope,
     id: &ConversationId,
@@ -71,7 +71,7 @@ async fn read(
     if to_seq < from_seq {
         return None;
     }
-    // If the range begins with earlier ones, they must not fill the page.
+    // Skip a leading range that was rewound earlier, so that it does not fill the page.
     let begins = earlier.first().filter(|(from, _)| *from == from_seq).map_or(from_seq, |(_, to)| to + 1);
     let query = EventsQuery {
         from_seq: Some(i64::try_from(begins).ok()?),

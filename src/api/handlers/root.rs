@@ -1,5 +1,4 @@
-//! `GET /`: where somebody who only knows the address goes next. It needs no key, so it says nothing about
-//! the cluster.
+//! `GET /`: links to the server's parts. The route needs no key, so it reveals nothing about the cluster.
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Redirect, Response};

@@ -25,7 +25,8 @@ use crate::formats::receipt::RequestReceipt;
 use crate::formats::steps::last_call;
 use crate::shards::{EventsQuery, ReadOptions, SentPage, SentQuery, SentSummary, WindowMessage};
 
-/// A response may be several messages, of which one has the usage. It is looked for this far on each side.
+/// A model's reply may span several messages, of which only one has the usage. This many messages on each
+/// side are searched for it.
 const NEIGHBOURS_MAX: u64 = 16;
 
 const REDUCTIONS: [(&str, Reductions); 5] = [
@@ -227,7 +228,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-/// What a reply says about its call, with the usage of any adjacent message of the same response.
+/// Returns the model call that a reply records. Missing usage is taken from a nearby message with the same
+/// receipt.
 async fn call_of(
     scope: &Scope,
     id: &ConversationId,
@@ -236,7 +238,7 @@ async fn call_of(
     version: u64,
 ) -> Result<StoredCall, ApiError> {
     let call = StoredCall::of(body);
-    // `changed` and the like do not identify a response.
+    // Markers such as `changed` are not real receipts, and do not identify one model call.
     if call.billed_tokens.is_some() || call.receipt.as_deref().and_then(RequestReceipt::parse).is_none() {
         return Ok(call);
     }

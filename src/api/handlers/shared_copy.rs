@@ -18,7 +18,7 @@ use crate::formats::json::{get_field, items};
 use crate::formats::receipt::without_request;
 use crate::shards::{EventsQuery, ReadOptions, Selection};
 
-/// The outcome is that of a `Put`.
+/// Creates the copy, and returns the same outcomes as a `Put`.
 pub(super) async fn create(
     scope: &Scope,
     id: &ConversationId,
@@ -41,7 +41,8 @@ pub(super) async fn create(
     };
     let (event_ids, messages) = scope.app.body_parser.parse(&list, read).await?;
     scope.app.uploads.admit(&messages).await?;
-    // Without messages, no key is remembered by which a retry could be told from another conversation.
+    // A write without messages stores no idempotency key, so a retry cannot be distinguished from a clash
+    // with another conversation.
     let is_empty = messages.is_empty();
     let idempotency = Some(shared.idempotency());
     let create = Some(settings);
@@ -88,7 +89,7 @@ async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError>
     loop {
         let page = shards.events(&shared.id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
         for event in &page.events {
-            // The copy lacks the history that keeps these calls from running again.
+            // Omit closed tool calls, because the copy lacks the history that keeps them from running again.
             let is_closed = |part| page.closed_calls.contains(&(event.seq, part));
             let Some(body) = str::from_utf8(&event.body).ok().and_then(|body| without_parts(body, is_closed))
             else {
@@ -97,7 +98,7 @@ async fn shown(scope: &Scope, shared: &SharedVersion) -> Result<Bytes, ApiError>
             let Some(body) = shared.view.message(&body) else { continue };
             let Some(body) = without_approvals(&body) else { continue };
             let mut json = Json::with_capacity(body.len() + 96);
-            // The stamp marks it as the stored form.
+            // The `seq` field marks the message as being in the stored form.
             json.raw(r#"{"seq":0,"#);
             if get_field(&body, "created_at").is_none() {
                 json.raw(r#""created_at":"#).time(event.inserted_at_ms).raw(",");

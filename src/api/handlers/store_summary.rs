@@ -103,15 +103,15 @@ async fn parse(
 }
 
 impl Compaction {
-    /// Removes the range from its branches, if it has no summary and all its events are rewound. A compaction
-    /// would change nothing there.
+    /// Removes the range from its branches, if the request has no summary and all events in the range are
+    /// rewound. A compaction would not affect such events. Returns `None` in any other case.
     async fn remove_versions(&self, scope: &Scope, id: &ConversationId) -> Result<Option<Outcome>, ApiError> {
         let (CompactRange { from: Some(from_seq), to: Some(to_seq) }, [], None) =
             (self.range, &self.replacement[..], self.options.read_version)
         else {
             return Ok(None);
         };
-        // The command that removes rounds also finds rewound ones.
+        // `Action::RemoveRounds` handles rewound events itself.
         if self.options.has_whole_rounds {
             return Ok(None);
         }
@@ -129,9 +129,9 @@ impl Compaction {
         Ok(Some(scope.app.shards.propose_if(id, guard, Action::Relate(removal)).await?))
     }
 
-    /// If the range begins with the first message of the transcript, and that is a system message, the range
-    /// begins after it instead, so that the system message stays in force. Exceptions: it is to be replaced,
-    /// or it is all there is to compact.
+    /// Proposes the compaction. If the range begins with the transcript's leading system message, that
+    /// message is excluded, so that it stays in force. It is included if the request replaces it, or if the
+    /// range contains nothing else.
     async fn propose(&self, scope: &Scope, id: &ConversationId) -> Result<Outcome, ApiError> {
         let CompactRange { from, to } = self.range;
         if let (true, Some(from_seq), Some(to_seq)) = (self.options.has_whole_rounds, from, to) {
@@ -154,7 +154,7 @@ impl Compaction {
         self.propose_checked(scope, id, self.range).await
     }
 
-    /// Proposes the summary unless it would do harm.
+    /// Proposes the summary, unless `check` finds a [`Harm`] in it.
     async fn propose_checked(
         &self,
         scope: &Scope,
@@ -175,7 +175,8 @@ impl Compaction {
         self.write(scope, id, range, self.if_version).await
     }
 
-    /// Returns the version at which the summary does no harm. `None` if it was not checked.
+    /// Fails if the summary would cause a [`Harm`]. Otherwise returns the version at which it was checked, or
+    /// `None` if it was not checked.
     async fn check(
         &self,
         scope: &Scope,
@@ -192,7 +193,7 @@ impl Compaction {
             return Err(rejected(Harm::Blank));
         }
         match scope.app.shards.check_summary(id, draft).await? {
-            // The client must hear that its condition does not hold.
+            // A failed `if_version` takes precedence, so let the write report the conflict.
             Some((version, _)) if self.if_version.is_some_and(|expected| expected != version) => Ok(None),
             Some((_, Some(harm))) => Err(rejected(harm)),
             checked => Ok(checked.map(|(version, _)| version)),
@@ -220,7 +221,7 @@ impl Compaction {
 async fn leading_system(scope: &Scope, id: &ConversationId) -> Result<Option<u64>, ApiError> {
     let query = EventsQuery { to_seq: None, skip_rewound: true, ..EventsQuery::only(1) };
     let page = match scope.app.shards.events(id, query, ReadOptions::default()).await {
-        // The first event was trimmed. A leading system message never is.
+        // The first event was trimmed, so it is not a leading system message: those are never trimmed.
         Err(ReadError::ArchiveUnavailable(_)) => None,
         page => page?,
     };

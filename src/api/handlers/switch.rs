@@ -1,4 +1,4 @@
-//! Makes another version of the chat the transcript.
+//! Switches the transcript to another branch of the conversation.
 
 use axum::extract::State;
 use axum::response::Response;

@@ -69,9 +69,9 @@ pub(crate) struct Synced {
 
 /// The result of one comparison.
 struct Planned {
-    /// One, unless there are more new messages than an append takes.
+    /// A single write, unless there are more new messages than one append accepts.
     writes: Vec<Write>,
-    /// Which of the new messages is the last one of the list.
+    /// The index, among the new messages, of the list's last message.
     last: Option<usize>,
     response: Synced,
 }
@@ -84,7 +84,7 @@ struct Syncing<'a> {
     query: ComparedQuery,
     conditions: Preconditions,
     if_version: Option<u64>,
-    /// What earlier attempts have appended.
+    /// The seqs that earlier attempts of this request have appended.
     appended: Vec<u64>,
 }
 
@@ -145,7 +145,7 @@ pub(crate) fn sync_doc(dialect: Dialect) -> Operation {
 }
 
 impl Syncing<'_> {
-    /// `None` if the log has changed, and must be compared again.
+    /// Compares and writes once. Returns `None` if the log has changed and must be compared again.
     async fn attempt(&mut self) -> Result<Option<Synced>, ApiError> {
         let log = self.read().await?;
         let version = log.as_ref().map(|log| log.version);
@@ -157,7 +157,8 @@ impl Syncing<'_> {
             planned => planned?,
         };
         let turn = planned.writes.first().filter(|_| has_queued).and_then(Write::first_turn_without_id);
-        // Only the last write has the key, and a retry must not get as far as the first.
+        // Look for an earlier response now. Only the last write carries the idempotency key, so a retry would
+        // otherwise repeat the first write.
         if (planned.writes.len() > 1 || turn.is_some())
             && let Some(first) = self.first_response(version).await?
         {
@@ -166,7 +167,8 @@ impl Syncing<'_> {
         if let Some(turn) = turn {
             return self.join_before(&planned.writes[0], turn, version).await.map(|()| None);
         }
-        // The list may have its own copy of an open reply. So that is stopped first, and then compared too.
+        // The list may contain its own copy of an open reply. So the reply is stopped first, and the next
+        // attempt includes it in the comparison.
         let stops_first =
             self.conditions.if_replying() == IfReplying::Stop && planned.response.rewound.is_none();
         match self.write(planned, version, stops_first).await {
@@ -181,9 +183,9 @@ impl Syncing<'_> {
         }
     }
 
-    /// The user message at the position `turn` of a write may be one that waits in the queue. So the queue
-    /// joins first, and the next attempt compares it too. Results before that message must reach their calls,
-    /// and may let it join by themselves.
+    /// Lets the queued messages join the transcript, so that the next attempt compares them too: the user
+    /// message at position `turn` of `write` may be one of them. If messages precede `turn`, appends those
+    /// instead, because tool results must follow their calls, and may release the queue themselves.
     async fn join_before(
         &mut self,
         write: &Write,
@@ -231,7 +233,8 @@ impl Syncing<'_> {
         }
     }
 
-    /// Fails if the base is ahead of the log, or the log has given its version to other messages.
+    /// Fails if the base version is ahead of the log, or if its fingerprint shows that it now belongs to
+    /// other messages.
     async fn check_base(&self, log: Option<&ComparedLog>) -> Result<(), ApiError> {
         let (Some(base), Some(log)) = (self.query.base_version, log) else { return Ok(()) };
         let is_known = match self.request.base_fingerprint {
@@ -309,7 +312,8 @@ impl Syncing<'_> {
         Ok(Synced { seq, ..response })
     }
 
-    /// The response to an earlier request with the same key. A write without messages looks that up.
+    /// Returns the response to an earlier request with the same idempotency key. An empty write looks the key
+    /// up.
     async fn first_response(&self, version: Option<u64>) -> Result<Option<Synced>, ApiError> {
         let idempotency @ Some(_) = self.request.idempotency.filter(|_| version.is_some()) else {
             return Ok(None);
@@ -326,7 +330,7 @@ impl Syncing<'_> {
     async fn stop(&self, replies: &[ReplyId]) -> Result<(), ApiError> {
         for reply in replies {
             match self.scope.app.shards.stop_reply(self.id, reply).await {
-                // The next attempt tells what has become of the conversation.
+                // If the stop is rejected, the next attempt finds out what has happened to the conversation.
                 Ok(_) | Err(ReplyError::Rejected(_)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -335,7 +339,7 @@ impl Syncing<'_> {
     }
 }
 
-/// Whether a write without messages got the outcome of an earlier one, by its key.
+/// Whether an empty write returned the outcome of an earlier write with the same idempotency key.
 fn is_earlier(written: &Written, version: Option<u64>) -> bool {
     !written.seqs.is_empty() || Some(written.version) < version
 }
@@ -367,7 +371,7 @@ fn plan(
     let history = request.history(&messages);
     let closed_upto = log.map_or(0, |log| log.closed_upto);
     let plan = sync::plan(history, &events, closed_upto).or_else(|why| {
-        // An invalid message differs from every event.
+        // An invalid message differs from every event, so report it as invalid instead of as a conflict.
         request::check_history(history)?;
         Err(ApiError::MovedOn { why: MovedOn::History(why), version })
     })?;

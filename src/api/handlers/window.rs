@@ -60,7 +60,7 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let started = Instant::now();
     let mut window = request.window;
-    // The guard and the condition refer to the current version. The window itself may be of an older one.
+    // `if_version` and `If-None-Match` refer to the current version, even if the window is of an older one.
     let described = scope.app.shards.describe(id, window.options).await?.ok_or(ApiError::NotFound)?;
     let current = described.version;
     let revision = Revision::from(&described);
@@ -95,7 +95,7 @@ async fn respond(
     let rendered =
         windows::render(&scope.app.shards, &scope.app.windows, id, window, model, converted, current).await?;
     if is_current {
-        // The conversation may have changed since the guard was checked.
+        // The conversation may have changed since `if_version` was checked.
         request.check_version(rendered.version)?;
     }
     let metrics = &scope.app.metrics;
@@ -242,8 +242,8 @@ pub(crate) struct WindowRequest {
     old_reasoning: Option<OldReasoning>,
     converted: ConvertedTools,
     delta: Option<Delta>,
-    /// A guard, as for writes: the response is `409` unless this is the current version. A client that wants
-    /// to skip an unchanged window sends `If-None-Match` instead.
+    /// A version check: the response is `409` unless this is the current version. A client that wants to skip
+    /// an unchanged window sends `If-None-Match` instead.
     if_version: Option<u64>,
 }
 

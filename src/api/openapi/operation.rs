@@ -24,7 +24,7 @@ pub(crate) enum Kind {
     Id,
     /// A whole number, not negative.
     Number,
-    /// A whole number from the first to the second.
+    /// A whole number between the two bounds, inclusive.
     Within(u32, u32),
     Integer,
     Flag,
@@ -44,7 +44,7 @@ pub(crate) struct Operation {
     pub schemas: Schemas,
 }
 
-/// The JSON body of a request or response: its schema, and then those that this one refers to.
+/// The JSON body of a request or response: its own schema first, followed by the schemas that it refers to.
 pub(crate) struct Body(Schemas);
 
 pub(crate) fn body<T: ToSchema>() -> Body {
@@ -139,7 +139,7 @@ impl OperationDraft {
         )
     }
 
-    /// What a page of a chat asks for besides its messages.
+    /// Adds the parameters that a chat UI uses: `versions` and `media`.
     pub(crate) fn for_chats(self) -> OperationDraft {
         self.query(
             "versions",
@@ -160,7 +160,7 @@ impl OperationDraft {
         )
     }
 
-    /// The additional error of reads that may need trimmed events.
+    /// Adds the `503` response of reads that may need trimmed events.
     pub(crate) fn may_be_trimmed(self) -> OperationDraft {
         let text =
             "Service Unavailable. `archive_unavailable`: what was trimmed cannot be read from the archive.";
@@ -186,7 +186,7 @@ impl OperationDraft {
         )
     }
 
-    /// `converted`, for a read that writes text for a model.
+    /// Adds the parameter `converted`, for a read that produces text for a model.
     pub(crate) fn converted(self) -> OperationDraft {
         self.query(
             "converted",
@@ -195,7 +195,7 @@ impl OperationDraft {
         )
     }
 
-    /// `copy`, for a write.
+    /// Adds the parameter `copy`, for a write.
     pub(crate) fn takes_copies(self) -> OperationDraft {
         self.query(
             "copy",
@@ -205,7 +205,7 @@ impl OperationDraft {
         )
     }
 
-    /// `If-None-Match`, and the response if the client has the newest.
+    /// Adds the header `If-None-Match` and the `304` response.
     pub(crate) fn conditional(self) -> OperationDraft {
         self.header(
             "If-None-Match",
@@ -214,7 +214,7 @@ impl OperationDraft {
         .empty(304, "Nothing has changed since the response with that `ETag`.")
     }
 
-    /// `If-Match`, and the response if it does not hold.
+    /// Adds the header `If-Match` and the `412` response.
     pub(crate) fn guarded(self) -> OperationDraft {
         self.header("If-Match", "Only if the conversation has not changed since a response with this `ETag`.")
             .responds(412, "The condition does not hold.", body::<Error>())

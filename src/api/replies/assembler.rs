@@ -11,12 +11,12 @@ use crate::formats::reply::{Assembly, Progress, ReplyFormat, Signal};
 use crate::shards::{Assembler, ClosedReply, Finished};
 use crate::tokens::Estimator;
 
-/// A longer error is cut, so that it cannot keep a reply from ending.
+/// A longer error message is truncated, so that its size cannot keep a reply from ending.
 const ERROR_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) struct MessageAssembler {
     pub parser: BodyParser,
-    /// The largest message.
+    /// The size limit of an assembled message.
     pub bytes_max: usize,
 }
 
@@ -50,7 +50,7 @@ impl Assembler for MessageAssembler {
         let event_ids = request::event_ids(&messages, "events", true).unwrap_or_default();
         let estimator = reply.estimator.as_deref().and_then(|name| Estimator::parse(name).ok());
         let messages = self.parser.count_blocking(messages, estimator);
-        // A `json` reply never has messages, so its regular end is nothing to tell a page about.
+        // A `json` reply never has messages, so it needs no report if it completes normally.
         let is_reported = format != ReplyFormat::Json || status != ReplyStatus::Completed;
         let events = Write { messages, event_ids, ..Write::default() };
         Finished { status, events, report: is_reported.then(|| assembled.report.into()) }

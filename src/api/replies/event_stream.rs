@@ -1,24 +1,24 @@
 //! Reads server-sent events as their bytes arrive (HTML Standard, 9.2.6), in time linear to their length.
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// Further lines that are no part of an event are dropped.
+/// The limit for collected lines that belong to no event. Further such lines are dropped.
 const STRAY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Event {
     pub data: Vec<u8>,
-    /// Its name is `error`.
+    /// Whether the event's name is `error`.
     pub is_error: bool,
 }
 
 #[derive(Default)]
 pub(super) struct EventReader {
     line: Vec<u8>,
-    /// Each line of its data is followed by a line feed.
+    /// The event that is being read. Each line of its data is followed by a line feed.
     event: Event,
     /// The last line ended with CR, so an LF that follows belongs to it.
     is_after_cr: bool,
-    /// The lines that are no part of an event. Providers send their errors like that, also after events.
+    /// The lines that belong to no event. Providers send errors this way, even after events.
     pub stray: Vec<u8>,
 }
 
@@ -44,7 +44,7 @@ impl EventReader {
         None
     }
 
-    /// The event that the stream ended in. Some providers omit the blank line after their last one.
+    /// Returns the event that was unfinished when the stream ended. Some providers omit the final blank line.
     pub(super) fn finish(&mut self) -> Option<Event> {
         self.end_line().or_else(|| self.end_line())
     }

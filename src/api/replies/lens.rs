@@ -1,4 +1,5 @@
-//! What a reader gets of a chunk: what its token may see, and with `as=text` only the text of that.
+//! Filters chunks for a reader: to what its token may see and, with `as=text`, to the text of the visible
+//! part.
 
 use std::borrow::Cow;
 

@@ -30,7 +30,7 @@ use crate::shards::ReadOptions;
 
 /// Stands for the newest open reply in the path of a stream.
 const CURRENT: &str = "current";
-/// Between two attempts while a group has no leader.
+/// The pause between two attempts while a group has no leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The validated `{reply}` of a path, percent-decoded.
@@ -53,7 +53,7 @@ async fn find(scope: &Scope, id: &ConversationId, reply: &ReplyId) -> Result<Rep
     page.ok_or(ApiError::NotFound)?.replies.pop().ok_or(ApiError::NoSuchReply)
 }
 
-/// A format that only a later version knows is relayed like `json`.
+/// Parses a reply's stored format. A format that only a later release knows is relayed like `json`.
 fn format_named(name: &str) -> ReplyFormat {
     ReplyFormat::parse(name).unwrap_or(ReplyFormat::Json)
 }

@@ -1,8 +1,8 @@
 //! The pipe: one request whose body is a provider's stream, and whose response is the reply's outcome.
 //!
-//! It does what a client with batches would do: it keeps one write in flight, collects the next batch
-//! meanwhile, sends heartbeats, and retries, because its sender cannot. If writes fall behind, it stops
-//! reading, which holds the sender back.
+//! The pipe acts like a client that writes batches: it keeps one write in flight, collects the next batch
+//! meanwhile, and sends heartbeats. It also retries, because its sender cannot. If writes fall behind, it
+//! stops reading, which applies backpressure to the sender.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -33,12 +33,13 @@ use crate::formats::json_check;
 use crate::formats::receipt::in_chunk;
 use crate::formats::reply::{ReplyFormat, Signal};
 
-/// The body is not read on while this many bytes wait for their write.
+/// Reading of the body pauses while this many bytes wait to be written.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// The reply may have been silent for most of its idle time when the pipe connects.
+/// The first heartbeat comes early, because most of the reply's idle time may have passed when the pipe
+/// connects.
 const FIRST_HEARTBEAT: Duration = Duration::from_millis(100);
-/// How long an unfinished body outlives the response. A client that gets the response and the reset together
-/// may report only the reset.
+/// How long an unfinished request body stays open after the response. A client that receives the response and
+/// a connection reset together may report only the reset.
 const LINGER: Duration = Duration::from_millis(200);
 /// The error of a reply whose body had no events, and no error of its own.
 const NOT_A_STREAM: &str =
@@ -69,7 +70,7 @@ pub(super) async fn pipe(
     }
     let pipe = Pipe { scope, id, reply, writer };
     let mut inlet = Inlet::new(request.into_body(), writer.format);
-    // In a task of its own, so that what has arrived is written even if the sender dies.
+    // Run in a separate task, so that received chunks are written even if the sender disconnects.
     let piped = tokio::spawn(async move {
         let _permit = permit;
         let outcome = tokio::select! {
@@ -118,7 +119,8 @@ impl Pipe {
         self.retried(|| async { Ok(app.shards.end_reply(id, reply, Guard::default(), end()).await?) }).await
     }
 
-    /// Returns the number after the last chunk.
+    /// Writes the body's chunks, numbered from `next`, and heartbeats. Returns the number after the last
+    /// chunk.
     async fn write_all(&self, inlet: &mut Inlet, mut next: u64) -> Result<u64, ApiError> {
         let Pipe { scope, id, reply, writer } = self;
         let heartbeat = Duration::from_secs(reply.idle_seconds.into()) / 3;
@@ -157,7 +159,7 @@ impl Pipe {
         }
     }
 
-    /// Repeats a step through a change of leaders, for as long as a request may take.
+    /// Retries an operation during a leader change, for up to the request timeout.
     async fn retried<T, F>(&self, write: impl Fn() -> F) -> Result<T, ApiError>
     where
         F: Future<Output = Result<T, ApiError>>,
@@ -178,8 +180,7 @@ struct Inlet {
     body: Body,
     events: EventReader,
     format: ReplyFormat,
-    /// The data of the first event named `error`. What the chunks themselves report is judged when they are
-    /// assembled.
+    /// The data of the first event named `error`. Errors inside ordinary chunks are detected during assembly.
     error_event: Option<Vec<u8>>,
     has_events: bool,
     /// The last event was `[DONE]`.
@@ -189,7 +190,7 @@ struct Inlet {
     batch_bytes: usize,
     /// The bytes of the batch that is being written.
     taken_bytes: usize,
-    /// Its share of the memory for request bodies.
+    /// This pipe's share of the memory for request bodies.
     memory: Option<OwnedSemaphorePermit>,
 }
 
@@ -255,7 +256,8 @@ impl Inlet {
     fn push(&mut self, event: Event, scope: &Scope) -> Result<(), ApiError> {
         self.has_events = true;
         self.is_done = event.data.trim_ascii() == b"[DONE]";
-        // In the format `text`, an error would become the model's words.
+        // In the format `text`, an error event must not become a chunk, or it would appear as the model's
+        // output.
         let is_chunk = !(self.is_done || event.is_error && self.format == ReplyFormat::Text);
         let chunk = is_chunk.then(|| chunk_of(&event.data, self.format)).flatten();
         if event.is_error {
@@ -279,7 +281,7 @@ impl Inlet {
         match json_of(stray) {
             Some(json) if is_error_body(json) => Some(json.to_owned()),
             _ if self.has_events || stray.is_empty() => None,
-            // A whole response, or Gemini's list of chunks.
+            // JSON that is no error: a non-streaming response, or Gemini's list of chunks.
             _ if stray.starts_with(b"{") || stray.starts_with(b"[") => {
                 Some(string_of(NOT_A_STREAM.as_bytes()))
             }

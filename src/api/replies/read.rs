@@ -67,7 +67,7 @@ pub(crate) struct ReplyState {
 }
 
 impl ReplyState {
-    /// Has as much of the report as the view shows.
+    /// Builds a reply's state, including the parts of its `report` that `view` may see.
     fn new(reply: &ReplyInfo, report: Option<&[u8]>, view: View) -> ReplyState {
         let report = report.and_then(|report| str::from_utf8(report).ok());
         let reported = report.and_then(|report| serde_json::from_str(&view.report(report)).ok());
@@ -204,7 +204,7 @@ pub(super) async fn ended(
     loop {
         match news(scope, &mut reader).await? {
             ReplyNews::Ended(reply) => return Ok(reply),
-            // It was erased with its conversation, or only its chunks are gone.
+            // The reply was erased with its conversation, or only its chunks are gone.
             ReplyNews::Gone => {
                 let found = find(scope, id, &reply.id).await?;
                 return Some(found).filter(|found| found.begun == reply.begun).ok_or(ApiError::NoSuchReply);
@@ -214,8 +214,8 @@ pub(super) async fn ended(
     }
 }
 
-/// What happens to a reply next. Lasts through a change of leaders, since many readers do not reconnect.
-/// Dropping the future loses nothing.
+/// Waits for the reply's next chunks or its end. Retries during a leader change, since many readers do not
+/// reconnect. Dropping the future loses nothing.
 pub(super) async fn news(scope: &Scope, reader: &mut ReplyReader) -> Result<ReplyNews, ReadError> {
     let mut failing_since = None;
     loop {

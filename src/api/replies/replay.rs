@@ -1,8 +1,9 @@
 //! Replays the chunks of one reply as server-sent events in its format's own framing, and follows it.
 //!
-//! A reader holds one page of chunks and reads the next when the client has taken it, so a slow one delays
-//! nobody. A large page counts against the node's memory for unsent responses. A response ends in order only
-//! if nothing more will come. Otherwise it is broken off, because the formats cannot say "reconnect".
+//! A reader holds one page of chunks, and reads the next when the client has taken it, so a slow client
+//! delays no other. A large page counts against the node's memory for unsent responses. A response ends
+//! normally only if nothing more will come. Otherwise it is aborted, because the formats cannot ask a client
+//! to reconnect.
 
 use std::io;
 
@@ -32,7 +33,7 @@ use crate::formats::Format;
 use crate::formats::reply::{Attempts, ReplyFormat};
 use crate::shards::{EventsQuery, ReadError, ReadOptions, ReplyNews, ReplyReader};
 
-/// A comment. No blank line follows, which OpenAI's SDK would take for an event without data.
+/// An SSE comment. No blank line follows, because OpenAI's SDK would read that as an event without data.
 const PING: Bytes = Bytes::from_static(b": ping\n");
 
 pub(crate) async fn open(
@@ -125,7 +126,7 @@ async fn current(
         (None, None) => true,
     };
     let reply = page.replies.into_iter().rfind(|reply| reply.has_chunks && is_meant(reply));
-    // A page would show a reply that was rewound since after the messages that replaced it.
+    // Skip a finished reply that was rewound since. A page would show it after the messages that replaced it.
     let ended = reply.as_ref().and_then(|reply| reply.end.as_ref()).filter(|end| end.version < page.version);
     if let (None, Some(seq)) = (resumed, ended.and_then(|end| end.seqs.last())) {
         let read = scope.app.shards.events(id, EventsQuery::only(*seq), ReadOptions::default()).await?;
@@ -151,7 +152,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<(ReplyId, u64)>, ApiError
 struct Replay {
     scope: Scope,
     id: ConversationId,
-    /// As it was when the reader connected.
+    /// The reply's state when the reader connected.
     reply: ReplyInfo,
     reader: ReplyReader,
     memory: StreamMemory,
@@ -162,7 +163,8 @@ struct Replay {
     /// The number of the last chunk, if the client was not sent it.
     last_hidden: Option<u64>,
     is_over: bool,
-    /// The node shuts down, or the caller's key is revoked. In a set, so that a chunk does not poll them.
+    /// Resolves when the node shuts down or the caller's key is revoked. The set polls these futures only
+    /// when they are woken, not for every chunk.
     interrupted: FuturesUnordered<BoxFuture<'static, ()>>,
     ping: Interval,
     _permit: StreamPermit,
@@ -193,7 +195,7 @@ impl Replay {
         None
     }
 
-    /// The events that tell the news. Empty if there is nothing to send yet.
+    /// Encodes `news` as server-sent events. The result is empty if there is nothing to send yet.
     fn block(&mut self, news: ReplyNews) -> Result<Bytes, ReadError> {
         let mut block = Vec::new();
         match news {
@@ -204,7 +206,8 @@ impl Replay {
         Ok(block.into())
     }
 
-    /// If there is no memory for the block, the chunks are read again later.
+    /// Encodes chunks as server-sent events. If there is no memory for the block, the chunks are read again
+    /// later.
     fn chunks_block(&mut self, from: u64, chunks: &[Bytes]) -> Result<Bytes, ReadError> {
         let app = &self.scope.app;
         let format = self.focus.format();

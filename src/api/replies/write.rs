@@ -31,7 +31,7 @@ use crate::shards::{Begun, Consistency, EventsQuery, ReadOptions};
 const WRITER: &str = "Required: the `writer` from the response to the `PUT`.";
 /// Preliminary tool results are sampled once a reply has more bytes than this.
 const SAMPLED_FROM_BYTES: u64 = 32 << 20;
-/// What they take on average from then on.
+/// The average number of bytes that a preliminary tool result takes once sampling has begun.
 const SAMPLED_CHUNK_BYTES: usize = 512;
 
 /// A reply that was begun or taken over.
@@ -115,7 +115,7 @@ pub(crate) fn begin_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-/// The chunks that rebuild a message that is continued, for readers that begin with nothing.
+/// Returns the chunks that rebuild a continued message, for readers that do not have the message.
 async fn rebuilt(scope: &Scope, id: &ConversationId, seq: u64) -> Result<Vec<Bytes>, ApiError> {
     let query = EventsQuery {
         from_seq: i64::try_from(seq).ok(),
@@ -150,7 +150,7 @@ pub(crate) async fn chunks(
     let bytes_max = scope.app.limits.body_bytes;
     let parse = move |_: &[u8], _: &Counter<'_>| Ok(request::chunks(&whole, writer.format, bytes_max)?);
     let chunks = scope.app.body_parser.parse(&body, parse).await?;
-    // With a default, every batch but the first would be skipped as a repetition.
+    // `from` has no default: with 0, every batch but the first would be skipped as a duplicate.
     let from = from.or(chunks.is_empty().then_some(0)).ok_or_else(|| {
         ApiError::InvalidRequest("from is required: it is the number of the first of these chunks".into())
     })?;
@@ -195,7 +195,7 @@ pub(super) async fn commit(
     Ok(ChunksWritten { next, waiting: (queued > 0).then_some(queued.into()) })
 }
 
-/// The batch with its receipts as signals, if it has any.
+/// Returns the batch with its receipts converted to signals. `None` if it contains no receipt.
 fn with_receipts(chunks: &[Bytes]) -> Option<Vec<Bytes>> {
     let receipt = |chunk: &Bytes| in_chunk(chunk).map(|json| Signal::Receipt(json).to_chunk());
     chunks.iter().find_map(receipt)?;
@@ -203,9 +203,9 @@ fn with_receipts(chunks: &[Bytes]) -> Option<Vec<Bytes>> {
     Some(chunks.iter().map(stored).collect())
 }
 
-/// The batch with only a sample of its preliminary tool results, if the reply has grown large. Each of them
-/// repeats all that its tool has reported so far, so their sum grows with the square of that. The others
-/// become empty chunks, which keep their numbers.
+/// Returns the batch with only a sample of its preliminary tool results, or `None` unless the reply has grown
+/// large. Each such result repeats the tool's whole output so far, so their total size grows quadratically.
+/// Omitted results become empty chunks, so that the numbering is kept.
 async fn sampled(
     scope: &Scope,
     id: &ConversationId,

@@ -7,8 +7,8 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::conversation::ReplyInfo;
 use crate::formats::reply::ReplyFormat;
 
-/// In hexadecimal digits: the writer's number, then one digit for the reply's format. With the format at
-/// hand, a batch of chunks is checked without reading the reply first.
+/// Encoded in hexadecimal: the writer's number, then one digit for the reply's format. Including the format
+/// lets a batch of chunks be validated without reading the reply first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Writer {
     pub(crate) number: u64,

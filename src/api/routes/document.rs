@@ -37,12 +37,13 @@ pub(super) fn read_doc(_: Dialect) -> Operation {
     describe("openapi", "This document").any_json(200, "OpenAPI.").fails(&[])
 }
 
-/// Says of every object that it may have more fields than its schema names. Otherwise generated clients drop
-/// or reject those: fields that clients sent themselves, and those of later versions.
+/// Sets `additionalProperties` on every object schema. Otherwise generated clients drop or reject fields that
+/// the schema does not name: the clients' own fields, and those of later releases.
 fn open(json: &mut Value) {
     match json {
         Value::Object(fields) => {
-            // An empty schema says the same, and generators make a pointer of it.
+            // An empty schema is replaced too: it means the same as `true`, but generators turn it into a
+            // pointer.
             let says_nothing = fields.get("additionalProperties").is_none_or(|more| more == &json!({}));
             if fields.get("type").is_some_and(is_object) && says_nothing {
                 fields.insert("additionalProperties".into(), true.into());

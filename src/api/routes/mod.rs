@@ -42,13 +42,13 @@ pub(super) struct Route {
 /// Which limits a request counts against.
 #[derive(Clone, Copy)]
 pub(super) enum Class {
-    /// Load balancers send these all the time, so they are neither limited nor counted.
+    /// Health checks. Load balancers send them constantly, so they are neither limited nor counted.
     Health,
-    /// As `Operator`, and served even if clients hold all their connections.
+    /// Shares the operators' concurrency limit, and is served even if clients hold all ordinary connections.
     Monitoring,
     /// Has a limit of its own, so that operators can inspect and drain a node that clients overload.
     Operator,
-    /// Counts against the rate limit and the requests at work.
+    /// Counts against the rate limit and the limit on requests in flight.
     Work,
     /// Counts against the rate limit. The handler takes a permit for a stream.
     Lasting,
@@ -126,7 +126,7 @@ impl Routes {
 /// Where a request leads.
 #[derive(Clone, Copy)]
 pub(super) struct Found<'r> {
-    /// The routes of its path, with any method.
+    /// All routes with the request's path, whatever their method.
     at_path: &'r [Route],
     route: Option<&'r Route>,
 }
@@ -137,7 +137,8 @@ impl<'r> Found<'r> {
         self.route.or(self.at_path.first())
     }
 
-    /// `None` if there is no route, which any known caller may learn.
+    /// The right that the route requires. `None` if no route matches: any authenticated caller then receives
+    /// the `404` or `405`.
     pub(super) fn right(self) -> Option<Right> {
         let nearest = self.nearest()?.right;
         (self.route.is_some() || nearest == Right::Public).then_some(nearest)

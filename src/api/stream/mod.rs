@@ -34,7 +34,7 @@ pub(super) async fn open(
     let head = request.map(drop);
     let transport = Transport::of(head.headers())?;
     let params = Query::new(head.uri().query());
-    // A client that uses the parameter of the first clients gets frames in their dialect.
+    // A client that sends `include_messages`, as the earliest clients did, gets frames in the mixed dialect.
     if scope.dialect == Dialect::Conversations && params.text(Dialect::Mixed.include_flag())?.is_some() {
         scope.dialect = Dialect::Mixed;
     }
@@ -61,7 +61,8 @@ pub(super) async fn open(
         // This response makes an `EventSource` stop reconnecting.
         Transport::Sse if source.is_spent() => Ok(StatusCode::NO_CONTENT.into_response()),
         Transport::Sse => {
-            // Clients that name no history read an `id` as a number.
+            // Clients that name no history parse an event's `id` as a number, so the history is left out for
+            // them.
             let history = cursor.history.map(|_| scope.app.history()).transpose()?;
             Ok(sse::respond(source, history, permit, &scope, ping_every))
         }

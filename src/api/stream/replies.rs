@@ -21,20 +21,20 @@ pub(super) struct Replies {
     chunks_total: prometheus::IntCounter,
     /// `None` until the replies were read once.
     seen: Option<Seen>,
-    /// They must be read again, from a replica that has this version.
+    /// If set, the replies must be read again, from a replica that has this version.
     stale: Option<u64>,
-    /// Oldest first.
+    /// The followed replies, oldest first.
     followed: Vec<Followed>,
-    /// The client's list is not that of `followed`.
+    /// Whether `followed` has changed since the last `replies` frame.
     is_list_pending: bool,
 }
 
-/// How far the last read came.
+/// The position that the last read of the replies reached.
 #[derive(Clone, Copy)]
 struct Seen {
     version: u64,
     changed_index: u64,
-    /// The beginning of the newest reply.
+    /// The `begun` value of the newest reply that was seen.
     begun: u64,
 }
 
@@ -51,7 +51,7 @@ impl Followed {
     /// Whether the reply's events come next, for a stream at `position`.
     fn ends_at(&self, position: u64) -> bool {
         let Some(end) = &self.reply.end else { return false };
-        // A reply that was written side by side with another ends with one more change, its relation.
+        // A reply that ran concurrently with another one ends with an additional change: its relation.
         position + end.seqs.len() as u64 + u64::from(self.is_reached) >= end.version
     }
 }
@@ -87,7 +87,8 @@ impl Replies {
         }
     }
 
-    /// Whether the change after `position`, which may append the event `seq`, must wait for frames from here.
+    /// Whether a reply's frames must be sent before the change after `position`. `seq` is the event that the
+    /// change appends, if any.
     pub(super) fn come_first(&mut self, position: u64, seq: Option<u64>) -> bool {
         for followed in &mut self.followed {
             let first = followed.reply.end.as_ref().and_then(|end| end.seqs.first().copied());
@@ -172,7 +173,7 @@ impl Replies {
     ) -> Result<Option<Frame>, ReadError> {
         let Followed { reply, next, attempts, .. } = &mut self.followed[at];
         let Some(from) = next.filter(|next| reply.has_chunks && *next < reply.next) else { return Ok(None) };
-        // If this replica is behind the one that showed them, the leader has them.
+        // If the local replica lags behind the one that reported these chunks, read them from the leader.
         for consistency in [Consistency::Local, Consistency::Linearizable] {
             let options = ReadOptions { consistency, min_version: Some(version) };
             let page = self.shards.reply(&self.id, &reply.id, Some(from), options).await?;

@@ -44,7 +44,7 @@ const WINDOW_WAIT: Duration = Duration::from_millis(50);
 pub(super) struct Cursor<'a> {
     /// The last version that it has: 0 means the beginning, `None` means the next change.
     pub(super) version: Option<u64>,
-    /// The history of that version. Empty if the client only wants to learn it.
+    /// The history that `version` belongs to. Empty if the client only wants to learn the current history.
     pub(super) history: Option<&'a str>,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Source {
     dialect: Dialect,
     viewer: Viewer,
     watcher: Watcher,
-    /// The version at which the conversation began. If the id gets a new generation, that has another one.
+    /// The version at which the conversation began. It differs if the id is erased and created again.
     first_version: u64,
     wanted: Wanted,
     /// Set if the client wants frames about replies.
@@ -65,7 +65,7 @@ pub(super) struct Source {
     /// The version of the last frame that was taken.
     delivered: u64,
     frames_total: IntCounter,
-    /// Shared with other streams.
+    /// The changes and frames that this stream shares with the conversation's other streams.
     newest: Arc<Newest>,
     memory: StreamMemory,
     /// Changes after `position` that were read and not yet turned into frames.
@@ -84,7 +84,7 @@ pub(super) struct Source {
     is_over: bool,
     /// The conversation is erased, and only the frame that says so is left.
     is_erased: bool,
-    /// The client may follow no longer.
+    /// The client's token has expired, or its key was revoked.
     is_expired: bool,
     /// When the client connected, it already had everything, including the deletion.
     is_spent: bool,
@@ -205,7 +205,8 @@ impl Source {
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         loop {
             if self.may_be_erased() {
-                // Or this node has only just heard of the end of an earlier generation.
+                // Confirm the erasure by a read, because it may be that of an earlier generation, reported
+                // late.
                 let page = self.shards.changes(&self.id, self.position, 1).await?;
                 if self.of_this_generation(page).is_some() {
                     self.watcher = self.shards.watch(&self.id)?;
@@ -218,7 +219,7 @@ impl Source {
                 return Ok(None);
             }
             self.memory.ready().await;
-            // Boxed, since most streams do without it and should not take memory for it.
+            // Boxed, so that streams without replies do not need memory for this future.
             if let Some(replies) = &mut self.replies
                 && let Some(frame) = Box::pin(replies.next(self.position, &mut self.memory)).await?
             {
@@ -260,7 +261,7 @@ impl Source {
 
     /// Gets the changes after the position, unless there is no memory for them.
     async fn read(&mut self) -> Result<(), ReadError> {
-        // While a stream catches up, it has little in common with others.
+        // Use the shared page only once live. A stream that is catching up needs other changes than the rest.
         let version = self.watcher.version().filter(|version| self.is_live && *version > self.position);
         if version.is_some_and(|version| self.newest.copy_changes(self.position, version, &mut self.page)) {
             self.is_last_page = true;
@@ -290,8 +291,8 @@ impl Source {
         Ok(())
     }
 
-    /// The page, if it is of the conversation that the client follows. If not, that one was erased, and the
-    /// stream ends.
+    /// Returns the page if it is of the generation that the client follows. Otherwise that generation was
+    /// erased, and the stream ends.
     fn of_this_generation(&mut self, page: Option<ChangePage>) -> Option<ChangePage> {
         let page = page.filter(|page| page.first_version == self.first_version);
         if page.is_none() {
@@ -338,7 +339,8 @@ impl Source {
         }
     }
 
-    /// A change of settings has no other frame, so this one is sent for past changes too.
+    /// Queues the `window` frame of a change of settings. Such a change has no other frame, so the frame is
+    /// sent during replay too.
     fn on_settings(&mut self, window: Frame) {
         self.advance(window.version);
         self.ready.push_back(window);
@@ -405,7 +407,7 @@ impl Source {
         Ok(Some(window))
     }
 
-    /// Whether no other stream would take what this one leaves in `newest`.
+    /// Whether this is the only stream that uses `newest`, so that sharing frames is pointless.
     fn is_alone(&self) -> bool {
         Arc::strong_count(&self.newest) == 1
     }

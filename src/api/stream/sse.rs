@@ -72,7 +72,8 @@ impl Events {
             return Some(bytes);
         }
         tokio::select! {
-            // Frames come first: a ping before a `reset` would already have the position after it.
+            // Frames take priority: a ping sent before a pending `reset` would carry the position after the
+            // reset.
             biased;
             () = self.closing.cancelled() => None,
             () = &mut self.expired => {
@@ -118,8 +119,8 @@ impl Events {
 /// The first block, which comes before the first frame.
 fn first_block(source: &Source, id_suffix: &str) -> Bytes {
     let mut first_block = RETRY.to_vec();
-    // If a `reset` is waiting, the position is already the one after it. A client that got it and was cut
-    // off before the `reset` would never learn of it.
+    // Omit the `id` if a `reset` is pending, because the position is already past it. A client that received
+    // this `id` and was disconnected before the `reset` would never learn of the reset.
     if !source.has_ready() {
         push_id(&mut first_block, source.position(), id_suffix);
     }

@@ -47,7 +47,7 @@ type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Largest message that a client may send. Only pongs are expected.
 const INBOUND_BYTES_MAX: usize = 64 << 10;
-/// tungstenite fills its free read buffer with zeros each time it looks for a message.
+/// Kept small, because tungstenite zeroes its free read buffer each time it polls for a message.
 const READ_BUFFER_BYTES: usize = 4 << 10;
 /// Frames are written to the socket once this many bytes are buffered, or when no more frames are ready.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
@@ -94,9 +94,9 @@ pub(super) fn respond(
     Ok(response)
 }
 
-// All streams of a conversation wake for each of its frames. So their other futures are kept in sets, which
-// poll a future only once it was woken itself. Otherwise each frame would read the socket, and take the locks
-// of timers and tokens.
+// All streams of a conversation wake for each of its frames. So a session keeps its other futures in sets,
+// which poll a future only after it was woken itself. Otherwise each frame would read the socket, and take
+// the locks of timers and tokens.
 async fn session(
     socket: WebSocket,
     mut source: Source,
@@ -129,7 +129,7 @@ async fn session(
     }
 }
 
-/// What comes between two frames of the source.
+/// An event that a session handles between two frames of the source.
 enum Interruption {
     Shutdown,
     Expiry,

@@ -1,4 +1,4 @@
-//! What the HTTP service of a connection tells the stream below it, whose timers depend on it.
+//! The state that a connection's HTTP service shares with the underlying stream, whose timeouts depend on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -17,7 +17,7 @@ pub(crate) struct Activity {
     upgraded: AtomicBool,
     /// The connection has a reserved slot, and has shown that it may use it.
     entitled: AtomicBool,
-    /// Responses that the peer does not take, over HTTP/2.
+    /// The HTTP/2 responses with chunks that the peer has not accepted yet.
     pub(super) unsent: UnsentChunks,
     shortage: Shortage,
 }
@@ -50,7 +50,8 @@ impl Activity {
         self.upgraded.load(Ordering::Relaxed)
     }
 
-    /// Whether other clients need the memory that this connection may hold. Links to nodes hold none of it.
+    /// Whether other clients need the response memory that this connection may hold. Never true for
+    /// connections from other nodes, which hold none.
     pub(super) fn must_make_room(&self) -> bool {
         !self.was_entitled() && self.shortage.is_current()
     }

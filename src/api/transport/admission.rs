@@ -11,11 +11,11 @@ use super::guarded_body::guarded;
 use crate::api::access::Slot;
 use crate::metrics::Counted;
 
-/// A request at work. A gauge counts it until this is dropped.
+/// A request in flight. A gauge counts it until this is dropped.
 pub(crate) struct Admission {
-    /// Set if the request counts against a limit on requests at work.
+    /// Set if the request counts against a limit on requests in flight.
     pub permit: Option<Slot>,
-    /// Reserved for its response.
+    /// The memory that is reserved for the response.
     pub memory: Option<OwnedSemaphorePermit>,
     _counted: Counted,
 }

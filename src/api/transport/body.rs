@@ -15,7 +15,7 @@ use crate::api::error::ApiError;
 
 /// Bytes of request bodies that a node holds at a time. The limit is higher if a single body may be larger.
 const BODIES_BYTES_MAX: usize = 256 << 20;
-/// A body is given up after a pause of this length.
+/// A request fails if its body pauses for this long.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// U+FEFF in UTF-8.
@@ -64,12 +64,13 @@ impl Bodies {
         reserve(&self.allowance, bytes)
     }
 
-    /// Takes memory for a body that a handler has made of a received one.
+    /// Reserves memory for a body that a handler has derived from a received body.
     pub(crate) fn keep(&self, bytes: Bytes) -> Result<Received, ApiError> {
         Ok(Received { _memory: Some(Arc::new(self.reserve(bytes.len())?)), bytes })
     }
 
-    /// Like [`Bodies::receive`], but for any media type.
+    /// Receives a body of any media type, of at most `limit_bytes`. The error for a larger body names
+    /// `setting`.
     pub(crate) async fn receive_any(
         &self,
         headers: &HeaderMap,
@@ -150,7 +151,7 @@ fn reserve(allowance: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePer
     memory.ok_or_else(|| ApiError::Unavailable("too many concurrent request bodies".into()))
 }
 
-/// 0 if the request does not announce it.
+/// The request's `Content-Length`, or 0 if it has none.
 pub(crate) fn content_length(headers: &HeaderMap) -> usize {
     let length = || headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse::<u64>().ok();
     length().map_or(0, |length| usize::try_from(length).unwrap_or(usize::MAX))

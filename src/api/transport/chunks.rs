@@ -70,7 +70,7 @@ impl Drop for ChunkedResponse {
     }
 }
 
-/// Goes with a chunk that hyper has and has not sent.
+/// Counts a chunk as unsent until hyper drops the chunk, and with it this guard.
 struct Unsent {
     activity: Arc<Activity>,
     number: u64,

@@ -1,6 +1,6 @@
 //! Compresses complete responses of 1 KiB or more for distant clients that accept it.
 //!
-//! Most HTTP libraries accept it by default. But within a host or a data centre, compressing and
+//! Most HTTP libraries accept compression by default. But within a host or a data centre, compressing and
 //! decompressing take longer than sending the bytes, and several times the CPU.
 //!
 //! Streams are not compressed: a compressor would hold their frames back. If the client accepts none of the
@@ -43,7 +43,7 @@ pub(crate) async fn compress(response: Response, accepted: &HeaderValue) -> Resp
     let Some(size) = response.body().size_hint().exact().filter(|size| *size >= SIZE_MIN) else {
         return response;
     };
-    // Files are compressed already, and their ranges count the bytes as they are.
+    // Files are not compressed: they usually are already, and byte ranges refer to the unencoded bytes.
     if response.headers().contains_key(header::ACCEPT_RANGES) {
         return response;
     }

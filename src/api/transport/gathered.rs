@@ -13,7 +13,7 @@ use axum::body::Body;
 use bytes::{Buf, Bytes};
 use http_body::{Body as _, Frame, SizeHint};
 
-/// As many as hyper passes to one system call.
+/// The maximum number of pieces that hyper passes to one system call.
 const PIECES_MAX: usize = 64;
 
 /// The body of a response, as hyper gets it.
@@ -23,7 +23,8 @@ pub(crate) struct Gathered {
 }
 
 impl Gathered {
-    /// Gathers only a body of known size. That is complete in memory, and has no trailers.
+    /// Gathers pieces only if the body's size is known. Such a body is completely in memory, and has no
+    /// trailers.
     pub(crate) fn for_http1(body: Body) -> Gathered {
         Gathered { pieces_max: if body.size_hint().exact().is_some() { PIECES_MAX } else { 1 }, body }
     }

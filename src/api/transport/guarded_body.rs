@@ -1,7 +1,7 @@
 //! A body whose bytes keep a value alive until hyper has sent them.
 //!
-//! hyper drops a body once it has the last bytes, long before it has sent them. So what must last until then
-//! goes with the bytes.
+//! hyper drops a body as soon as it has received the last bytes, long before it has sent them. So a value
+//! that must live until they are sent is attached to the bytes instead of the body.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -60,7 +60,7 @@ where
         self.rest.is_empty() && self.body.is_end_stream()
     }
 
-    /// hyper asks for it only before the first chunk, if at all. So it need not account for `rest`.
+    /// hyper asks for the size hint only before the first chunk, so the hint need not include `rest`.
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }

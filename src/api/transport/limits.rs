@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::config::Config;
 
-/// Pieces may be this large even if batches are small. Calls between nodes have room for it: they may carry 8
-/// MiB more than two batches.
+/// The pieces of a restore may be this large even if the batch limit is small. Calls between nodes have room
+/// for them, since they may carry 8 MiB more than two batches.
 const PIECE_BYTES: u64 = 8 << 20;
 /// Room for what the journal and the calls between nodes add to a piece.
 const PIECE_ENVELOPE_BYTES: u64 = 64 << 10;
@@ -32,7 +32,7 @@ pub(crate) struct Limits {
     /// Largest encoded piece of a conversation that is being restored.
     pub piece_bytes: usize,
     pub streams: usize,
-    /// Readers of single replies, and likewise their writers.
+    /// The limit on readers of single replies. The same limit applies separately to their writers.
     pub reply_connections: usize,
     pub connections: usize,
     pub connections_per_address: usize,
@@ -47,13 +47,13 @@ pub(crate) struct Limits {
 /// How long a peer may keep the server waiting.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
-    /// For the end of a request head, counted from its first byte. For the first head, counted from
-    /// connecting.
+    /// The timeout for a complete request head, counted from its first byte. For a connection's first head,
+    /// it is counted from connecting.
     pub head: Duration,
-    /// For the next request.
+    /// The timeout for the next request on an idle connection.
     pub idle: Duration,
-    /// For the peer to take a single byte of what is written. Over HTTP/2, also for it to take a single chunk
-    /// of each response.
+    /// The timeout for the peer to accept any written byte. Over HTTP/2, it also applies to the next chunk of
+    /// each response.
     pub write: Duration,
 }
 
@@ -81,8 +81,8 @@ impl Limits {
         }
     }
 
-    /// The limits under which an exported copy of anything that these limits admit is admitted too. A batch
-    /// gets more room, because a summary can have many messages.
+    /// Returns limits that admit the exported form of anything that `self` admits. A batch gets more
+    /// headroom, because a summary can have many messages.
     pub(crate) fn for_copies(self) -> Limits {
         let batch_bytes = self.batch_bytes + self.batch_bytes / 4 + COPY_BYTES;
         Limits { body_bytes: self.body_bytes + COPY_BYTES, batch_bytes, ..self }

@@ -25,9 +25,10 @@ use crate::api::error::ApiError;
 /// Most connections from other nodes: three for each node, and room for those that have not proven to be
 /// nodes yet.
 const CONNECTIONS_MAX: usize = 512;
-/// Most connections that have not proven to be nodes yet. The others are left to nodes.
+/// The maximum number of connections that have not proven to be nodes yet. The remaining slots are kept for
+/// nodes.
 const UNPROVEN_MAX: usize = 256;
-/// Most of these from one address, so that one address cannot keep others out.
+/// The maximum number of unproven connections from one address, so that one address cannot lock out others.
 const UNPROVEN_PER_ADDRESS_MAX: usize = UNPROVEN_MAX / 8;
 
 /// An upgraded connection, inside TLS if the listener speaks it.
@@ -48,7 +49,7 @@ pub trait PeerAcceptor: Send + Sync + 'static {
 /// The slots that a connection takes until the other side has proven to be a node.
 pub struct Unproven {
     _here: ConnectionPermit,
-    /// Its slot among all connections of the listener.
+    /// The connection's slot among all connections of the listener.
     _connection: Arc<ConnectionPermit>,
 }
 

@@ -42,7 +42,8 @@ pub(in crate::api) fn repoll<F: Future>(mut future: Pin<&mut F>) -> impl Future<
     poll_fn(move |cx| {
         signal.task.register(cx.waker());
         for _ in 0..POLLS_MAX {
-            // Not a store: the poll must see what happened before any wake that this clears.
+            // A swap instead of a store, so that the poll sees what happened before any wake that this
+            // clears.
             signal.flags.swap(POLLING, AcqRel);
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
             if polled.is_ready() || signal.flags.fetch_and(!POLLING, AcqRel) & WOKEN == 0 {

@@ -2,7 +2,7 @@
 //!
 //! A complete response is rejected if it does not fit. A stream cannot be rejected half way, so it waits, and
 //! holds nothing meanwhile. Streams get at most half of the budget, and hold identical blocks only once. When
-//! the budget runs out, [`Shortage`] has connections closed whose clients do not read.
+//! the budget runs out, [`Shortage`] causes the connections of clients that do not read to be closed.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -44,7 +44,7 @@ struct Block {
     _reserved: Reserved,
 }
 
-/// Memory of the streams' share, and the same of the whole budget.
+/// A reservation of the same size in both the streams' share and the whole budget.
 struct Reserved {
     of_streams: OwnedSemaphorePermit,
     _of_all: OwnedSemaphorePermit,
@@ -87,7 +87,8 @@ impl ResponseBudget {
         Some(Reserved { of_streams: take(&self.of_streams)?, _of_all: take(&self.all)? })
     }
 
-    /// Waits in line. A short wait is no shortage, since clients that read soon free their memory.
+    /// Waits in a queue for the memory. Only a long wait is reported as a shortage, since clients that read
+    /// soon free their memory.
     async fn reserve_block(self: Arc<Self>, bytes: u32) -> Reserved {
         let take = async |limit: Arc<Semaphore>| limit.acquire_many_owned(bytes).await.expect("never closed");
         let of_streams = self.of_streams.clone();
@@ -108,7 +109,7 @@ pub(crate) struct StreamMemory {
     budget: Arc<ResponseBudget>,
     /// The stream's position in line, after a block did not fit.
     waiting: Option<BoxFuture<'static, Reserved>>,
-    /// What the wait has obtained for the next attempt.
+    /// The memory that the wait has reserved for the next call of `hold`.
     reserved: Option<Reserved>,
 }
 
@@ -146,8 +147,8 @@ impl StreamMemory {
         self.waiting.is_some()
     }
 
-    /// Waits until the block that did not fit does. Its memory stays reserved until the next call. Dropping
-    /// the future keeps the position in line.
+    /// Waits until there is memory for the block that did not fit. The memory stays reserved until the next
+    /// call. Dropping the future keeps the position in the queue.
     pub(crate) async fn ready(&mut self) {
         self.reserved = None;
         if let Some(waiting) = &mut self.waiting {
@@ -157,7 +158,7 @@ impl StreamMemory {
     }
 }
 
-/// Whether the budget has just run out. Connections look at it when their client accepts nothing.
+/// Records when the budget last ran out. A connection checks it when its client stops reading.
 #[derive(Clone, Default)]
 pub(crate) struct Shortage(Arc<Mutex<Option<Instant>>>);
 
@@ -166,7 +167,8 @@ impl Shortage {
         *self.0.lock() = Some(Instant::now());
     }
 
-    /// A report lasts until every stalled connection has looked once.
+    /// Whether a shortage was reported within [`STALL_MAX`], long enough for every stalled connection to
+    /// notice.
     pub(super) fn is_current(&self) -> bool {
         self.0.lock().is_some_and(|reported| reported.elapsed() <= STALL_MAX)
     }

@@ -57,7 +57,7 @@ impl UnreadBody {
     /// Reads and throws away the rest of the body, within limits that depend on the rejection.
     pub(crate) async fn discard(&self, rejection: StatusCode) {
         let bytes_max = match rejection {
-            // The body already came too slowly.
+            // The body has already timed out, so do not wait for the rest.
             StatusCode::REQUEST_TIMEOUT => return,
             StatusCode::UNAUTHORIZED => DISCARD_UNAUTHORIZED_BYTES_MAX,
             _ => DISCARD_BYTES_MAX,

@@ -1,5 +1,5 @@
-//! Records which chunks of HTTP/2 responses hyper has and has not sent, and ends responses of which no chunk
-//! is sent for too long.
+//! Records which chunks of HTTP/2 responses hyper still has to send, and aborts responses that stall for too
+//! long.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use futures_util::future::AbortHandle;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The responses of one connection of which hyper has chunks that it has not sent, by the request's number.
+/// The responses of one connection with chunks that hyper has not sent yet, by request number.
 #[derive(Default)]
 pub(super) struct UnsentChunks(Mutex<HashMap<u64, UnsentResponse>>);
 
 struct UnsentResponse {
-    /// Chunks that hyper has and has not sent. Never 0: the entry is removed instead.
+    /// The number of chunks that hyper has received but not sent. Never 0: the entry is removed instead.
     chunks: u32,
     /// When a chunk was last sent. Until then, when the first one was handed out.
     since: Instant,
@@ -31,13 +31,13 @@ pub(super) struct Checked {
 }
 
 impl UnsentChunks {
-    /// hyper has got a chunk of a response. `end` aborts the response's task.
+    /// Records that hyper has received a chunk of a response. `end` aborts the response's task.
     pub(super) fn add(&self, number: u64, end: Option<&AbortHandle>) {
         let new = || UnsentResponse { chunks: 0, since: Instant::now(), end: end.cloned() };
         self.0.lock().entry(number).or_insert_with(new).chunks += 1;
     }
 
-    /// hyper has sent a chunk of a response, or thrown it away.
+    /// Records that hyper has sent or discarded a chunk of a response.
     pub(super) fn remove(&self, number: u64) {
         let mut responses = self.0.lock();
         let Some(response) = responses.get_mut(&number) else { return };
@@ -48,7 +48,7 @@ impl UnsentChunks {
         }
     }
 
-    /// hyper has got the last chunk of a response, so aborting its task no longer ends it.
+    /// Records that hyper has received the last chunk of a response, so aborting its task no longer ends it.
     pub(super) fn set_complete(&self, number: u64) {
         if let Some(response) = self.0.lock().get_mut(&number) {
             response.end = None;

@@ -31,7 +31,7 @@ pub(crate) struct Uploads {
     busy_bytes_per_second: u64,
     writes: IntGauge,
     wait_max: Duration,
-    /// When the uploads that were admitted so far are paid for.
+    /// When the uploads admitted so far would be complete at the current pace.
     due: Mutex<Instant>,
 }
 
@@ -59,7 +59,7 @@ impl Uploads {
         let sizes = messages.iter().map(|message| message.body.len());
         let bytes: usize = sizes.filter(|bytes| *bytes > UPLOAD_BYTES_MIN).sum();
         if bytes > 0 {
-            // Boxed, since nearly all appends do without it and should not take memory for it.
+            // Boxed, so that this rarely needed timer does not enlarge the future of every append.
             Box::pin(sleep_until(self.reserve(bytes)?)).await;
         }
         Ok(())

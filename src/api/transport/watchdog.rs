@@ -31,7 +31,7 @@ pub(crate) struct Watched<S = TcpStream> {
     timeouts: Timeouts,
     metrics: Metrics,
     timer: Pin<Box<Sleep>>,
-    /// The number of complete heads when it was last looked at.
+    /// The number of complete request heads at the last check.
     started_seen: u64,
     /// When the first byte of a head arrived that is still incomplete. For the first head, when the
     /// connection was made.
@@ -123,8 +123,8 @@ impl<S> Watched<S> {
         Poll::Pending
     }
 
-    /// How long the peer may accept nothing. A shortage can lower it at any time, so whoever waits for it
-    /// looks again after [`STALL_MAX`].
+    /// How long the peer may accept no bytes. A shortage can lower this timeout at any time, so callers check
+    /// it again every [`STALL_MAX`].
     fn write_timeout(&self) -> Duration {
         if self.activity.must_make_room() { STALL_MAX } else { self.timeouts.write }
     }

@@ -4,9 +4,9 @@
 //! A window depends only on conversation, version, budget and format, so an entry of the current version and
 //! budget is never stale.
 //!
-//! Agents take their turns in rotation. If their windows do not all fit, evicting the oldest would drop each
-//! just before its next turn. So a response only displaces those that were not read since its own last read,
-//! or for [`IDLE`]. The windows that are cached then stay, and only the others are rendered anew.
+//! Agents read their windows in rotation. If the windows do not all fit, LRU eviction would drop each just
+//! before its next read. So a response evicts only entries that were not read since its own previous read, or
+//! for [`IDLE`]. The cached windows then stay, and only the others are rendered again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -27,15 +27,16 @@ type Key = (ConversationId, Budget, Option<Target>);
 pub(super) enum Budget {
     /// The `budget_tokens` parameter.
     OfWindow(Option<u64>),
-    /// Instructions may change with every call. Such calls share one entry, and so its sections.
+    /// The budget is derived from a posted model call. Its instructions may change with every call, so all
+    /// such calls share one entry and reuse its sections.
     OfWholeRequest,
 }
 
 /// Bytes that an entry takes besides the response and its ID.
 const ENTRY_OVERHEAD_BYTES: u64 = 512;
-/// A response that was not read for this long gives way to any other.
+/// A response that was not read for this long may be evicted by any other.
 const IDLE: Duration = Duration::from_secs(60);
-/// Most keys without a response whose last read is remembered.
+/// The maximum number of uncached keys whose last read time is remembered.
 const UNCACHED_MAX: usize = 4_096;
 
 /// The newest response for each key, up to a limit in bytes.
@@ -88,7 +89,7 @@ impl WindowCache {
     }
 
     pub(crate) fn clear(&self) {
-        // Freed after the lock is released, which takes a while for a large cache.
+        // The old entries are freed after the lock is released, because freeing a large cache is slow.
         let _cleared = std::mem::replace(&mut *self.entries.lock(), Entries::new());
     }
 }

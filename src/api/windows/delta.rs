@@ -1,4 +1,5 @@
-//! Leaves out of a window what the client has from its last read, so that a turn downloads what is new.
+//! Omits from a window the messages that the client has from its last read, so that a turn downloads only new
+//! ones.
 //!
 //! The server remembers nothing. Each response has a [`Delta`] token, with digests of blocks of its list of
 //! messages. The next read finds those blocks in its own list, and writes `[from, count]` in their place.
@@ -97,7 +98,8 @@ impl Delta {
     fn old_positions(&self, new: &RollingDigests) -> Vec<Option<usize>> {
         let mut positions = vec![None; new.count()];
         let mut blocks: Vec<_> = blocks(self.count).into_iter().zip(&self.digests).collect();
-        // Largest first: a range is then free if its ends are, and a repeated message displaces nothing.
+        // Match the largest blocks first. A range is then unclaimed if both its ends are, and a repeated
+        // message cannot displace a larger block.
         blocks.sort_by_key(|(block, _)| std::cmp::Reverse(block.len()));
         for (block, digest) in blocks {
             let mut ranges = (block.len()..=new.count()).map(|end| end - block.len()..end);
@@ -178,7 +180,8 @@ struct RollingDigests {
 }
 
 impl RollingDigests {
-    /// Modulo a power of two, two lists that merely order the same two messages differently can collide.
+    /// A prime modulus. Modulo a power of two, lists that order the same two messages differently can
+    /// collide.
     const PRIME: u64 = (1 << 61) - 1;
     const BASE: u64 = 0x0e37_79b9_7f4a_7c15;
 

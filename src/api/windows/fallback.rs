@@ -64,7 +64,8 @@ impl Read<'_> {
         let is_salted = fallback.is_probe() && full.binds_reasoning && has_changed_messages;
         let mut planned = self.planned(&full, &mut fallback).await?;
         if is_salted {
-            // The planner has kept reasoning that is bound to rewritten messages.
+            // Plan again with a changed preamble digest, to drop reasoning that is bound to rewritten
+            // messages.
             let mut salted = planned.params;
             salted.query.preamble = Some(salted.query.preamble.unwrap_or(0) ^ PROBE_SALT);
             planned.window = self.again(&full, salted).await?.window;
@@ -106,7 +107,7 @@ impl Read<'_> {
         self.first_changed(last, [Recipe::default()], &planned, &fallback).ok_or(ApiError::NoFallback)
     }
 
-    /// `None` if no useful window is smaller than the one that was rejected.
+    /// Returns the response for the step `half`. `None` if no useful window is smaller than the rejected one.
     async fn halved(
         &self,
         steps: Steps,
@@ -138,7 +139,8 @@ impl Read<'_> {
             .map(Some)
     }
 
-    /// The response for the first of the `recipes` that differs from those for the `rejected` ones.
+    /// Returns the response for the first of `recipes` whose prompt differs from those of all `rejected`
+    /// recipes.
     fn first_changed(
         &self,
         recipes: impl IntoIterator<Item = Recipe>,
@@ -158,7 +160,8 @@ impl Read<'_> {
         responses.find(|response| !rejected.contains(&prompt(response, format)))
     }
 
-    /// The window within the limit of `half`, or with the cut that a lifted limit has left.
+    /// Plans the window within the budget of the step `half`, or with the cut that remains after that limit
+    /// was lifted.
     async fn planned(&self, full: &Window, fallback: &mut Fallback) -> Result<Planned, ApiError> {
         let Some(kept_cut) = fallback.kept_cut() else {
             return self.within(full, fallback.budget_tokens()).await;
@@ -172,7 +175,8 @@ impl Read<'_> {
         Ok(planned)
     }
 
-    /// The window for a budget of `half`. As a guess, it grows until the newest user message is whole.
+    /// Plans the window for a budget of the step `half`. That budget is only a guess, so it is increased
+    /// until the newest user message fits unshortened.
     async fn within(&self, full: &Window, budget_tokens: Option<u32>) -> Result<Planned, ApiError> {
         if let Some(budget_tokens) = budget_tokens {
             let newest = newest_user_message(&shown(full)).map(|at| &full.messages[at]);
@@ -202,8 +206,8 @@ impl Read<'_> {
         self.again(full, params).await
     }
 
-    /// Plans the version of the `full` window with other parameters. A summary would outlast the step, so
-    /// only the full window makes one due.
+    /// Plans the same conversation version as `full` with other parameters. Whether a summary is due is taken
+    /// from `full`, because a summary would outlast the fallback step.
     async fn again(&self, full: &Window, params: WindowParams) -> Result<Planned, ApiError> {
         let mut same = params;
         same.query.at_version = Some(full.version);
@@ -237,7 +241,7 @@ fn prompt(response: &WindowResponse, format: Option<Format>) -> [Option<String>;
     ]
 }
 
-/// Rewrites the messages of a window without gaps, and notes that.
+/// Applies the fallback steps to the messages of a window without gaps, and records the changes in its notes.
 pub(super) fn apply(window: &mut Window, fallback: &Fallback, converted: &ConvertedTools) {
     if fallback.step().is_none() {
         return;
@@ -260,7 +264,7 @@ pub(super) fn apply(window: &mut Window, fallback: &Fallback, converted: &Conver
     super::manifest::note_rewrites(window, &plain);
     let mut stored = mem::take(&mut window.messages);
     let message = |Plain { at, body, .. }| {
-        // If a message becomes several, the first has its count.
+        // If a message is split into several, the first gets its whole token count.
         let token_count = mem::take(&mut stored[at].token_count);
         let body = body.map_or_else(|| stored[at].body.clone(), Into::into);
         WindowMessage { body, token_count, ..stored[at].clone() }

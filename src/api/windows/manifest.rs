@@ -7,7 +7,7 @@ use crate::formats::manifest::Recorded;
 use crate::formats::request::{Gap, Request};
 use crate::shards::Window;
 
-/// Notes what a fallback makes of the messages of a window without gaps.
+/// Records in the manifest how the fallback has changed each message of a window without gaps.
 pub(super) fn note_rewrites(window: &mut Window, plain: &[Plain]) {
     let Some(manifest) = &mut window.manifest else { return };
     let mut fates = vec![Fate::Emptied; window.messages.len()];
@@ -25,7 +25,8 @@ pub(super) fn note_rewrites(window: &mut Window, plain: &[Plain]) {
     }));
 }
 
-/// Notes what a request, and the sections that fill its `gaps`, lack of their messages.
+/// Records in the manifest what was lost in translating messages, for the request and the sections in its
+/// `gaps`.
 pub(super) fn note_losses(manifest: &mut Manifest, request: &Request<'_>, gaps: &[Gap]) {
     let mut losses = request.losses.clone();
     losses.extend(gaps.iter().flat_map(|gap| &gap.section.losses));
@@ -33,7 +34,7 @@ pub(super) fn note_losses(manifest: &mut Manifest, request: &Request<'_>, gaps: 
     manifest.amend(losses.into_iter().map(|(seq, fate)| (seq, seq, fate)));
 }
 
-/// The text that the receipt gets.
+/// Encodes the manifest as the text that is appended to the receipt. Empty if there is no manifest.
 pub(super) fn text(
     manifest: Option<Manifest>,
     input_tokens: u64,

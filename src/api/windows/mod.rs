@@ -75,7 +75,7 @@ pub(crate) struct WindowParams {
     pub options: ReadOptions,
     /// If set, the response is a request to this provider's model instead of the window.
     pub target: Option<Target>,
-    /// If set, the `query` has its budget.
+    /// The budget of a posted model call. If set, `query` already contains its `budget_tokens`.
     pub whole: Option<WholeRequest>,
     pub model: Model,
     /// If set, a provider has rejected the last request.
@@ -83,8 +83,8 @@ pub(crate) struct WindowParams {
     pub probing: Probing,
 }
 
-/// What else a response depends on. Responses that differ in it share an entry of the cache, and so their
-/// sections.
+/// The inputs of a response besides its cache key. Responses that differ only in these share a cache entry,
+/// and so reuse its sections.
 #[derive(Clone, Default, PartialEq)]
 struct Asked {
     query: WindowQuery,
@@ -96,7 +96,8 @@ struct Asked {
 }
 
 impl Asked {
-    /// Whether both shorten a message to the same text. Sections do not record that.
+    /// Whether both requests shorten a message to the same text. Sections do not record how they were
+    /// shortened.
     fn shortens_as(&self, other: &Asked) -> bool {
         self.model == other.model
             && self.family.template() == other.family.template()
@@ -139,13 +140,15 @@ pub(crate) async fn render(
         let recorded = fallback::recorded(&window, params, &asked);
         if !recorded.has_steps() {
             let fallback = Fallback::in_force(&recorded, probing);
-            // A rewind can bring back a step that has ended.
+            // Keep messages that record fallback steps out of sections, because a rewind can reactivate an
+            // ended step.
             window.keep_out_of_sections(recorded.marks());
             if let Some(response) = write(window, gaps, params, &asked, &fallback, is_cached)? {
                 break response;
             }
         } else if gaps.is_empty() {
-            // A step changes messages that sections would hide, so such a response has none.
+            // A fallback step may rewrite any message, including those in sections, so this response uses no
+            // sections.
             break Box::pin(with_fallback.with_steps(window, &recorded)).await?;
         }
     };

@@ -21,7 +21,7 @@ pub(crate) struct WindowResponse {
     pub version: u64,
     pub used_tokens: u64,
     pub truncation: Option<Truncation>,
-    /// What it was made for, besides its key in the cache.
+    /// The inputs that the response was rendered for, besides its cache key.
     pub(super) asked: Asked,
     /// The whole JSON, in order: that of the sections, and the bytes between them.
     buffers: Arc<[Bytes]>,

@@ -31,14 +31,15 @@ pub(crate) struct WholeRequest {
     /// See [`Preamble::digest`](crate::tokens::Preamble::digest).
     pub preamble: Option<u64>,
     pub has_recall_tool: bool,
-    /// `None` if its `tools` are no list. A caller that posts none may still have some.
+    /// Whether the call has tools. `None` if `tools` is absent or not a list: a caller that posts none may
+    /// still have some.
     pub has_tools: Option<bool>,
 }
 
 impl WholeRequest {
-    /// Reads and counts the call in a `body`. The `budget` of the conversation is the context if the call
-    /// states none. The window gets no more than the client has `asked` for. Also returns the name of the
-    /// model.
+    /// Parses the model call in `body` and counts its tokens. If the call states no context size, it is
+    /// `asked`, or else the conversation's `budget`. The window's budget never exceeds `asked`. Also returns
+    /// the model's name.
     pub(crate) async fn read(
         parser: &BodyParser,
         body: &Received,
@@ -101,7 +102,8 @@ impl WholeRequest {
         let older = window.used_tokens - stored;
         let billed_input =
             learned.billed_seq.and_then(|_| bodies.iter().find_map(|body| BilledInput::of(body)));
-        // What was billed for the messages before its reply, had they been sent as they are now.
+        // The billed input of an earlier reply, adjusted for how the preamble and the older messages have
+        // changed since.
         let billed = billed_input.map(|billed_input| {
             let billed = u64::from(billed_input.input_tokens) + self.reserved_tokens + older;
             let reserved_then = billed_input.reserved_tokens.unwrap_or(self.reserved_tokens);

@@ -39,8 +39,8 @@ pub(crate) fn after(order: ListOrder, position: &ListPosition) -> String {
     }
 }
 
-/// The cursor that continues in id order after this id. Version 0.1.0 understands it if the id is one of its
-/// own, but it needs URL encoding.
+/// Returns the cursor that continues in id order after this id. Release 0.1.0 understands it for any id that
+/// was valid in that release. The result still needs URL encoding.
 pub(crate) fn after_id(id: &str) -> String {
     if id.contains(ESCAPE) || split_time(id, TIME_DIGITS).is_some() { encoded(id) } else { id.to_owned() }
 }

@@ -53,7 +53,8 @@ fn revision(etag: &str) -> Option<Revision> {
 pub(crate) struct ListingEtag(String);
 
 impl ListingEtag {
-    /// Digests the rows as the caller sees them. The cursor is left out, since a token's differs each time.
+    /// Hashes the rows as the caller sees them. The cursor is left out, since an encrypted cursor differs
+    /// each time.
     pub(crate) fn of(rows: &[u8], has_more: bool) -> ListingEtag {
         ListingEtag(format!("W/\"{:016x}\"", xxh3_64_with_seed(rows, has_more.into())))
     }
@@ -94,7 +95,7 @@ impl ConditionalGet {
         ConditionalGet { request_hash: 0, if_none_match: Vec::new(), has_etag: false }
     }
 
-    /// This read with a token, which sees only `view` and these keys of the metadata.
+    /// Makes the ETag depend on a token's `view` and visible metadata `keys`.
     pub(crate) fn in_view(self, view: View, keys: &[String]) -> ConditionalGet {
         let words = std::iter::once(view.name()).chain(keys.iter().map(String::as_str));
         let request_hash =

@@ -46,7 +46,8 @@ pub(crate) struct LinkedFile {
 }
 
 impl LinkedFile {
-    /// `None` unless the slot has a link. A page may have put the server's address before the path.
+    /// Parses the link in a slot. `None` if the slot has no link. A page may have prefixed the server's
+    /// address.
     pub(crate) fn of(slot: &Slot<'_>) -> Option<LinkedFile> {
         let link = string(Some(slot.json).filter(|json| json.len() <= LINK_BYTES_MAX)?)?;
         let (_, path) = link.split('?').next()?.rsplit_once(CONVERSATIONS)?;

@@ -3,8 +3,8 @@
 //! A name in camelCase counts as its snake_case form, unless that is sent too. Any other unknown name is
 //! ignored, and listed in the `Fastpaca-Ignored` header of a successful response.
 //!
-//! The parsers note which names they have used in a task-local value. So no list of names has to be kept in
-//! step with them.
+//! The parsers record the names that they use in a task-local value, so no separate list of names has to be
+//! maintained.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -58,7 +58,8 @@ pub(crate) fn listing_ignored(
 }
 
 impl Notes {
-    /// Runs a parser on another thread than its request. The request takes the notes with [`Notes::adopt`].
+    /// Runs a parser outside its request's task, and returns its notes. The request merges them with
+    /// [`Notes::adopt`].
     pub(crate) fn of<T>(parse: impl FnOnce() -> T) -> (T, Notes) {
         NOTES.sync_scope(RefCell::default(), || (parse(), NOTES.with(RefCell::take)))
     }
@@ -152,12 +153,13 @@ impl<'de, A: MapAccess<'de>> Deserializer<'de> for Lenient<A> {
 }
 
 struct Fields<'de, A> {
-    /// `None` once it is read to its end.
+    /// The JSON object that is being read. `None` once it is exhausted.
     object: Option<A>,
     names: &'static [&'static str],
     /// One bit for each of `names` that was sent in snake_case.
     seen: u64,
-    /// Fields in camelCase, by their position in `names`. They wait until it is known whether they count.
+    /// Fields in camelCase, by their position in `names`. They are held back until the end of the object,
+    /// because a snake_case field of the same name takes precedence.
     camel_case: Vec<(usize, Cow<'de, str>, &'de RawValue)>,
 }
 
@@ -165,7 +167,7 @@ struct Fields<'de, A> {
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'de, A: MapAccess<'de>> Fields<'de, A> {
-    /// The position in `names` of the next field that counts.
+    /// Returns the position in `names` of the next field to deserialise, and skips ignored fields.
     fn next_name(&mut self) -> Result<Option<usize>, A::Error> {
         while let Some(object) = &mut self.object {
             let Some(Name(given)) = object.next_key()? else {

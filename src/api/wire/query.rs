@@ -133,7 +133,8 @@ impl<'a> Query<'a> {
         })
     }
 
-    /// The parameters of whose name `meaning` makes something, with their values.
+    /// Returns the parameters for whose name `meaning` returns `Some`, with their values, and marks them as
+    /// read.
     fn read<'q, T>(&'q self, meaning: impl Fn(&'q str) -> Option<T>) -> impl Iterator<Item = (T, &'q str)> {
         self.pairs.iter().enumerate().filter_map(move |(position, (name, value))| {
             let meant = meaning(name)?;

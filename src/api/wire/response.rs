@@ -45,7 +45,7 @@ impl Json {
         self.event_stamps(event)
     }
 
-    /// Like [`Json::event`], but without line breaks, for formats in which they have a meaning.
+    /// One event of the log without line breaks, for formats in which a line break is a delimiter.
     pub(crate) fn event_on_one_line(&mut self, event: &Viewed<'_>) -> &mut Json {
         self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw_on_one_line(event.patched_body());
         self.event_stamps(event)
@@ -71,7 +71,8 @@ impl Json {
         match sent {
             Some(Original { message, metadata, created_at, is_redacted }) => {
                 self.raw(r#","message":"#).raw_on_one_line(message);
-                // Patched keys stay out of the message. An SDK sends it back, and it must still be the same.
+                // Patched keys stay outside the message, so that it still equals the stored one when an SDK
+                // sends it back.
                 let metadata = match (metadata.map(str::as_bytes), event.patch.as_deref()) {
                     (appended, Some(patch)) => Some(Cow::Owned(patched(appended.unwrap_or(b"{}"), patch))),
                     (appended, None) => appended.map(Cow::Borrowed),
@@ -140,7 +141,8 @@ impl Json {
         self.stamps(event.token_count, event.inserted_at_ms)
     }
 
-    /// Appends one more field: where a search matches. `place` is the field that says in which text.
+    /// Appends the field `hit`, which shows where a search matches. `place` is the JSON field that names the
+    /// matching message or metadata key.
     fn hit(&mut self, place: &str, snippet: &Snippet) {
         self.raw(r#","hit":{"#).raw(place).raw(r#","snippet":"#).string(&snippet.text);
         self.raw(r#","matches":"#).list(&snippet.matches, |json, found| {
@@ -274,7 +276,7 @@ impl Json {
         self.raw(r#","last_seq":"#).number(of.last_seq);
         self.raw(r#","created_at":"#).time(of.created_at_ms);
         self.raw(r#","updated_at":"#).time(of.updated_at_ms);
-        // Only what was set, so that a client can send back what it has read.
+        // Write only the kind of expiry that was set, so that a client can send back what it has read.
         match (of.expires_after_ms, of.expires_at_ms) {
             (Some(after_ms), _) => self.raw(r#","expires_in_seconds":"#).number(after_ms / 1_000),
             (None, Some(due_ms)) => self.raw(r#","expires_at":"#).time(due_ms),
@@ -457,7 +459,7 @@ pub(crate) fn window(
     }
     match &window.over_budget {
         _ if explain => json.left_out(&window.left_out, &window.summaries_left_out),
-        // A client that does not ask must still see that this window is incomplete.
+        // Even without `explain`, the client must see that this window is incomplete.
         Some(OverBudget { seq, .. }) => {
             json.left_out(&[LeftOut { from_seq: *seq, to_seq: *seq, reason: Reason::ExceedsBudget }], &[]);
         }

@@ -21,7 +21,7 @@ pub(crate) struct List<T, const MAX: usize>(Option<Items<T>>);
 
 /// The items of an array.
 pub(crate) struct Items<T> {
-    /// The first ones.
+    /// The first `MAX` items.
     pub kept: Vec<T>,
     /// The number of all items.
     pub count: usize,

@@ -36,12 +36,12 @@ impl serde::Serialize for Time {
 /// Formats timestamps. The timestamps of one response are mostly of one day, so the last date is cached.
 pub(crate) struct Timestamps {
     days: u32,
-    /// The date, as the first characters of the first two words.
+    /// The formatted date, packed into the first two of a timestamp's three 64-bit words.
     date: [u64; 2],
 }
 
-/// Puts a character into a word: eight characters at a time, the first in the lowest byte. The processor
-/// would have to wait for bytes that are written one by one and then copied together.
+/// Places a character at byte `at` of a little-endian 64-bit word. Timestamps are built from words, because
+/// the processor stalls if bytes are written one by one and then copied together.
 fn char(char: u8, at: u32) -> u64 {
     u64::from(char) << (8 * at)
 }

@@ -16,7 +16,7 @@ use crate::shards::StoredEvent;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Viewer {
     pub view: View,
-    /// In the view `text`: the patched keys that pass.
+    /// For the view `text`: the patched metadata keys that the caller may see.
     keys: Vec<String>,
     links: Option<FileLinks>,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Viewer {
 /// An event as a caller sees it. Responses and frames are written from this, never from the stored event.
 pub(crate) struct Viewed<'a> {
     pub seq: u64,
-    /// Without the patched keys.
+    /// The stored message as the caller sees it, without patched metadata.
     pub body: Cow<'a, [u8]>,
     /// The patched keys of its metadata, as a JSON object.
     pub patch: Option<Cow<'a, [u8]>>,
@@ -35,14 +35,14 @@ pub(crate) struct Viewed<'a> {
     pub copy_of: Option<u64>,
     pub versions: &'a [u64],
     pub next_versions: &'a [u64],
-    /// The search has applied the view.
+    /// The search hit. The search has already applied the caller's view to it.
     pub hit: Option<&'a Snippet>,
 }
 
 impl Viewer {
     pub(crate) const ALL: Viewer = Viewer { view: View::All, keys: Vec::new(), links: None };
 
-    /// `keys` are those that the caller's token names.
+    /// `keys` are the metadata keys that the caller's token names.
     pub(crate) fn new(view: View, keys: Option<&[String]>, links: Option<FileLinks>) -> Viewer {
         Viewer { view, keys: keys.filter(|_| view == View::Text).unwrap_or_default().to_vec(), links }
     }

@@ -157,7 +157,7 @@ pub(crate) struct RecoveryReport {
 /// What a [`RecoveryReport`] says about its call.
 #[derive(Clone, Copy)]
 pub(crate) enum CallStage {
-    /// It is a probe, and about to be made.
+    /// The call is a probe that is about to be sent.
     Announced,
     Failed(Rejection),
     Succeeded,
@@ -167,12 +167,12 @@ impl RecoveryReport {
     /// Identifies the announcement of this probe, for a log that ends at `last_seq`. Another
     /// announcement of the same probe has the same key.
     pub(crate) fn announcement(&self, last_seq: u64, nonce: [u8; 16]) -> Idempotency {
-        // Longer than the key of any client.
+        // The padding makes this key longer than any client's key, so that they cannot collide.
         let key = format!("probe {} {last_seq:KEY_BYTES_MAX$}", self.attempt.model);
         Idempotency { key: digest(key.as_bytes()), body: nonce }
     }
 
-    /// `None` for a reset.
+    /// Parses a report. Returns `None` if it is a reset.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Option<RecoveryReport>, ApiError> {
         #[derive(Deserialize)]
         struct Fields<'a> {
@@ -228,7 +228,7 @@ fn added_tokens(raw: Option<&RawValue>) -> Result<u32, ApiError> {
     Ok(optional(raw, "added_tokens", "a whole number below 2^32", tokens)?.unwrap_or(0))
 }
 
-/// Written again, the JSON has no escapes such as `\u003e`.
+/// Returns the error's JSON, serialised again to remove escapes such as `\u003e`.
 fn error_text(error: &RawValue) -> String {
     serde_json::from_str::<Value>(error.get())
         .map_or_else(|_| error.get().to_owned(), |error| error.to_string())

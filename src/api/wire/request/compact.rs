@@ -27,9 +27,9 @@ pub(crate) struct CompactOptions {
     pub read_version: Option<u64>,
     /// Whether the system message at the beginning of the log is replaced too.
     pub replaces_system: bool,
-    /// Whether the summary is stored even if it seems to do harm.
+    /// Whether the summary is stored without checking it for a [`Harm`].
     pub is_forced: bool,
-    /// Whether a removal takes along the calls and results that belong to its range.
+    /// Whether a removal is widened, so that it separates no tool call from its results.
     pub has_whole_rounds: bool,
 }
 
@@ -95,7 +95,7 @@ impl<'a> Compact<'a> {
     }
 }
 
-/// The system message that says this text.
+/// Builds the system message that contains the summary's `text`.
 fn summary<'a>(
     text: &RawValue,
     one_bytes_max: usize,

@@ -14,7 +14,8 @@ use crate::formats::{Format, timed};
 use crate::tokens::Estimator;
 
 pub(crate) struct Edit<'a> {
-    /// As it was sent. It is read once it has what it keeps of the old message.
+    /// The new message's raw JSON. It is parsed later, once the fields that it inherits from the old message
+    /// are added.
     pub message: &'a str,
     pub format: Option<Format>,
     pub estimator: Option<Estimator>,

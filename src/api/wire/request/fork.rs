@@ -9,7 +9,7 @@ use crate::api::wire::shape::{Object, must_be, string};
 use crate::conversation::{ConversationId, Fingerprint, Idempotency};
 use crate::formats::view::View;
 
-/// Of what a new conversation is to be a copy.
+/// The source of a conversation that is created as a copy.
 #[derive(Debug, PartialEq)]
 pub(crate) enum ForkOf {
     /// The log of `id` up to the event `at_seq`.
@@ -67,10 +67,10 @@ impl ForkOf {
 }
 
 impl SharedVersion {
-    /// Tells a retry of the request that has made the copy from any other.
+    /// Returns the idempotency key that distinguishes a retry of this copy request from any other request.
     pub(crate) fn idempotency(&self) -> Idempotency {
         let request = format!("{} {} {}", self.at_version, self.view.name(), self.id);
-        // Longer than the key of any client.
+        // This key is longer than any client's key, so that they cannot collide.
         Idempotency { key: digest(&[0; super::KEY_BYTES_MAX + 1]), body: digest(request.as_bytes()) }
     }
 }

@@ -5,7 +5,7 @@
 //! API contract is silent:
 //! - A field that the server reads must not occur twice in one object (400). Inside parts and metadata,
 //!   duplicates are allowed, and the last one counts where the server looks.
-//! - `null` for an optional field means that it is absent. Only for the end of a conversation it means
+//! - `null` for an optional field means that it is absent. The exception is an expiry, for which it means
 //!   never.
 
 mod call;
@@ -67,7 +67,7 @@ const IN_LIST: usize = 2;
 /// Longest idempotency key in bytes.
 const KEY_BYTES_MAX: usize = 128;
 
-/// What a seq to rewind to must be.
+/// Describes a valid seq to rewind to, for error messages.
 const SIGNED: &str = "a whole number, which may be negative";
 
 /// The longest time after its last write at which a conversation may end: a hundred years.
@@ -91,12 +91,13 @@ pub(crate) struct AppendOptions {
     /// Whether the events came as a list. Then the response has a list too.
     pub is_batch: bool,
     pub idempotency: Option<Idempotency>,
-    /// The same as a node of version 0.1.0 remembers it, if that differs.
+    /// The idempotency record as a node of release 0.1.0 would have stored it, if that differs from
+    /// `idempotency`.
     pub older_idempotency: Option<Idempotency>,
     pub if_version: Option<u64>,
     pub if_replying: Option<IfReplying>,
     pub queues: bool,
-    /// `None`: it only appends. Boxed, since most appends do without it and should not take memory for it.
+    /// `None` for a plain append. Boxed, so that plain appends do not need memory for it.
     pub extras: Option<Box<Extras>>,
 }
 
@@ -221,8 +222,8 @@ impl Extras {
         Ok(Extras { create: create.map(|settings| settings.put), metadata, close, ..Extras::default() })
     }
 
-    /// Adds what a repeated request must have too. It may do without `create`, as without `if_version`: the
-    /// conversation is there then.
+    /// Extends the digest of the `messages` with the extras that a retry must repeat. A retry may omit
+    /// `create`, because the conversation exists by then.
     fn digest_with(&self, mut messages: [u8; 16]) -> [u8; 16] {
         if self.rewind_to.is_some() || self.replace {
             let rewinds = format!("rewind_to {:?} replace {}", self.rewind_to, self.replace);
@@ -355,7 +356,7 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
     Ok((bounded_metadata(metadata.get())?, optional_number(if_version, "if_version")?))
 }
 
-/// `if_version` of a body that may be anything.
+/// Reads `if_version` from a body of any shape, and ignores everything else.
 pub(crate) fn if_version(bytes: &[u8]) -> Result<Option<u64>, ApiError> {
     let given = serde_json::from_slice::<BTreeMap<String, &RawValue>>(bytes).ok();
     optional_number(
@@ -408,9 +409,9 @@ fn read<'a>(json: &'a RawValue, format: Option<Format>, location: Location) -> R
     Message::read(json.get(), format).map_err(named)
 }
 
-/// The own ids of messages, for [`AppendOptions::event_ids`]. Rejects two different messages with the same
-/// id, unless they are items: some servers with the API of OpenAI Responses repeat ids within a response. So
-/// may a copy of a log, with `keep_ids`.
+/// Returns the client-given ids of messages, for [`AppendOptions::event_ids`]. Rejects two different messages
+/// with the same id, with two exceptions: items of OpenAI Responses, because some compatible servers repeat
+/// ids within a response, and a copy of a log, with `keep_ids`.
 pub(crate) fn event_ids(
     messages: &[Message<'_>],
     field: &'static str,
@@ -426,7 +427,7 @@ pub(crate) fn event_ids(
         if own.content == content {
             Ok(Some(own))
         } else if message.is_item() {
-            // A repeated delivery gets the same id again.
+            // Derive a distinct id from the content, so that a repeated delivery gets the same id again.
             Ok(Some(EventId { id: own.id ^ own.content, ..own }))
         } else if keep_ids {
             Ok(Some(own))
@@ -506,7 +507,7 @@ fn optional_number(raw: Option<&RawValue>, field: &str) -> Result<Option<u64>, A
     optional(raw, field, "a whole number", whole_number)
 }
 
-/// Reads a field that may be `null`, and tells that from an absent one.
+/// Deserialises a field so that `null` can be distinguished from an absent field.
 fn even_null<'de, D: Deserializer<'de>>(field: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(field).map(Some)
 }
@@ -567,8 +568,8 @@ fn any_date_ms(raw: &RawValue) -> Option<u64> {
     date_ms(raw).or_else(|| Some(date(raw.get())?.as_millisecond().max(0).unsigned_abs()))
 }
 
-/// A policy is stored as it is received, and every node must read it alike. So its names are corrected here,
-/// and the name of a strategy becomes an object.
+/// Renames a policy's camelCase fields, and expands a bare strategy name to an object. This happens here,
+/// because a policy is stored as received, and every node must interpret it alike.
 fn policy_in_snake_case(json: &str) -> Bytes {
     if json.starts_with('"') {
         return format!(r#"{{"strategy":{json}}}"#).into();

@@ -26,13 +26,13 @@ const CHUNKS_MAX: usize = 100_000;
 /// The values of `if_replying`.
 pub(crate) const IF_REPLYING: [(&str, IfReplying); 3] =
     [("reject", IfReplying::Reject), ("stop", IfReplying::Stop), ("proceed", IfReplying::Proceed)];
-/// The further value that an append accepts.
+/// The additional value of `if_replying` that only an append accepts.
 pub(crate) const QUEUE: &str = "queue";
 
 /// `PUT .../replies/{reply}`.
 pub(crate) struct Begin {
     pub format: ReplyFormat,
-    /// The name of an estimator that exists.
+    /// The name of the token estimator, already validated.
     pub estimator: Option<String>,
     pub metadata: Option<Bytes>,
     pub idle_seconds: u32,
@@ -126,7 +126,7 @@ pub(crate) fn chunk_too_large(limit_bytes: usize) -> ApiError {
 /// `POST .../replies/{reply}/end`.
 pub(crate) struct End<'a> {
     pub next: Option<u64>,
-    /// Also if there is an `error`.
+    /// Whether the model call has failed. An `error` implies it.
     pub failed: bool,
     /// Any JSON that says why the model call has failed.
     pub error: Option<&'a str>,
@@ -178,7 +178,7 @@ pub(super) fn if_replying(raw: Option<&RawValue>) -> Result<Option<IfReplying>, 
     optional(raw, "if_replying", "one of reject, stop, proceed", read)
 }
 
-/// The same for an append. Also returns whether it says `queue`.
+/// Reads `if_replying` of an append, and also returns whether its value is `queue`.
 pub(super) fn if_replying_or_queue(raw: Option<&RawValue>) -> Result<(Option<IfReplying>, bool), ApiError> {
     if raw.and_then(string).is_some_and(|word| word == QUEUE) {
         return Ok((None, true));

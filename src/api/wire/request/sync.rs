@@ -23,7 +23,7 @@ use crate::formats::timed;
 use crate::shards::{COMPARED_MAX, ComparedQuery};
 use crate::tokens::Estimator;
 
-/// `POST .../sync`. Most messages are in the log already, so they are not read here.
+/// `POST .../sync`. Most of its messages are in the log already, so they are not parsed here.
 pub(crate) struct SyncRequest {
     /// Where each message is in the body.
     messages: Vec<Range<usize>>,
@@ -92,7 +92,7 @@ impl SyncRequest {
             History { messages: &messages, format, is_partial, base_count: 0, may_rewind, is_loose }
                 .first_id();
         let Extras { create, metadata, .. } = Extras::read(fields.create, fields.metadata, None)?;
-        // A retry may change its conditions, as that of an append may.
+        // The digest omits the preconditions, so that a retry may change them, as it may for an append.
         let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
             let mut hash = xxhash_rust::xxh3::Xxh3::new();
             messages.iter().for_each(|message| hash.update(timed::without_date(message).as_bytes()));
@@ -158,8 +158,8 @@ pub(crate) struct Batch<'a> {
     pub copies: Copies,
 }
 
-/// Reads the messages to append, in batches that each fit into one write. There is always at least one.
-/// `copied_at` is the version of the log, unless some node cannot apply copies.
+/// Parses the messages to append, in batches that each fit into one write. There is always at least one
+/// batch. `copied_at` is the version of the compared log, or `None` if the conversation does not exist.
 pub(crate) fn batches<'a>(
     new: &'a [NewEvent<'_>],
     copied_at: Option<u64>,
@@ -183,7 +183,7 @@ pub(crate) fn batches<'a>(
         if event.position.is_some() && message.body_bytes() > one_bytes_max {
             return Err(too_large(Location::Item("messages", position).to_string().into(), one_bytes_max));
         }
-        // All other links have become files by now.
+        // Links were replaced by their files earlier, so any remaining link is to a redacted or erased file.
         if event.copy_of.is_none()
             && event.json.contains("/files/")
             && slots(&event.json).iter().any(|slot| LinkedFile::of(slot).is_some())
