@@ -68,7 +68,7 @@ pub(super) fn number(given: &str) -> Result<u64, String> {
 /// Accepts a number of seconds, or a duration with a unit.
 pub(super) fn seconds(given: &str) -> Result<u64, String> {
     let given = given.trim().trim_start_matches('+').to_ascii_lowercase();
-    // Somebody who means six months must not lose a conversation after six minutes.
+    // A bare `m` is ambiguous: somebody who means six months must not lose a conversation after six minutes.
     if given.ends_with('m') {
         return Err("m could be minutes or months: write min, or d for days".to_owned());
     }
@@ -88,7 +88,7 @@ pub(super) fn measuring_seconds<const LEAST: u64>(given: &str) -> Result<u64, St
     seconds.ok_or_else(|| format!("it must be from {LEAST} to 3600 seconds"))
 }
 
-/// An unset variable of the shell gives an empty `--prefix`.
+/// Warns if `--prefix` is empty, which an unset shell variable can cause by accident.
 pub(super) fn warn_if_empty(prefix: Option<&str>) {
     if prefix == Some("") {
         super::remark("--prefix is empty, so it selects every conversation");

@@ -99,7 +99,7 @@ impl Input {
                 return Ok(None);
             }
             self.at = InputPosition { offset: self.at.offset + line.len() as u64, lines: number };
-            // Files that were joined each bring their byte-order mark.
+            // Concatenated files may each begin with a byte-order mark.
             if line.starts_with(BYTE_ORDER_MARK) {
                 line.drain(..BYTE_ORDER_MARK.len());
             }

@@ -23,7 +23,7 @@ impl Missing {
         }
     }
 
-    /// Unless nothing is missing, names it all and fails with the exit code for that.
+    /// If anything is missing, prints it and fails with [`EXIT_INCOMPLETE`].
     pub(super) fn check(&self, what: impl fmt::Display) -> Result<(), Failed> {
         if self.is_empty() {
             return Ok(());

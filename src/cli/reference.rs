@@ -100,7 +100,8 @@ fn usage(command: &clap::Command) -> String {
     usage.trim_start_matches("Usage: ").replacen("[OPTIONS]", &format!("{options}[OPTIONS]"), 1)
 }
 
-/// `tables` has the name and the rows of each command so far.
+/// Appends the section of a command and of its subcommands. `tables` has the name and rows of each earlier
+/// command.
 fn section(
     command: &clap::Command,
     parent: &str,

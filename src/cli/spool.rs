@@ -1,6 +1,7 @@
 //! Holds data that a command reads again: in memory, or in a temporary file if it is large.
 //!
-//! The data is users' text. The file has no name, so it disappears with the command, even if that is killed.
+//! The data is users' text, so the file is unnamed: it disappears with the command, even if the command is
+//! killed.
 
 use std::env;
 use std::io::{self, Read, Seek, SeekFrom, Write};

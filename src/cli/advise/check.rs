@@ -1,5 +1,5 @@
-//! `fastpaca advise check`: reads the values of nodes twice, the status of the cluster and, if one is named,
-//! a Prometheus. Judges them by the thresholds.
+//! `fastpaca advise check`: samples each node's metrics twice, reads the cluster's status and optionally
+//! Prometheus, and compares the values with the thresholds.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -65,12 +65,13 @@ async fn observe(nodes: &Nodes, prometheus: Option<&Client>, interval: Duration)
     observed
 }
 
-/// Replaces values of a moment with those that Prometheus has seen for longer.
+/// Replaces momentary values with values that Prometheus has observed over a longer time.
 async fn add_history(seen: &mut Vec<Seen>, prometheus: &Client) {
     match history::values(prometheus).await {
         Ok(values) => {
             for longer in values {
-                // The status of the cluster is newer than this, and complete.
+                // For cluster-wide signals, keep the value from the cluster's status, which is newer and
+                // complete.
                 let is_cluster = of(longer.signal).scope == Scope::Cluster
                     || matches!(longer.signal, Signal::LinksMissing | Signal::NodeDemoted);
                 let same =

@@ -31,7 +31,7 @@ pub(super) async fn values(client: &Client) -> Result<Vec<Seen>, ClientError> {
 async fn values_of(client: &Client, threshold: &Threshold, expr: &str) -> Result<Vec<Seen>, ClientError> {
     let evaluations = (threshold.minutes * 60 / STEP_SECONDS) as f64;
     let (best, covered) = match threshold.minutes {
-        // Such a threshold is judged by the current value.
+        // A threshold without a duration is compared with the current value only.
         0 => (Vec::new(), Vec::new()),
         minutes => {
             // If the best value was beyond the limit, all of them were.
@@ -64,7 +64,7 @@ async fn query(client: &Client, expr: &str) -> Result<Vec<(String, f64)>, Client
     Ok(samples.filter_map(sample).collect())
 }
 
-/// A disk that does not fill up would last for ever.
+/// Caps the days until a disk is full, which are infinite if its usage does not grow.
 fn capped(threshold: &Threshold, value: f64) -> f64 {
     if threshold.signal == Signal::DiskDays { value.min(DAYS_MAX) } else { value }
 }
@@ -82,7 +82,7 @@ pub(super) async fn messages(client: &Client) -> Result<History, ClientError> {
         let values = query(client, &expr).await?;
         Ok::<_, ClientError>(values.first().map(|(_, value)| *value).filter(|value| value.is_finite()))
     };
-    // Prometheus may know less than a week.
+    // Prometheus may have less than a week of data.
     let days = one(format!("max(count_over_time(sum({APPENDED})[7d:1h])) / 24"))
         .await?
         .unwrap_or(0.0)

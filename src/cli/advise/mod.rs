@@ -1,5 +1,5 @@
-//! `fastpaca advise`: reads what the rules need (options, files, nodes, Prometheus, this machine), and prints
-//! or writes what they say.
+//! `fastpaca advise`: collects the inputs of the sizing and health rules (options, files, nodes, Prometheus,
+//! this machine), and prints or writes their results.
 
 mod calibrate;
 mod check;

@@ -1,5 +1,5 @@
-//! The nodes that a command asks. It reads the values of each twice, some seconds apart, and then the status
-//! of the cluster.
+//! Queries the nodes for `fastpaca advise`: samples each node's metrics twice, some seconds apart, and then
+//! reads the cluster's status.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -63,8 +63,8 @@ fn client(option: &str, url: Option<&str>, ca: Option<&Path>, config: &Config) -
         .map_err(|error| Failed { why: format!("{option}: {error}"), code: EXIT_USAGE })
 }
 
-/// Reads the values of all nodes, and then the status of the cluster. By then it knows which nodes were lost
-/// meanwhile.
+/// Samples the metrics of all nodes, and then reads the cluster's status. The status is read last, so that it
+/// shows nodes that were lost during the sampling.
 pub(super) async fn sample(nodes: &Nodes, interval: Duration) -> Responses {
     let sampled = join_all(nodes.0.iter().map(|node| sample_twice(node, interval))).await;
     let names = nodes.0.iter().map(|node| node.name());
@@ -134,8 +134,8 @@ impl Responses {
     }
 }
 
-/// The values of a node that responds but shows none, for example because it requires a key. Each has the
-/// reason in place of a value.
+/// Returns placeholder values for a node that responds but serves no metrics, for example because it requires
+/// a key. Each contains the error instead of a number.
 fn without_values(name: &str, error: &ClientError) -> Vec<Seen> {
     let nothing = NodeSamples { name: name.to_owned(), seconds: 1.0, ..NodeSamples::default() };
     let missing = |seen| Seen { value: Err(Unseen::Missing(error.to_string())), ..seen };

@@ -1,5 +1,5 @@
-//! `fastpaca advise plan` and `explain`: make a report, the reason of a value, or files from options and
-//! files.
+//! `fastpaca advise plan` and `explain`: build a plan from options and input files, and output a report, the
+//! explanation of a value, or deployment files.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -261,7 +261,8 @@ fn secret() -> Result<String, Failed> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Nothing is overwritten: a file that is there may hold the secrets in use.
+/// Writes the plan's deployment files. Nothing is overwritten, because an existing file may hold secrets in
+/// use.
 fn write(plan: &Plan, dir: &Path, site: &Site) -> Result<Outcome, Failed> {
     let failed = |path: &Path, error: &io::Error| {
         let why = match error.kind() {

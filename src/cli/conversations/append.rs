@@ -95,8 +95,8 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     check_is_one_message(args, &content)?;
     let role = args.role.as_deref().unwrap_or("user");
     let metadata = args.metadata.object();
-    // With --close, one request does it all. So it may be repeated, although nothing can be created or
-    // appended afterwards.
+    // With --close, one request creates, appends and closes. That request can be retried, whereas a separate
+    // request to create the closed conversation would be rejected.
     let extras = match (args.close, args.create) {
         (true, true) => r#","close":true,"create":{}"#,
         (true, false) => r#","close":true"#,
@@ -133,8 +133,8 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     })?)
 }
 
-/// Catches a forgotten `--ndjson`, since an append cannot be undone. A message may well quote such JSON, so
-/// it is rejected only if the file's name agrees, and never if `--role` says that it is one message.
+/// Catches a forgotten `--ndjson`, since an append cannot be undone. A message may legitimately quote JSON
+/// events, so the input is rejected only if its file has a JSON extension, and never if `--role` is given.
 fn check_is_one_message(args: &AppendArgs, content: &str) -> Result<(), String> {
     let is_json_file = |path: &Path| {
         let extension = path.extension().unwrap_or_default();

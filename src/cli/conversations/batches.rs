@@ -19,8 +19,8 @@ use crate::client::{ATTEMPTS_MAX, Client, ClientError, path_of};
 /// alone.
 pub(super) const EVENTS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 200 << 10;
-/// A version that no conversation reaches. With it as `if_version`, the server repeats its response to a
-/// request that it knows, and rejects any other without a change.
+/// A version that no conversation reaches. With it as `if_version`, the server repeats its response if it
+/// knows the idempotency key, and otherwise rejects the request without a change.
 const NO_VERSION: u64 = (1 << 53) - 1;
 
 /// The result of appending.
@@ -76,7 +76,7 @@ impl Batches {
     }
 }
 
-/// Tells a conversation from a later one that has its id after an erasure.
+/// Distinguishes a conversation from a later one that reuses its id after an erasure.
 #[derive(Debug, Clone)]
 pub(crate) struct Generation {
     pub(crate) created_at: String,
@@ -88,18 +88,19 @@ pub(crate) struct Generation {
 pub(crate) struct Run<'a> {
     client: &'a Client,
     id: String,
-    /// `None`: the batches are for any conversation that has the id.
+    /// The generation that the batches are for. With `None`, any conversation with the id is accepted.
     generation: Option<Generation>,
     /// How often the same lines were already appended completely.
     repetition: u64,
     pub(crate) done: Appended,
     /// Whether the server is to remember the ids of the messages.
     pub(super) keeps_ids: bool,
-    /// Whether the lines were exported, which has made them larger than they were when they were accepted.
+    /// Whether the lines come from an export, which adds fields, so that they need the larger limits of
+    /// `copy=true`.
     pub(super) is_copy: bool,
     /// The last line that is stored; 0 if none is.
     line: u64,
-    /// The position of a batch whose response got lost. It may be stored or not.
+    /// The position of a batch whose response was lost, so that it may or may not be stored.
     lost: Option<u64>,
 }
 
@@ -216,11 +217,11 @@ impl<'a> Run<'a> {
         };
         let mut version = *version;
         let mut attempts = 1;
-        // Every attempt requires the version that was seen. Without one, it could get into a conversation
-        // that has begun since.
+        // Every attempt requires the last known version. Otherwise the batch could be appended to a new
+        // conversation with the same id.
         loop {
             match self.post(batch, self.repetition, &format!(r#","if_version":{version}"#)).await {
-                // Somebody else has written to it, or it was erased and there is another one.
+                // Another client has written to the conversation, or it was erased and created again.
                 Err(ClientError::Rejected { current_version: Some(_), .. }) if attempts < ATTEMPTS_MAX => {}
                 response => return response,
             }

@@ -35,7 +35,7 @@ pub(crate) async fn run(args: &DeleteArgs, config: &Config) -> Result<String, Fa
     Ok(format!("{} is deleted: it can be read, and takes no more writes\n", show::on_one_line(&there.id)))
 }
 
-/// Asks before something is done for good. Only people at a terminal are asked.
+/// Asks for confirmation of an irreversible action. Without a terminal, returns true without asking.
 pub(crate) fn is_confirmed(prompt: &str) -> Result<bool, String> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(true);

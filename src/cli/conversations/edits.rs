@@ -20,9 +20,9 @@ pub(super) struct Edits {
 pub(super) struct Edit {
     #[serde(rename = "type")]
     pub(super) kind: Kind,
-    /// The event that it followed.
+    /// The seq of the log's last event when the edit was made.
     pub(super) after_seq: u64,
-    /// The events that it is about. 0 for settings.
+    /// The first seq of the range that the edit affects. 0 for a change of settings.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) from_seq: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -48,12 +48,12 @@ pub(super) enum Kind {
     Alternative,
     Removed,
     Metadata,
-    /// A range of which an older export only says that it was rewound.
+    /// A range from an older export, which records only that it is not in the transcript.
     #[serde(skip)]
     RewoundRange,
 }
 
-/// Rewound events, as exports list them for older versions.
+/// A range of rewound events in an export's `taken_back`, which is written for older releases.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(super) struct Range {
     pub(super) from_seq: u64,

@@ -21,7 +21,7 @@ use crate::client::responses::parse;
 use crate::client::{Client, ClientError, path_of};
 use crate::config::Config;
 
-/// How often to ask whether an erasure is done. That can take hours.
+/// The interval at which an erasure's progress is polled. An erasure can take hours.
 const ASKED_APART: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
@@ -127,9 +127,9 @@ pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, F
     while !left.is_empty() {
         for id in &left {
             match erase_one(&client, id).await {
-                // Somebody else has erased it meanwhile.
+                // A conversation that was selected by metadata has been erased by another client meanwhile.
                 Err(ClientError::Rejected { status: 404, .. }) if !args.metadata.is_empty() => {}
-                // The others are erased all the same.
+                // A named conversation does not exist. Erase the remaining ones, and fail at the end.
                 Err(error @ ClientError::Rejected { status: 404, .. }) => {
                     if let Some(earlier) = missing.replace(error) {
                         remark(&earlier.to_string());
@@ -138,7 +138,7 @@ pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, F
                 erasure => erasures.push(told(&client, id, erasure?)?),
             }
         }
-        // More may have been created meanwhile.
+        // List again, because more matching conversations may have been created meanwhile.
         left = if args.metadata.is_empty() { Vec::new() } else { with(&client, args).await? };
     }
     if args.wait {
@@ -186,7 +186,7 @@ async fn with(client: &Client, args: &EraseArgs) -> Result<Vec<String>, ClientEr
     Ok(ids)
 }
 
-/// The number of the erasure. `None` if the node knows no erasures.
+/// Erases a conversation, and returns the erasure's number. `None` if the node is too old to erase.
 async fn erase_one(client: &Client, id: &str) -> Result<Option<u64>, ClientError> {
     let path = format!("{}?erase=true", path_of(id));
     // May be retried: the response is the same again.

@@ -28,7 +28,8 @@ impl Found {
 }
 
 impl<'a> EventName<'a> {
-    /// Reads a seq or an ID. Fails if it is the seq of one message and the ID of another, or may be.
+    /// Interprets `given` as a seq or a message ID. Fails if it is the seq of one message and the ID of
+    /// another, or if the lookup that would rule this out fails.
     pub(super) async fn of(client: &Client, id: &str, given: &'a str) -> Result<EventName<'a>, Failed> {
         let by_id = EventName::Id(given);
         let is_digits = given.bytes().all(|byte| byte.is_ascii_digit());

@@ -128,7 +128,8 @@ async fn print_range(client: &Client, id: &str, query: &str, json: bool) -> Resu
     Ok(())
 }
 
-/// Prints the events that a search finds. It reads pages, since only they say what was not searched.
+/// Prints the events that a search finds. Reads pages instead of lines, since only a page reports messages
+/// that were not searched.
 async fn print_found(
     client: &Client,
     args: &EventsArgs,
@@ -154,7 +155,7 @@ fn print_event(event: &[u8], path: &str, json: bool) -> Result<(), String> {
         return show::put_line(event);
     }
     let mut text = show::message(&parse(event, path)?);
-    // The last field of this name is the server's.
+    // A message may have its own field `versions`. `get_field` returns the last one, which is the server's.
     let versions = std::str::from_utf8(event).ok().and_then(|event| get_field(event, "versions"));
     if let Some(seqs) = versions.and_then(|seqs| serde_json::from_str::<Vec<u64>>(seqs).ok()) {
         let seqs: Vec<String> = seqs.iter().map(|seq| format!("#{seq}")).collect();
@@ -234,7 +235,7 @@ impl Follower<'_> {
                 self.last_seq = seq;
             }
             ("reset", ..) => return Err(odd(&"the conversation is not the one it was")),
-            // With a seq it is only about one event.
+            // An `erased` frame with a seq reports only the redaction of one event.
             ("tombstoned", ..) | ("erased", None, _) => return Ok(true),
             _ => {}
         }

@@ -99,7 +99,7 @@ pub(crate) async fn run(args: &ExpireArgs, config: &Config) -> Result<String, Fa
         let count = run.cancel(run.selected()).await?;
         return Ok(format!("{cancelled} the retention period of {}\n", conversations(count)));
     };
-    // The exceptions come first, so that a run that fails later has still saved them.
+    // Cancel the exceptions' periods first, so that they are protected even if the run fails later.
     let mut excepted = 0;
     for (at, exception) in args.except_metadata.iter().enumerate() {
         let listing = run.selected().with_metadata(std::slice::from_ref(exception));
@@ -137,7 +137,8 @@ impl Run<'_> {
 
     async fn set(&self, period: u64) -> Result<u64, ClientError> {
         self.change(self.retained(), Method::PUT, |row| {
-            // After a change, the conversation may no longer be selected. It then waits for the next run.
+            // `if_version` skips a conversation that has changed since the listing, because it may no longer
+            // match. The next run handles it.
             let body =
                 json!({"seconds": period, "grace_seconds": self.args.grace, "if_version": row.version});
             (!row.has_own_expiry() && row.retention_of(period).is_none()).then(|| body.to_string().into())

@@ -3,8 +3,8 @@
 //! A line with `conversation` begins a conversation and has its settings and edits. Its events follow, one
 //! per line. Use a backup for an exact copy.
 //!
-//! Of several conversations, each is written whole or left out and named, so the result can always be
-//! imported. A single one is written as it is read, up to the first failure.
+//! If several conversations are exported, each is either written completely or omitted and reported, so the
+//! result can always be imported. A single conversation is written as it is read, up to the first failure.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
@@ -31,7 +31,8 @@ use crate::config::Config;
 use crate::formats::json::get_field;
 use crate::{files, progress};
 
-/// A longer conversation waits in a temporary file until it is whole.
+/// A conversation is buffered until it is complete: in memory up to this size, and beyond it in a temporary
+/// file.
 const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// The header that says at which version the exported conversation began.
 const FIRST_VERSION: &str = "fastpaca-first-version";
@@ -121,7 +122,8 @@ struct Export<'a> {
     rescue: &'a Rescue<'a>,
     out: Out,
     bar: ProgressBar,
-    /// Whether there is only one conversation, so that nothing else is to be saved if it fails.
+    /// Whether only one conversation is exported. It is then written unbuffered, and its failure ends the
+    /// export.
     is_single: bool,
     is_compact: bool,
     missing: Missing,
@@ -160,7 +162,8 @@ impl<'a> Export<'a> {
         }
     }
 
-    /// `fields` are added to the conversation's description. Each follows a comma.
+    /// Exports one conversation. `fields` are extra JSON fields for its first line, each with a leading
+    /// comma.
     async fn add(&mut self, described: &Described, fields: &str) -> Result<(), String> {
         let mut held = self.spool_dir.spool(MEMORY_BYTES_MAX);
         let temporary = |error: io::Error| format!("a temporary file: {error}");
@@ -183,7 +186,8 @@ impl<'a> Export<'a> {
         Ok(())
     }
 
-    /// Fails unless the other conversations can still be exported.
+    /// Records a conversation as missing. Fails if the error also prevents exporting the others, or there are
+    /// none.
     async fn leave_out(&mut self, id: &str, stopped: Stopped) -> Result<(), String> {
         let why = match stopped {
             Stopped::Erased => "the conversation was erased during the export".to_owned(),
@@ -249,10 +253,11 @@ async fn one(
             Err(here @ FailedAt::Here(_)) => return Err(Stopped::At(here)),
             // Continues after the last line that was received.
             _ if next > before => (to_seq, retries) = (*last_seq, rescue.retries()),
-            // The events that were there are gone, and another conversation has the id.
+            // The expected events are gone, so the conversation was erased and its id reused.
             Ok(()) => return Err(Stopped::Erased),
             Err(FailedAt::Node(error)) => {
-                // A response that breaks off at an unreadable event can lose the end of the one before it.
+                // Retry only the next event: a response that aborts at an unreadable event can lose the end
+                // of the previous one.
                 to_seq = next;
                 retries.wait_after(error).await?;
             }
@@ -265,7 +270,7 @@ async fn one(
 fn beginning(described: &Described, added: &str, edits: &Edits, queued: &str) -> Result<String, String> {
     let more = edits.fields().map_err(|error| error.to_string())?;
     let fields = described.text.get().strip_suffix('}').ok_or("the conversation is no object")?;
-    // Only listings end with these fields, and they are about the moment.
+    // Drop the fields that only a listing's rows end with, because they describe momentary state.
     let without = |fields, name: &str| {
         let last = get_field(described.text.get(), name).map(|value| format!(r#","{name}":{value}"#));
         last.and_then(|last| str::strip_suffix(fields, &last)).unwrap_or(fields)
@@ -336,7 +341,8 @@ impl Out {
         }
     }
 
-    /// Returns the name of the result.
+    /// Completes the output, and returns its name for messages. An earlier file is replaced only if
+    /// `is_complete`.
     fn finish(self, is_complete: bool) -> Result<String, String> {
         let Out::File { mut file, path, replaces } = self else { return Ok("the export".to_owned()) };
         file.flush().map_err(|error| format!("{}: {error}", path.display()))?;

@@ -12,7 +12,7 @@ use crate::client::responses::{Described, parse};
 use crate::client::{Client, ClientError, path_of};
 use crate::formats::json::{get_field, items};
 
-/// How often to try for a queue and a description of the same version.
+/// How often to try to read the queue and the description at the same version.
 const ATTEMPTS: usize = 3;
 
 #[derive(Deserialize)]
@@ -24,9 +24,10 @@ struct Page {
 /// The queue of an exported conversation.
 #[derive(Default)]
 pub(super) struct Exported {
-    /// To add to the description, with its comma. Empty if no message waits.
+    /// The JSON field `queued` for the description, with a leading comma. Empty if no message is queued.
     pub(super) field: String,
-    /// Replaces the description if the conversation has changed, since messages may have joined its log.
+    /// A newer description, if the conversation has changed. It replaces the old one, since queued messages
+    /// may have joined the log.
     pub(super) newer: Option<Described>,
 }
 
@@ -63,7 +64,7 @@ impl Exported {
     }
 }
 
-/// The first field of a queued message is a number that means nothing elsewhere.
+/// Removes each message's first field, its number in the queue, which is meaningless in another conversation.
 fn exported_form(messages: &[Box<RawValue>]) -> Vec<String> {
     let fields = messages.iter().filter_map(|message| message.get().split_once(','));
     fields.map(|(_, rest)| format!("{{{rest}")).collect()
@@ -80,7 +81,8 @@ pub(super) async fn import(
     struct Accepted {
         version: u64,
     }
-    // The conversation may be the one that was exported.
+    // Skip messages that are still queued, which happens if the file is imported into the conversation it
+    // came from.
     let Page { version, messages } = client.read(&format!("{}/queue", path_of(id))).await?;
     let waiting = exported_form(&messages);
     if items(list).any(|message| waiting.iter().any(|own| own == message)) {

@@ -68,7 +68,7 @@ pub(crate) fn json(line: &str) -> Result<&str, String> {
         }
         Category::Eof => "the JSON does not end on its line".to_owned(),
         _ => {
-            // The error names a line of this text, which is always the first. It is cut off.
+            // Drop the line number from serde's error. It is always 1, because the text is a single line.
             let said = error.to_string();
             let what = said.split(" at line ").next().unwrap_or(&said);
             format!("{what} at column {}", error.column())

@@ -68,7 +68,7 @@ pub(crate) async fn run(args: &ReplyArgs, config: &Config) -> Result<String, Fai
     let reply = args.reply.clone().unwrap_or_else(|| format!("cli-{}", uuid::Uuid::new_v4().simple()));
     let path = format!("{}/replies/{}", path_of(&args.id), encoded(&reply));
     let metadata = args.metadata.object().unwrap_or_else(|| "null".to_owned());
-    // Nobody else knows a new id, so if the request is repeated, it takes over from its first attempt.
+    // No other client knows a generated id, so a retry of this request may take over from its first attempt.
     let if_replying = &args.if_replying;
     let take_over = args.reply.is_none();
     let body = format!(
@@ -81,7 +81,7 @@ pub(crate) async fn run(args: &ReplyArgs, config: &Config) -> Result<String, Fai
     };
 
     let (sender, mut pieces) = mpsc::channel(READ_AHEAD_MAX);
-    // A blocked read must not keep the process alive, as a task of the runtime would.
+    // Use a thread instead of a runtime task, so that a blocked read does not keep the process alive.
     std::thread::spawn(move || relay_input(format == "text", &sender));
     let frames = futures_util::stream::poll_fn(move |cx| {
         pieces.poll_recv(cx).map(|piece| piece.map(|piece| Ok::<_, Infallible>(Frame::data(piece))))

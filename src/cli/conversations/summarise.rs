@@ -89,7 +89,7 @@ impl PlanArgs {
     }
 }
 
-/// May be retried: if the first attempt was applied, the second one is stale.
+/// Stores a summary. A retry is safe: if the first attempt was applied, the retry is rejected as stale.
 async fn store(client: &Client, id: &str, plan: &Plan, summary: &str) -> Result<Bytes, ClientError> {
     let Plan { from_seq, to_seq, read_version, .. } = plan;
     let body =

@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &WindowArgs, config: &Config) -> Result<String, Fa
     })?)
 }
 
-/// With `--json`, each page is a line.
+/// Prints what the reply at `seq` was sent. With `--json`, each page is one line.
 async fn sent(args: &WindowArgs, seq: u64, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let mut out = String::new();

@@ -15,7 +15,7 @@ use crate::client::quorum::{Availability, STATUS_PATH as PATH};
 use crate::client::{ATTEMPTS_APART, Client, encoded};
 use crate::config::Config;
 
-/// How often the status is read until it must show that an upgrade is final.
+/// How often the status is read while waiting for it to show an upgrade's progress.
 const SEEN_ATTEMPTS: usize = 3;
 
 /// What is asked, and of whom.
@@ -115,14 +115,14 @@ pub(crate) async fn run(args: &ClusterArgs, config: &Config) -> Result<String, F
 
 async fn hold_upgrade(client: &Client) -> Result<(), Failed> {
     let reports = delegate(client, Method::POST, "/internal/hold-upgrade", Bytes::new()).await?;
-    // One node is enough.
+    // The upgrade is held if at least one node holds it.
     if reports.values().all(|report| report.error.is_some()) {
         return Err(errors(&reports).join("; ").into());
     }
     Ok(())
 }
 
-/// If this fails, an upgrade that was held stays held.
+/// Makes an upgrade final. If this fails, an upgrade that was held is held again.
 async fn finish_upgrade(client: &Client) -> Result<(), Failed> {
     let mut status: Value = client.read(PATH).await?;
     // A node that was just upgraded is ready a moment before the cluster state has its new version.
@@ -230,7 +230,7 @@ fn table(status: &Value) -> String {
     out
 }
 
-/// What a node has found on its disk. `None` if nothing.
+/// Describes the damage and repairs on a node's disk. `None` if there are none.
 pub(super) fn disk_state(disk: &Value) -> Option<String> {
     let counts = [
         ("files repaired since its start", number(&disk["repaired_files"])),

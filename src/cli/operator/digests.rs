@@ -1,4 +1,4 @@
-//! Reads the digests of a conversation's versions, which tell whether an archive or a backup has the same.
+//! Reads the digests of a conversation's versions, to compare the cluster with an archive or a backup.
 
 use serde_json::Value;
 

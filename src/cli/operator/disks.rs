@@ -27,8 +27,8 @@ use crate::shards::TaskReport;
 /// How often the nodes are asked whether they have finished.
 const POLL: Duration = Duration::from_millis(250);
 
-/// After this many bytes of a backup, the nodes get time to write them. They keep only twice as many in
-/// memory.
+/// After sending this many bytes of a backup, wait for the nodes to write them. A node buffers only twice as
+/// many.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The reports of the members, by their names.
@@ -69,7 +69,7 @@ pub(crate) async fn scrub(args: &ScrubArgs, config: &Config) -> Result<String, F
     if args.list {
         return report(&client, &client.read(STATUS_PATH).await?).await;
     }
-    // A node that misses this is named by the report.
+    // Errors are ignored here, because the final report names any node that cannot be reached.
     delegate(&client, Method::POST, "/internal/scrub", Bytes::new()).await?;
     report(&client, &until_idle(&client, "scrubbing").await?).await
 }
@@ -114,9 +114,11 @@ async fn list_lost(client: &Client) -> Result<Reports, Failed> {
     delegate(client, Method::GET, "/internal/lost", Bytes::new()).await
 }
 
-/// Sends the nodes what the backups have of the conversations with lost messages. They take what they lack.
+/// Sends the nodes the backups' pieces of the conversations with lost messages. Each node takes what it is
+/// missing.
 ///
-/// The files are not read as a chain: one that was made after the damage lacks just these conversations.
+/// The files are not read as a chain, because a backup taken after the damage omits exactly these
+/// conversations.
 async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
     // After a start, a node knows what it has lost only once its first repair is over.
     until_idle(client, "looking for lost messages").await?;
@@ -147,7 +149,7 @@ async fn offer(client: &Client, paths: &[PathBuf]) -> Result<(), Failed> {
     Ok(show::put(format!("messages taken from the backup: {taken}\n").as_bytes())?)
 }
 
-/// Continues after a conversation that fails. The last failure is the command's.
+/// Gives up the lost messages of each conversation, and continues after a failure. Returns the last failure.
 async fn give_up_all(client: &Client, ids: &[String]) -> Result<String, Failed> {
     let mut last_failure = None;
     for id in ids {

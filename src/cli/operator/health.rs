@@ -33,7 +33,7 @@ pub(crate) struct HealthArgs {
 #[derive(Debug, Deserialize)]
 pub(super) struct Health {
     pub(super) status: String,
-    /// Set if the node should get traffic although it lacks something.
+    /// Set if the node is degraded but should still receive traffic.
     pub(super) reason: Option<String>,
 }
 

@@ -18,7 +18,8 @@ use crate::client::responses::parse;
 use crate::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
 use crate::conversation::ConversationId;
 
-/// The server cannot tell such a token or base from one that was made after the restore.
+/// The note that is printed after a restore. The server cannot distinguish a share token or a sync base
+/// without a fingerprint from one that was made after the restore.
 const VERSIONS_RECUR: &str = "note: lost versions will be given to new messages, also in conversations that were erased \
     or are missing. A share token without `fingerprint` may then show those messages: withdraw such links. A sync \
     without `base_fingerprint` may skip them: discard such bases.";
@@ -28,7 +29,7 @@ const VERSIONS_RECUR: &str = "note: lost versions will be given to new messages,
 pub(crate) struct Omitted {
     pub(crate) erased: u64,
     pub(crate) expired: u64,
-    /// Each with the reason.
+    /// The conversations that failed, each as its ID and the reason.
     pub(crate) failed: Vec<String>,
 }
 
@@ -41,8 +42,8 @@ impl Omitted {
         }
     }
 
-    /// Says what is `undone`, and names each conversation that has failed. Returns the text to print, as an
-    /// error if there is one.
+    /// Prints the `undone` warnings, and each conversation that has failed. Returns the summary to print, as
+    /// an error if any conversation has failed.
     pub(crate) fn report(
         mut self,
         restored: &str,

@@ -47,8 +47,8 @@ fn give(path: &Path, user: RunAs) -> io::Result<()> {
     }
     if found.is_dir() {
         let entries = match fs::read_dir(path) {
-            // On NFS, root may not look into what is the user's alone. So only the user has put anything
-            // there.
+            // On NFS, root may be denied access to the user's private directory. Then only that user can have
+            // created its contents, so they need no change.
             Err(error) if is_given && error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
             entries => entries?,
         };

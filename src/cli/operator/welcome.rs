@@ -10,8 +10,8 @@ use crate::version;
 /// The URL that commands use by default.
 const DEFAULT_URL: &str = "http://127.0.0.1:4000";
 
-/// Says where the API, the console and the data are, and who has access. `program` is the server's program as
-/// it was called: what a newcomer has just built is not yet where the shell looks for commands.
+/// Says where the API, the console and the data are, and who has access. `program` is the path by which the
+/// server was started, because a freshly built binary is not on the `PATH` yet.
 pub(crate) fn text(program: &str, config: &Config) -> String {
     let program = show::argument(program);
     let url = url_of(config);

@@ -1,5 +1,5 @@
-//! The conversations that a load test writes to. It creates them, with names that say so, and erases them at
-//! the end.
+//! The conversations that a load test writes to. The test creates them with a recognisable prefix, and erases
+//! them at the end.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -62,7 +62,8 @@ impl TestConversations {
         &self.nodes[0]
     }
 
-    /// Rejects the test if it would do harm.
+    /// Rejects the test if the nodes hold other conversations, unless `among_others`, or if it would use over
+    /// half of the free disk space.
     pub(super) async fn check(&self, measure: Duration, among_others: bool) -> Result<(), Failed> {
         let reject = |why: String| Err(Failed { why, code: EXIT_USAGE });
         if let (false, Some(id)) = (among_others, self.another_conversation().await?) {

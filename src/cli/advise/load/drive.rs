@@ -21,9 +21,9 @@ use crate::platform::process_cpu_time;
 
 /// Most concurrent requests. Further ones wait, and the wait counts as part of their latency.
 const UNDER_WAY_MAX: usize = 512;
-/// Any number will do. Since it is fixed, every run sends the same traffic.
+/// A fixed, arbitrary seed, so that every run sends the same traffic.
 const SEED: u64 = 7;
-/// A stream without events gets pings more often than this.
+/// The read timeout of a stream. Even an idle stream receives pings more often than this.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
 pub(super) struct Drive {
@@ -37,7 +37,7 @@ struct DriveState {
     ids: Vec<String>,
     traffic: Traffic,
     bodies: Vec<Bytes>,
-    /// Has the sizes of the heads of requests and responses, which the client does not report.
+    /// Provides the sizes of request and response heads, which the HTTP client does not report.
     factors: Factors,
     tally: Mutex<Tally>,
 }
@@ -95,7 +95,7 @@ impl Drive {
             if counts {
                 let mut tally = self.shared.tally.lock();
                 if tally.appends.requests.due == 0 {
-                    // Streams have received bytes during the warm-up.
+                    // Discard the bytes that streams have received during the warm-up.
                     tally.received_bytes = 0.0;
                 }
                 tally.appends.requests.due += 1;
@@ -167,7 +167,8 @@ impl DriveState {
         self.node(number).lines(&path, "text/event-stream").await
     }
 
-    /// Sends an append and the reads after it. Each counts if it completes by `end`. `None`: none counts.
+    /// Sends an append and the window reads after it. Each request is counted if it completes by `end`. If
+    /// `end` is `None`, as during the warm-up, none is counted.
     async fn serve(&self, arrival: Arrival, due: Instant, end: Option<Instant>) {
         let node = self.node(arrival.conversation + arrival.body);
         let path = self.path(arrival.conversation);

@@ -67,7 +67,7 @@ pub(super) fn run(args: &LoadArgs, config: &Config) -> Result<Outcome, Failed> {
     let planned = given.workload()?;
     let workload = Workload { peak_share: planned.peak_share * share, ..planned };
     let nodes = Nodes::new(&args.node_urls, args.ca.as_deref(), config)?;
-    // Each stream is a connection.
+    // Each stream needs its own connection, and so a file descriptor.
     server::raise_file_limit();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;

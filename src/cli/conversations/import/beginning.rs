@@ -63,10 +63,11 @@ pub(super) struct ConversationFields<'a> {
     pub(super) queued: Option<&'a RawValue>,
     /// Set by `fastpaca backups export` if the conversation was erased, or has expired.
     pub(super) erased_at: Option<IgnoredAny>,
-    /// Set by `fastpaca backups export`, which cannot export them.
+    /// Whether the conversation had graph checkpoints. Set by `fastpaca backups export`, which cannot export
+    /// them.
     #[serde(default)]
     pub(super) had_checkpoints: bool,
-    /// Only read to reject them.
+    /// Messages inside the conversation's line. They are parsed only in order to reject such a line.
     #[serde(alias = "events")]
     messages: Option<Vec<IgnoredAny>>,
 }
@@ -113,18 +114,19 @@ impl<'a> ConversationFields<'a> {
         !self.rewound.is_empty() || self.edits.iter().flatten().next().is_some()
     }
 
-    /// What is to be repeated between the events. Older exports have only `taken_back`.
+    /// Takes the edits to replay between the events. Older exports have only the ranges in `taken_back`.
     pub(super) fn take_edits(&mut self) -> Edits {
         let ranges = || self.rewound.iter().copied().map(Edit::from).collect();
         Edits { has_ids: self.has_ids, edits: self.edits.take().unwrap_or_else(ranges) }
     }
 
-    /// Its metadata, with the user that the options name and one more key. `None` if there is none at all.
+    /// Returns the metadata, with `user` from the options and the key `more` added. `None` if there is no
+    /// metadata.
     pub(super) fn metadata(&self, options: &Options, more: Option<(&str, String)>) -> Option<String> {
         let user = options.user.as_deref().map(|user| ("user", Value::from(user).to_string()));
         let added = Vec::from_iter(user.into_iter().chain(more));
         let given = self.metadata.map(RawValue::get);
-        // The server rejects what is no object.
+        // Metadata that is not an object is passed on unchanged, for the server to reject.
         if added.is_empty() || given.is_some_and(|given| !given.starts_with('{')) {
             return given.map(str::to_owned);
         }
@@ -145,15 +147,15 @@ impl<'a> ConversationFields<'a> {
                 DEFAULT_SETTINGS.iter().find(|(of, _)| is_new && *of == name).map(|(_, json)| *json);
             (name, given.or_else(|| in_file.map(RawValue::get).or(default).map(str::to_owned)))
         });
-        // The server never dates the last change before the creation.
+        // Default to `updated_at`, because the server never sets the last change earlier than the creation.
         let created_at = written(self.created_at).or_else(|| written(self.updated_at.filter(|_| is_new)));
         let fields = settings.chain([("metadata", metadata), ("created_at", created_at)]);
         let fields = fields.filter_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)));
         format!("{{{}}}", Vec::from_iter(fields).join(","))
     }
 
-    /// Whether something other than events has changed the conversation since the export. The file must not
-    /// undo that, nor end the conversation by an old expiry.
+    /// Whether the existing conversation has had changes other than appends, and was changed after the
+    /// export. The import must then neither undo those changes nor apply an outdated expiry.
     pub(super) fn is_outdated_by(&self, existing: &Existing) -> bool {
         let exported_at = written(self.updated_at);
         existing.version > existing.last_seq

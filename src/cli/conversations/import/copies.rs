@@ -3,17 +3,17 @@
 //! The server appends these as copies. If their bodies were sent again, they would be stored again, and
 //! results would be paired with their calls anew.
 //!
-//! An edit has a relation for each run of originals that it moves, and every edit splits one run. But the
-//! newest instances of those messages mostly follow each other, so a few requests can name them all.
+//! An edit records one relation for each run of originals that it moves, and every edit splits one run. But
+//! the newest copies of those messages are mostly consecutive, so a few requests can append them all.
 
 use super::event::digest;
 use super::lines::EventLines;
 use crate::cli::conversations::edits::{Edit, Kind};
 
 pub(super) struct CopiedLines<'a> {
-    /// In the order of their events.
+    /// The export's relations, in the order of their events.
     relations: Vec<&'a Edit>,
-    /// How many of them are repeated.
+    /// How many of the relations have been replayed.
     done: usize,
     /// The events so far, from seq 1 on.
     events: Vec<Event>,
@@ -64,8 +64,9 @@ impl<'a> CopiedLines<'a> {
         self.events[original as usize - 1].newest = seq;
     }
 
-    /// The copies that begin with the next event, and the relations that must be repeated before them. The
-    /// export lists them all after the last event of their write, but the server takes them only in order.
+    /// Returns the copies that begin with the next event, and the relations that must be replayed before
+    /// them. The export lists all relations of a write after its last event, but the server accepts them only
+    /// in order.
     pub(super) fn upcoming(&mut self) -> Option<(Copies, Vec<&'a Edit>)> {
         let seq = self.next_seq();
         self.done += self.relations[self.done..].iter().take_while(|it| it.after_seq < seq).count();
@@ -96,7 +97,8 @@ impl<'a> CopiedLines<'a> {
         (0..=moved.to_seq.checked_sub(moved.from_seq)?).all(follows).then_some(first)
     }
 
-    /// Reads the lines of the copies. `false` if somebody has changed them in the file, or their originals.
+    /// Reads the lines of the copies, and returns whether they equal their originals. They may have been
+    /// edited in the file.
     pub(super) fn match_originals(
         &self,
         copies: &Copies,
@@ -126,7 +128,7 @@ impl<'a> CopiedLines<'a> {
 }
 
 impl Copies {
-    /// The events that they are made from.
+    /// The seqs of the events that are copied.
     fn sources(&self) -> std::ops::Range<u64> {
         let count = self.to_seq.saturating_add(1).saturating_sub(self.from_seq);
         self.of_seq..self.of_seq.saturating_add(count)

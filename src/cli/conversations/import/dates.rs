@@ -33,12 +33,12 @@ const LAYOUTS: [&str; 10] = [
 ];
 /// The values of SQLite's `julianday` from 1970 to 2132. As Unix times, they would all be on one day in 1970.
 const JULIAN_DAYS: Range<f64> = 2_440_587.5..2_500_000.0;
-/// The serial dates of Excel, Google Sheets and LibreOffice from 1970 to 2099, which count days likewise.
+/// The serial dates of Excel, Google Sheets and LibreOffice from 1970 to 2099, which are numbers of days.
 const SPREADSHEET_DAYS: Range<f64> = 25_569.0..73_051.0;
 const MS_PER_DAY: f64 = 86_400_000.0;
-/// MySQL's `20240301` and `20240301090000`, which are also Unix times.
+/// MySQL's `20240301` and `20240301090000`. They are rejected as ambiguous, because they are also Unix times.
 const CALENDAR_DIGITS: [Range<f64>; 2] = [1900e4..2100e4, 1900e10..2100e10];
-/// A smaller number in a string may be a year or an ID. This Unix time is in 1973.
+/// The smallest quoted number that is read as a Unix time, in 1973. A smaller one may be a year or an ID.
 const QUOTED_SECONDS_MIN: f64 = 1e8;
 /// Most characters of a value that an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;

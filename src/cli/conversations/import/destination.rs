@@ -95,7 +95,8 @@ impl<'a> Destination<'a> {
         Ok(Destination { client, options, erased, asks_for_erasures: !options.include_erased })
     }
 
-    /// `None` if the conversation is to be created. Fails with [`Stopped::Erased`] if it must not be.
+    /// Looks up the conversation. `None` if it must be created. Fails with [`Stopped::Erased`] if it was
+    /// erased and must not be created again.
     pub(super) async fn find(&mut self, id: &str) -> Result<Option<Existing>, Stopped> {
         let parsed = ConversationId::parse(id).map_err(|error| Stopped::Unfit(error.to_string()))?;
         match self.client.read(&path_of(id)).await {

@@ -20,7 +20,8 @@ pub(in crate::cli::conversations) fn with_readable_date(event: &str) -> Result<C
     let Some(given) = date_field(event) else { return Ok(event.into()) };
     match dates::normalised(given) {
         Ok(normalised) if normalised == given => Ok(event.into()),
-        // The server stores any value under this name, and an export must import unchanged.
+        // Keep an exported line as it is: the server stores any value of `created_at`, and an export must
+        // import unchanged.
         _ if is_exported(event) => Ok(event.into()),
         normalised => {
             Ok(format!(r#"{{{},"created_at":{}}}"#, fields_without_date(event), normalised?).into())
@@ -69,13 +70,13 @@ pub(super) fn id_of(event: &str) -> Option<String> {
     string(get_field(event, "id").or_else(in_item)?).filter(|id| !id.is_empty()).map(String::from)
 }
 
-/// Equal for an event and its copies.
+/// Returns a digest that is equal for an event and its copies.
 pub(in crate::cli::conversations) fn digest(event: &str) -> Option<[u8; 16]> {
     Some(Digests::of(&[Message::read(event.trim_ascii(), None).ok()?.undated()]).whole)
 }
 
-/// Tells whether the texts of a message were edited. Attachments do not count, because an export may lack
-/// their files. Nor does the markup that imports of release 0.3.0 have kept.
+/// Returns a digest that changes if a message's texts are edited. It ignores attachments, because an export
+/// may omit their files, and the markup that imports of release 0.3.0 kept.
 pub(super) fn text_digest(texts: impl Iterator<Item = impl AsRef<str>>) -> u64 {
     let is_attachment =
         |text: &str| ["[file]", "[file: ", "[image]", "[image: "].iter().any(|it| text.starts_with(it));

@@ -38,7 +38,7 @@ pub(super) async fn import(destination: &mut Destination<'_>, input: &mut Input)
         }
         report.without_checkpoints += u64::from(had_checkpoints && result.is_ok());
         bar.suspend(|| report.add(&format!("line {}: {id}", line.number), result))?;
-        // It may have stopped before its last event.
+        // Skip the conversation's remaining lines, in case its import stopped early.
         while next_line(input)?.is_some() {}
         bar.set_position(input.read_bytes());
     }
@@ -166,9 +166,9 @@ fn original_of(line: &str) -> Option<usize> {
 /// Reads the events of one conversation. A reference to an original reads as that original.
 pub(super) struct EventLines<'a> {
     pub(super) input: &'a mut Input,
-    /// Where each event begins, as far as they were read.
+    /// The position of each event that was read so far.
     positions: Vec<InputPosition>,
-    /// The number of the last line among them.
+    /// The line number of the last event in `positions`.
     last_number: u64,
 }
 
@@ -181,7 +181,7 @@ impl EventLines<'_> {
     pub(super) fn next(&mut self) -> Result<Option<Line>, String> {
         let before = self.input.position();
         let Some(line) = next_line(self.input)? else { return Ok(None) };
-        // Callers go back, and read lines again.
+        // Record each line only once, because callers seek back and read lines again.
         if line.number > self.last_number {
             self.last_number = line.number;
             self.positions.push(before);

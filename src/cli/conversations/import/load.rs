@@ -27,10 +27,10 @@ use crate::formats::json::{get_field, integer, string};
 #[derive(Deserialize)]
 struct Changed {
     version: u64,
-    /// Of a switch or an edit.
+    /// The resulting seq of a switch or an edit.
     #[serde(default)]
     seq: u64,
-    /// Of an append.
+    /// The first seq of an append.
     #[serde(default)]
     first_seq: u64,
 }
@@ -41,11 +41,13 @@ pub(super) struct Load<'a, M> {
     options: &'a Options,
     path: String,
     tree: &'a Tree<M>,
-    /// The field that names the format of its events, after a comma. Empty if they may have any.
+    /// The JSON field `format` for its requests, with a leading comma. Empty if the events may have any
+    /// format.
     format: String,
     /// The digest of a message's text.
     text: fn(&M) -> u64,
-    /// Every change requires it, so that nothing is done to what others have written meanwhile.
+    /// The last known version. Every write requires it, so that concurrent writes of others are not
+    /// overwritten.
     version: u64,
     /// The newest event that is no copy.
     last_seq: u64,
@@ -93,7 +95,8 @@ impl<'a, M> Load<'a, M> {
             }
             None => Merge::of_all(self.tree),
         };
-        // What stays as it is here depends on the transcript, so decide that on the same one as before.
+        // The merge depends on the current transcript. So return to the branch that the interrupted import
+        // began on, and compare again.
         if let Some(existing) =
             existing.as_ref().filter(|it| merge.has_left_its_branch && it.status == "active")
         {
@@ -134,7 +137,7 @@ impl<'a, M> Load<'a, M> {
         marker.updated_at_ms = marker.updated_at_ms.max(fields.updated().map(|at| at.as_millisecond()));
         let finished = format!(r#""metadata":{}"#, json!({IMPORTING: null, IMPORTED: marker}));
         match self.change(Method::PATCH, "/metadata?touch=false", &finished).await {
-            // With 404, its time was over already.
+            // `404` means that the conversation has already expired.
             Ok(_) | Err(ClientError::Rejected { status: 404, .. }) => Ok(self.done),
             Err(error) => Err(error.into()),
         }
@@ -224,8 +227,8 @@ impl<'a, M> Load<'a, M> {
             self.remove(seqs).await?;
         }
         let mut end_seq = self.append(merge, &mut event).await?.unwrap_or(merge.end_seq);
-        // Only a message of the transcript can be edited, and an edit moves those after it. So the other
-        // branches come first, each from its end.
+        // Only a message in the transcript can be edited, and an edit renumbers the later messages. So edit
+        // the other branches first, each from its end.
         for &(at, seq) in merge.edited_elsewhere.iter().rev() {
             let seq = self.switch(seq).await?;
             self.edit(seq, event(&tree.messages[at])).await?;
@@ -251,7 +254,7 @@ impl<'a, M> Load<'a, M> {
         let Some(seq) = merge.stays_at.or(leaf).filter(|seq| ![0, end_seq].contains(seq)) else {
             return Ok(end_seq);
         };
-        // A switch continues with the newest descendants.
+        // A switch also selects the message's newest descendants, so rewind them.
         let seq = self.switch(seq).await?;
         self.change(Method::POST, "/rewind", &format!(r#""to_seq":{seq}"#)).await?;
         Ok(seq)
@@ -280,7 +283,7 @@ impl<'a, M> Load<'a, M> {
         Ok(())
     }
 
-    /// Reports a change of one message that the server does not allow. Other errors stay errors.
+    /// Records in the report that the server has rejected a change of one message. Other errors are returned.
     fn keep(&mut self, error: ClientError, what: &str) -> Result<(), ClientError> {
         let ClientError::Rejected { status: 400 | 413, said, .. } = error else { return Err(error) };
         self.done.kept.push(format!("{what}: {said}"));

@@ -24,11 +24,12 @@ use crate::cli::input::{Input, Line};
 use crate::client::responses::{Conversation, parse};
 use crate::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, path_of};
 
-/// A conversation that begins at version 0 again looks like the erased one to a list of erasures.
+/// The warning for an erased conversation that begins at version 0 again, because a list of erasures cannot
+/// distinguish it from the erased one.
 const ERASURE_FORGOTTEN: &str = "was erased, but this cluster does not remember that. So a restore that applies \
     the erasure leaves the conversation out again: import it with --prefix instead";
 
-/// A conversation that exists and is ready for its events.
+/// A conversation that has been created or found, and is ready for the imported events.
 pub(super) struct Begun<'a> {
     pub(super) client: &'a Client,
     pub(super) id: String,
@@ -71,7 +72,8 @@ impl<'a> Begun<'a> {
         }
         let newer = existing.as_ref().filter(|existing| settings.is_outdated_by(existing));
         let mut kept = Vec::new();
-        // The last change of a deleted one is that an earlier import has deleted it.
+        // Do not report an exported tombstone that is deleted here too: its last change was an earlier
+        // import's deletion.
         if let Some(newer) = newer.filter(|newer| !is_deleted || newer.status != "tombstoned") {
             let differs = metadata.as_ref().is_some_and(|metadata| metadata != newer.metadata());
             let own = [("metadata", differs), ("expiry", settings.expiry(options).is_some())];
@@ -85,8 +87,8 @@ impl<'a> Begun<'a> {
             None => settings.body(options, metadata, existing.is_none()),
         };
         let response = match client.patiently(Method::PUT, &path, body.into()).await {
-            // An earlier attempt has already deleted it at the end. If events are missing, appending them is
-            // rejected as well.
+            // An earlier import has already deleted the conversation. If events are missing, appending them
+            // is rejected later.
             Err(ClientError::Rejected { status: 409, .. }) if is_deleted => {
                 client.patiently(Method::GET, &path, Bytes::new()).await
             }
@@ -219,7 +221,8 @@ impl<'a> Begun<'a> {
         }
         let mut imported = Imported { appended: run.done, ..target.finish().await.map_err(unfinished)? };
         if known < self.last_seq {
-            // It has events of its own, so its times and its end are its own too.
+            // The conversation has events that are not in the file, so it keeps its own times, expiry and
+            // status.
             return Ok(imported);
         }
         if let Some(list) = &self.queued {
@@ -232,7 +235,7 @@ impl<'a> Begun<'a> {
         imported.warnings.extend(self.expiry_warning);
         if self.is_deleted {
             match self.client.patiently(Method::DELETE, &path_of(&self.id), Bytes::new()).await {
-                // With 404, its time was over already.
+                // `404` means that the conversation has already expired.
                 Ok(_) | Err(ClientError::Rejected { status: 404, .. }) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -240,8 +243,8 @@ impl<'a> Begun<'a> {
         Ok(imported)
     }
 
-    /// Sets the time of the last change to that of before the export, so that lists keep their order, and
-    /// when the conversation ends. If another client has changed it since `version`, its times stay.
+    /// Restores the exported `updated_at`, so that listings keep their order, and sets the expiry. If another
+    /// client has changed the conversation since `version`, its times stay.
     async fn set_times(&self, mut version: u64) -> Result<(), ClientError> {
         let path = path_of(&self.id);
         for times in &self.times {
@@ -277,8 +280,9 @@ impl<'a> Begun<'a> {
         }
     }
 
-    /// Rejects a file that has most events of the log at the same positions, but not all. It is a corrected
-    /// copy, and would double the conversation. A few equal events are chance: "hello", or a system prompt.
+    /// Compares the file with the log, and returns how many events are already stored. Rejects a file that
+    /// matches most, but not all, events by position: it is a corrected copy, and would duplicate the
+    /// conversation. A few equal events are coincidence, such as "hello" or a system prompt.
     async fn compare(&self, lines: &mut EventLines<'_>) -> Result<u64, FailedAt> {
         let range = format!("{}/events?copy=true&from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
         let mut log = self.client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
@@ -314,8 +318,9 @@ impl<'a> Begun<'a> {
     }
 }
 
-/// Whether a release up to 0.7.0 has appended these lines, without converting their dates. After other
-/// events, only the keys of their batches prevent duplicates, so the lines must keep their spelling.
+/// Whether a release up to 0.7.0 has appended these lines without converting their dates. If the log begins
+/// with other events, only the batches' idempotency keys prevent duplicates, so the lines must stay
+/// unconverted.
 async fn was_sent_unconverted(run: &Run<'_>, lines: &mut EventLines<'_>) -> Result<bool, Stopped> {
     let first = lines.input.position();
     let mut batches = Batches::after(0);

@@ -22,8 +22,8 @@ pub(super) struct Marker {
     pub(super) last_seq: u64,
     /// The last event of the transcript, if that was the file's open branch. Otherwise 0.
     pub(super) end_seq: u64,
-    /// A checksum of each value in the file's metadata. A title that the user has replaced must not stay
-    /// here.
+    /// A checksum of each value in the file's metadata. The values are not stored, because a title that the
+    /// user has replaced must not survive in the marker.
     pub(super) keys: BTreeMap<String, u32>,
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Sides<'a, M> {
     pub(super) interrupted: Option<u64>,
 }
 
-/// What to do. Positions are those of the tree.
+/// The changes that an import makes. Positions are indexes into the tree's messages.
 #[derive(Default)]
 pub(super) struct Merge {
     pub(super) is_older: bool,
@@ -56,7 +56,7 @@ pub(super) struct Merge {
     pub(super) end_seq: u64,
     /// The event at which the transcript is to end, unless that is the file's leaf.
     pub(super) stays_at: Option<u64>,
-    /// An interrupted import has left the branch at whose end it was to stay.
+    /// Whether an interrupted import has switched away from the branch that must remain the transcript.
     pub(super) has_left_its_branch: bool,
     /// Whether the log has a message or a text that no import wrote.
     pub(super) has_own: bool,
@@ -66,7 +66,7 @@ pub(super) struct Merge {
 }
 
 impl Merge {
-    /// For a conversation without events.
+    /// Returns the merge for a conversation without events, which adds all messages.
     pub(super) fn of_all<M>(tree: &Tree<M>) -> Merge {
         let added = tree.messages.iter().map(|placed| placed.parent).enumerate().collect();
         Merge { is_newer: true, seqs: vec![None; tree.messages.len()], added, ..Merge::default() }
@@ -94,7 +94,7 @@ fn named(first: &str, count: usize) -> String {
 }
 
 impl<M> Sides<'_, M> {
-    /// `None` if the conversation has none of the file's messages.
+    /// Plans the merge. Returns `None` if the conversation has none of the file's messages.
     pub(super) fn merge(&self) -> Option<Merge> {
         let stored = self.stored;
         let known = Vec::from_iter(self.tree.messages.iter().map(|placed| stored.find(&placed.id)));
@@ -116,13 +116,13 @@ impl<M> Sides<'_, M> {
         Some(merging.merge)
     }
 
-    /// Whether an import has set the time of the last change back, and nothing has moved it since. That
-    /// stands in for the marker after an import of release 0.3.0.
+    /// Whether an import has backdated `updated_at`, and no write has changed it since. This replaces the
+    /// marker after an import of release 0.3.0, which wrote none.
     fn is_untouched(&self) -> bool {
         self.stored.messages.iter().any(|message| self.here < message.inserted_at)
     }
 
-    /// How the date of the file compares with that of the last one.
+    /// Compares the date of this file with that of the previously imported file.
     fn age(&self, known: &[Option<usize>]) -> Ordering {
         let Some(in_file) = self.in_file else { return Ordering::Equal };
         let newest_message =
@@ -166,7 +166,7 @@ struct Merging<'a, M> {
     sides: &'a Sides<'a, M>,
     /// For each message of the tree, its position among the stored ones.
     known: Vec<Option<usize>>,
-    /// For each stored message.
+    /// The origin of each stored message.
     origins: Vec<Origin>,
     /// Up to this event, only imports have written messages.
     imported_seq: u64,
@@ -222,7 +222,8 @@ impl<'a, M> Merging<'a, M> {
                 _ if message.is_removed() => {}
                 Origin::Deleted if is_ours => kept.push(id),
                 Origin::Deleted => {
-                    // The event in the transcript goes first: until then, the server keeps the others.
+                    // Remove the transcript's event first, because the server keeps the earlier revisions
+                    // until then.
                     let earlier = message.revisions.iter().filter(|it| it.text != message.current.text);
                     self.merge
                         .removed
@@ -277,7 +278,8 @@ impl<'a, M> Merging<'a, M> {
             nearest.push(if is_new && is_between[at] { parent } else { Some(at) });
             match points[at] {
                 _ if !is_new => {}
-                // It would become a version of the message that follows it.
+                // A new message between stored ones cannot be inserted: it would become a version of its
+                // successor.
                 _ if is_between[at] => between.push(placed.id.as_str()),
                 Some(_) => self.merge.added.push((at, parent)),
                 None => self.merge.unfinished = Some(UNDOES),
@@ -360,7 +362,7 @@ fn origins<M>(tree: &Tree<M>, stored: &Stored, known: &[Option<usize>], imported
     }
     let parents: HashSet<usize> = tree.messages.iter().filter_map(|placed| placed.parent).collect();
     let batches: HashSet<_> = known.iter().flatten().map(|at| stored.messages[*at].inserted_at).collect();
-    // Whether the file has the nearest ancestor without any children.
+    // For each message, whether its nearest ancestor in the file has no children there.
     let mut is_cut_off = vec![false; origins.len()];
     for (at, message) in stored.messages.iter().enumerate() {
         // The events of one request have the same time.

@@ -1,8 +1,8 @@
 //! `fastpaca import`: stores the conversations of a file. It can be repeated with a newer file.
 //!
-//! What [`super::export`] wrote are logs, which [`log`] appends. The exports of other [`products`], and lines
-//! that name their [`parents`], are trees, which [`load`] stores. A conversation that cannot be stored does
-//! not keep the others out.
+//! A file from [`super::export`] contains logs, which [`log`] appends. The exports of other [`products`], and
+//! lines that name their [`parents`], contain trees, which [`load`] stores. If one conversation cannot be
+//! stored, the others are still imported.
 
 mod beginning;
 mod copies;

@@ -58,7 +58,7 @@ pub(super) fn read(
     Tree::new(nodes, leaf.as_deref(), |_| None).map_err(at)
 }
 
-/// An event by itself follows the `previous` one.
+/// Parses a line into a node. An event without the `parent` wrapper is a child of the `previous` event.
 fn node(line: &str, previous: Option<&str>) -> Result<Node<String>, String> {
     let (parent, event) = match Child::read(recognise::json(line)?) {
         Some(Child { parent, event }) => (

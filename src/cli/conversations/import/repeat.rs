@@ -1,7 +1,7 @@
 //! Repeats the edits of an export in the new log, each after the same event as in the old one. That keeps
 //! tool results paired with the same calls, and windows cut at the same positions.
 //!
-//! A conversation that exists may not allow an edit. Each of those is reported.
+//! An existing conversation may not allow some edits. Each edit that is skipped is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,31 +24,35 @@ pub(super) struct Target<'a> {
     client: &'a Client,
     path: String,
     token_budget: u64,
-    /// Every request requires it, so that nothing is done to what others have written meanwhile.
+    /// The last known version. Every request requires it, so that concurrent writes of others are not
+    /// overwritten.
     pub(super) version: u64,
-    /// Number of events that it had before the import.
+    /// The number of events that the conversation had before the import.
     had_events: u64,
-    /// The last event that has a relation. The server takes those only in order.
+    /// The last event that has a relation. The server accepts relations only in order.
     related_seq: u64,
     /// The patched metadata that events had before the import.
     patched: BTreeMap<u64, Option<Value>>,
     redacted: BTreeSet<u64>,
     /// The rewound events that were removed before the import.
     removed: Gaps,
-    /// The summaries that it had, and still has.
+    /// The summaries from before the import that are still in force.
     summaries: Vec<Edit>,
-    /// The summaries of the file that were not stored at their position, and whether it had them then.
+    /// The file's summaries that were skipped at their position, each with whether the conversation had it
+    /// then.
     passed: Vec<(&'a Edit, bool)>,
     rewound: Gaps,
     /// What the edits of the file have rewound so far.
     rewound_in_file: Gaps,
-    /// The copies that it had, in order.
+    /// The copies that the conversation had before the import, in order.
     copies: Vec<Copies>,
-    /// Somebody has rewound it here. A summary from the file could bring back what they have removed.
+    /// Whether the conversation has rewinds that the file does not. A summary from the file could bring back
+    /// the rewound content.
     has_own_rewinds: bool,
     /// Whether it was changed here after the export.
     is_newer: bool,
-    /// Somebody has redacted a message here. A summary from the file could bring back its text.
+    /// Whether the conversation has redactions that the file does not. A summary from the file could bring
+    /// back the redacted text.
     has_own_redactions: bool,
     done: Imported,
 }
@@ -95,12 +99,13 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Makes an edit, unless it is there. `before_result`: the next event is a tool result.
+    /// Replays an edit, unless the conversation already has it. `before_result` is true if the next event is
+    /// a tool result.
     pub(super) async fn repeat(&mut self, edit: &'a Edit, before_result: bool) -> Result<(), ClientError> {
         let Edit { kind, after_seq, from_seq, to_seq, of_seq, .. } = *edit;
         let is_new = after_seq > self.had_events;
         let is_at_end = after_seq >= self.had_events;
-        // The first of its events that is still in the transcript.
+        // The first event of the edit's range that is still in the transcript.
         let first = self.rewound.at_or_after(from_seq);
         match kind {
             Kind::Settings if is_new => self.touch_settings().await?,
@@ -147,7 +152,8 @@ impl<'a> Target<'a> {
             }
             Kind::Compaction if is_new => self.remove(edit).await?,
             _ if first > to_seq => {}
-            // Of an older file's range, a result that follows suggests that it was compacted, with its call.
+            // An older file does not say how a range left the transcript. If a tool result follows, the range
+            // was probably compacted together with that result's call, so it is removed instead of rewound.
             Kind::Rewind | Kind::RewoundRange
                 if is_at_end && !(kind == Kind::RewoundRange && before_result) =>
             {
@@ -179,8 +185,8 @@ impl<'a> Target<'a> {
         Ok(true)
     }
 
-    /// Stores the summaries that are in force again since the file has ended a later one. Returns what could
-    /// not be repeated.
+    /// Stores the skipped summaries that are in force again, because an edit of the file has ended a later
+    /// summary that covered them. Returns the report of what could not be replayed.
     pub(super) async fn finish(&mut self) -> Result<Imported, ClientError> {
         for (summary, was_there) in std::mem::take(&mut self.passed) {
             match self.has_summary(summary) {
@@ -213,7 +219,7 @@ impl<'a> Target<'a> {
 
     async fn summarise(&mut self, edit: &Edit) -> Result<(), ClientError> {
         match self.compact(edit, "").await {
-            // It cuts through a summary that was made here.
+            // The file's summary would cut through a summary that was made in this conversation.
             Err(ClientError::Rejected { status: 400, .. }) if edit.from_seq <= self.had_events => {
                 self.keep_without(edit);
                 Ok(())
@@ -229,7 +235,7 @@ impl<'a> Target<'a> {
         if matches!(done, Err(ClientError::Rejected { status: 400, .. }))
             && self.summaries.iter().any(is_summarised)
         {
-            // Only this kind of removal ends a summary that covers it.
+            // Only a removal with `whole_rounds` ends a summary that covers its range.
             done = self.compact(edit, r#","whole_rounds":true"#).await;
         }
         if done.is_ok() {
@@ -256,7 +262,7 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Reports a rejected removal of events that were here before. Other errors stay errors.
+    /// Records in the report that a removal of pre-existing events was rejected. Other errors are returned.
     fn check_removal(&mut self, edit: &Edit, done: Result<(), ClientError>) -> Result<(), ClientError> {
         let Edit { from_seq, to_seq, .. } = *edit;
         match done {
@@ -269,10 +275,11 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// `option` is a further field, after a comma.
+    /// Sends an edit as a compaction. `option` is an extra JSON field with a leading comma, or empty.
     async fn compact(&mut self, edit: &Edit, option: &str) -> Result<(), ClientError> {
-        // Without the summaries that once separated them, rewound ranges have joined. The server would widen
-        // a summary that ends inside one, perhaps over the next summary.
+        // Rewound ranges that summaries once separated have merged here. So narrow the range to the
+        // transcript, because the server would widen a summary that ends inside a rewound range, perhaps over
+        // the next summary.
         let mut from_seq = edit.from_seq;
         let mut to_seq = edit.to_seq;
         if self.rewound.at_or_after(from_seq) <= to_seq {
@@ -290,8 +297,8 @@ impl<'a> Target<'a> {
         self.post(Method::POST, "/compact?copy=true", &fields).await
     }
 
-    /// Changes the budget and changes it back. Where a window begins depends on when its settings last
-    /// changed.
+    /// Replays a change of settings, by changing the budget and changing it back. This matters because a
+    /// window's beginning depends on when the settings last changed.
     async fn touch_settings(&mut self) -> Result<(), ClientError> {
         let other = if self.token_budget == 1 { 2 } else { self.token_budget - 1 };
         for budget in [other, self.token_budget] {

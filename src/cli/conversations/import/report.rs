@@ -18,11 +18,11 @@ pub(super) struct Imported {
     pub(super) removed: u64,
     /// Whether existing metadata was changed.
     pub(super) is_updated: bool,
-    /// What stays as it is here, although the file has it otherwise.
+    /// Describes each thing that the conversation keeps although the file differs.
     pub(super) kept: Vec<String>,
     /// Why some of its messages were not stored.
     pub(super) unfinished: Option<&'static str>,
-    /// Why it may not last, although it was stored.
+    /// Reasons why the stored conversation may disappear again, such as a past expiry.
     pub(super) warnings: Vec<&'static str>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Imported {
 pub(super) enum Stopped {
     /// It was erased here, so it is left out.
     Erased,
-    /// The others may still be stored.
+    /// This conversation cannot be stored, but the import continues with the others.
     Unfit(String),
     Failed(String),
 }
@@ -44,7 +44,7 @@ impl From<ClientError> for Stopped {
     }
 }
 
-/// The input cannot be read.
+/// Converts an error in reading the input, which ends the import.
 impl From<String> for Stopped {
     fn from(why: String) -> Stopped {
         Stopped::Failed(why)
@@ -84,8 +84,8 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Counts the result for one chat, and names the chat unless all went as the file says. Fails if the
-    /// import cannot continue.
+    /// Counts the result for one chat, and reports any difference from the file. Fails if the import cannot
+    /// continue.
     pub(super) fn add(&mut self, chat: &str, result: Result<Imported, Stopped>) -> Result<(), String> {
         let tell = |text: &str| remark(&on_one_line(&format!("{chat} {text}")));
         match result {

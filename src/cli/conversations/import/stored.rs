@@ -16,7 +16,7 @@ use crate::formats::json::get_field;
 
 #[derive(Default)]
 pub(super) struct Stored {
-    /// In the order of their first events, so each follows its parent.
+    /// The messages in the order of their first events, so that each follows its parent.
     pub(super) messages: Vec<StoredMessage>,
     by_id: HashMap<String, usize>,
     /// The position of each event's message, from seq 1 on.
@@ -126,8 +126,8 @@ impl Stored {
         self.transcript().map(|at| self.seq(at)).max().unwrap_or(0)
     }
 
-    /// Looks up these IDs if a message lacks its own. The placeholder of a redacted item of OpenAI Responses
-    /// does, but the server still knows it.
+    /// Looks up these IDs on the server if a redacted message has no ID. The placeholder of a redacted OpenAI
+    /// Responses item omits the ID, but the server can still find the event by it.
     pub(super) async fn find_redacted(
         &mut self,
         client: &Client,

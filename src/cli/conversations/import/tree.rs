@@ -10,9 +10,9 @@ use jiff::Timestamp;
 /// A message as a file lists it.
 pub(super) struct Node<M> {
     pub(super) id: String,
-    /// An unknown parent is none.
+    /// The parent's ID. An unknown ID is treated as no parent.
     pub(super) parent: Option<String>,
-    /// `None` if it is left out. Its children then take its place.
+    /// `None` if the message is left out. Its children then take its place.
     pub(super) message: Option<M>,
 }
 
@@ -20,7 +20,7 @@ pub(super) struct Tree<M> {
     pub(super) messages: Vec<Placed<M>>,
     /// The position of the transcript's last message. `None` if there are no messages.
     pub(super) leaf: Option<usize>,
-    /// The parents that the file names but lacks, as one that has only the end of a chat does.
+    /// The parents that the file names but does not contain, for example if it has only the end of a chat.
     pub(super) absent_parents: HashSet<String>,
 }
 
@@ -92,7 +92,8 @@ impl<M> Tree<M> {
     }
 }
 
-/// The descendants of the root, each with its parent. The children of the root are listed last.
+/// Returns the root's descendants in depth-first order, each with its parent. The last entry of `children` is
+/// the root's.
 fn depth_first(children: &[Vec<usize>]) -> Vec<(usize, usize)> {
     let below = |parent: usize| children[parent].iter().rev().map(move |child| (*child, parent));
     let mut order = Vec::new();

@@ -6,7 +6,7 @@ use crate::backup::erased::{list, why_forgotten};
 use crate::cli::{EXIT_INCOMPLETE, Failed, show};
 use crate::client::Client;
 
-/// Fails afterwards if the list may lack something that was erased since then.
+/// Prints the list, and then fails if it may omit an erasure made after `since`.
 pub(in crate::cli) async fn print(client: &Client, since: Timestamp) -> Result<(), Failed> {
     let list = list::of_cluster(client, since).await?;
     show::put(list.text().as_bytes())?;

@@ -79,7 +79,7 @@ pub(super) struct Writers {
 type Written = (Sum, Vec<(ConversationId, String)>);
 
 impl Writers {
-    /// `is_empty`: no earlier restore can have written to the cluster.
+    /// Starts the workers. `is_empty` is true if no earlier restore can have written to the cluster.
     pub(super) fn start(client: Arc<Client>, erased: Erased, is_empty: bool) -> Writers {
         let target = Arc::new(Target { client, erased });
         let mut writers = Writers { senders: Vec::new(), workers: JoinSet::new() };
@@ -132,7 +132,7 @@ pub(super) async fn run(
     // A damaged backup, or a cluster with other contents, is rejected before anything is written.
     let mut survey = Survey::new(expiries);
     let (is_empty, missing) = check_contents(&client, chain, &mut erased, &mut survey).await?;
-    // Checked only now, because the survey says where a backup is damaged.
+    // This error is raised only now, because the survey gives a more precise error for a damaged backup.
     let undone = erased.undone(&restored_from?);
     for id in survey.expired.iter().chain(survey.rejected.keys()).chain(missing.conversations.keys()) {
         erased.pass_over(&ConversationId::parse(id).map_err(|error| error.to_string())?);
@@ -244,7 +244,7 @@ async fn check_contents(
         if verdict != Verdict::Living {
             survey.verdicts.insert(excerpt.id.clone(), verdict);
         }
-        // Both are ordered by id.
+        // The backup and the cluster's listing are both ordered by id.
         if expected.as_ref() == Some(&excerpt.id) {
             let mut next = there.next();
             if next.is_none() {
@@ -257,7 +257,8 @@ async fn check_contents(
         if present.as_ref() != Some(&excerpt.id) {
             continue;
         }
-        // An interrupted restore has begun it. It gets its expiry only with the last piece.
+        // An interrupted restore has begun this conversation, so finish it even if it has expired: only its
+        // last piece sets the expiry.
         survey.expired.remove(&excerpt.id);
         if is_left_out {
             let instead = "erase it there, or restore into an empty one";
@@ -333,8 +334,8 @@ async fn work(target: Arc<Target>, mut jobs: mpsc::Receiver<Job>, is_empty: bool
     Ok((restored, failed))
 }
 
-/// Whether an earlier attempt already wrote these versions. It is an error, which names the conversation, if
-/// the cluster has other versions. `is_redacted`: that attempt may also have repeated redactions.
+/// Whether an earlier attempt already wrote these versions. Fails, naming the conversation, if the cluster
+/// has other versions. `is_redacted` is true if that attempt may also have repeated redactions.
 async fn is_there(client: &Client, job: &Job, is_redacted: bool) -> Result<bool, String> {
     compare(client, job, is_redacted).await.map_err(|error| format!("{}: {error}", job.id))
 }
@@ -350,7 +351,8 @@ async fn compare(
     if command.after.is_some_and(|after| version <= after) {
         return Ok(false);
     }
-    // An earlier attempt may have withdrawn queued messages, because of a list that this one lacks.
+    // An earlier attempt may have added versions by withdrawing queued messages, because it was given a list
+    // of erasures that this attempt was not.
     let has_more = *is_last && version > command.upto && !is_redacted && !restores_queue(command);
     if version < command.upto || has_more {
         return Err(others(version));
@@ -371,7 +373,7 @@ fn restores_queue(stored: &RestoringCommand) -> bool {
     )
 }
 
-/// Writes versions. `is_empty`: no earlier restore can have written them.
+/// Writes the versions of one command. `is_empty` is true if no earlier restore can have written them.
 async fn send(client: &Client, command: &RestoringCommand, is_empty: bool) -> Result<(), RestoreError> {
     let reached = restoring::send_piece(client, &command.command, !is_empty).await?;
     if reached == command.upto { Ok(()) } else { Err(RestoreError::Rejected(others(reached))) }

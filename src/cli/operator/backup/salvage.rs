@@ -98,7 +98,7 @@ fn remove_if_interrupted(scratch: PathBuf) -> Result<(), String> {
     };
     std::thread::spawn(move || {
         if runtime.block_on(stopped).is_ok() {
-            // An attempt fails if the command creates another file meanwhile.
+            // Retry, because the removal fails if the command creates another file meanwhile.
             let _ = (0..10).any(|_| std::fs::remove_dir_all(&scratch).is_ok());
             std::process::exit(crate::cli::EXIT_FAILURE.into());
         }
@@ -110,7 +110,7 @@ fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// Returns the directory of the backup.
+/// Validates the paths, and returns the directory that will contain the backup.
 fn check_paths<'a>(data_dir: &Path, path: &'a Path) -> Result<&'a Path, String> {
     if !data_dir.join("journal").is_dir() {
         return Err(format!("{}: this is no data directory, since it has no journal", data_dir.display()));
@@ -165,7 +165,7 @@ struct Backup {
     writer: Writer,
     /// The erasures that the stores may not have applied.
     erased: Erased,
-    /// The versions of the conversations that may lack a redaction among those.
+    /// The range of versions of each conversation that may have lost one of the redactions in `erased`.
     doubtful: HashMap<IdDigest, RangeInclusive<u64>>,
     has_placeholders: bool,
 }

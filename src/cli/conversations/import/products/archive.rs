@@ -15,7 +15,7 @@ use crate::cli::show::on_one_line;
 
 /// Most files of a zip or a folder.
 const FILES_MAX: usize = 200_000;
-/// How many times its size a zip may have when it is unpacked. Exports have about ten.
+/// The maximum ratio of a zip's unpacked size to its packed size. Real exports have a ratio of about ten.
 const RATIO_MAX: u64 = 200;
 /// Up to this unpacked size, any ratio is accepted.
 const SMALL_BYTES: u64 = 16 << 20;
@@ -26,7 +26,7 @@ pub(crate) struct Archive {
     files: Vec<File>,
     /// The position of each file, by its name without folders.
     by_name: BTreeMap<String, usize>,
-    /// The positions of the files that the import has a use for.
+    /// The positions of the files that the import uses, as chats or attachments.
     used: BTreeSet<usize>,
 }
 
@@ -38,7 +38,8 @@ pub(super) struct File {
     index: usize,
 }
 
-/// Clones read independently, so attachments can be read in the middle of the file with the chats.
+/// The source of an export's files. Clones read independently, so attachments can be read in the middle of
+/// the file with the chats.
 #[derive(Clone)]
 pub(super) enum Store {
     Single(SharedReader),
@@ -91,7 +92,8 @@ impl Archive {
         Ok(Archive::of(name, Store::Zip(zip), files))
     }
 
-    /// Links are not followed: those of an unpacked zip could bring any file of this machine into a chat.
+    /// Lists the files of a folder. Symbolic links are not followed, because one from an unpacked zip could
+    /// bring any file of this machine into a chat.
     pub(crate) fn folder(root: &Path) -> Result<Archive, String> {
         let name = root.display().to_string();
         let mut files = Vec::new();
@@ -123,7 +125,7 @@ impl Archive {
         Archive { name, store, files, by_name, used: BTreeSet::new() }
     }
 
-    /// Fails if there are none.
+    /// Returns the files that contain chats. Fails if there are none.
     pub(super) fn files_with_chats(&mut self) -> Result<Vec<File>, String> {
         for (at, file) in self.files.iter().enumerate() {
             let name = file.base_name().to_ascii_lowercase();
@@ -195,7 +197,7 @@ fn too_many_files(name: &str) -> String {
     format!("{name}: it has more than {FILES_MAX} files: import the files with the chats one by one")
 }
 
-/// A position of its own in a source that others read too.
+/// A reader with its own position in a source that other readers share.
 #[derive(Clone)]
 pub(super) struct SharedReader {
     source: Rc<RefCell<Box<dyn Source>>>,

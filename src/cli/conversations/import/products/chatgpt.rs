@@ -32,7 +32,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Whether it is a message in its own right.
+    /// Whether the step becomes a message itself, instead of contributing parts to a later one.
     fn stands_alone(&self) -> bool {
         self.is_user || self.parts.iter().any(|part| matches!(part, Part::Text(_) | Part::File(_)))
     }
@@ -112,7 +112,8 @@ pub(super) fn read(chat: Json<'_>, library: &Library, left_out: &mut LeftOut) ->
     Ok(read)
 }
 
-/// What the owner saw of a message. `previous` is the one before it. `has_result`: one of a tool follows.
+/// Returns the parts of a message that its owner saw. `previous` is its parent, and `has_result` is true if a
+/// tool's message follows it.
 fn parts_of(
     message: Json<'_>,
     previous: Json<'_>,
@@ -167,7 +168,7 @@ fn parts_of(
     Ok(parts)
 }
 
-/// Counts what ChatGPT shows alongside a message, and what has no part here.
+/// Counts as left out the extras that ChatGPT shows alongside a message, for which no part type exists.
 fn count_extras(metadata: Json<'_>, left_out: &mut LeftOut) {
     // One pass, because search results make the metadata much longer than the message.
     for (name, value) in metadata.fields() {
@@ -257,7 +258,7 @@ fn spoken(content: Json<'_>, metadata: Json<'_>, is_user: bool, left_out: &mut L
         if page.get("snippet").text().is_some() || page.get("text").text().is_some() {
             left_out.add(CITED_PASSAGES);
         }
-        // The name of its site.
+        // `attribution` is the name of the cited page's site.
         if page.get("attribution").text().is_some() {
             left_out.add(LABELS);
         }
@@ -310,7 +311,7 @@ fn image(pointer: Json<'_>) -> Option<Attachment> {
     Some(Attachment { name: None, media_type: Some("image".to_owned()), content })
 }
 
-/// Adds a file, unless the message has named it in another way.
+/// Adds a file, unless the message already has an attachment with the same ID.
 fn attach(parts: &mut Vec<Part>, file: Attachment) {
     let is_same = |part: &Part| match (part, &file.content) {
         (Part::File(Attachment { content: Content::Stored(one), .. }), Content::Stored(other)) => {
@@ -377,9 +378,9 @@ impl Library {
         library
     }
 
-    /// Adds the replies that showed generated files, and that the export omits. Each follows one of the
-    /// user's messages that have no reply: the last one before it, or else the first. `unanswered` are their
-    /// nodes.
+    /// Adds the replies that showed generated files, but that the export omits. Each is attached to a user
+    /// message without a reply: the last one before it in time, or else the first. `unanswered` lists the
+    /// nodes of those user messages.
     fn add_omitted(&self, chat: &mut Chat, mut unanswered: Vec<usize>, left_out: &mut LeftOut) {
         let Some(messages) = chat.id.as_ref().and_then(|id| self.by_chat.get(id)) else { return };
         let ids: HashSet<&String> = chat.nodes.iter().map(|node| &node.id).collect();

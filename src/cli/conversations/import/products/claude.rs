@@ -51,7 +51,7 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
     })
 }
 
-/// Without branches, the last message is the leaf whatever its date.
+/// Whether the chat has branches. If not, its last message is the leaf, whatever its date.
 fn has_branches(nodes: &[Node<Message>]) -> bool {
     nodes.windows(2).any(|pair| pair[1].parent.as_ref() != Some(&pair[0].id))
 }
@@ -125,7 +125,7 @@ fn parts_of(message: Json<'_>, left_out: &mut LeftOut) -> Vec<Part> {
     parts
 }
 
-/// Replies of 2024 have their thinking in the text, between tags that Claude did not show.
+/// Adds a text's parts. Replies from 2024 contain their reasoning in the text, between tags that Claude hid.
 fn add_text(text: Json<'_>, message: Json<'_>, parts: &mut Vec<Part>) {
     let text = text.text().unwrap_or_default();
     let is_reply = message.get("sender").word() == "assistant";

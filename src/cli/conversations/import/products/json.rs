@@ -1,4 +1,4 @@
-//! Looks into JSON whose shape no product promises: a value of another type reads like a missing one.
+//! Lenient access to JSON whose shape no product guarantees: a value of the wrong type is treated as missing.
 //!
 //! Nothing is copied and nothing recurses, so a chat takes little more memory than its text, at any depth.
 
@@ -38,7 +38,8 @@ impl<'a> Json<'a> {
         self.0.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or_default()
     }
 
-    /// Reads a date, which may be missing. Any other value is an error, or the date would become today's.
+    /// Reads a date, which may be missing. An unreadable value is an error, because the message would
+    /// otherwise get today's date.
     pub(super) fn date(self) -> Result<Option<Timestamp>, String> {
         dates::read(self.0)
     }

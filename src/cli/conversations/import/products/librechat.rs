@@ -18,7 +18,7 @@ pub(super) fn read(chat: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Strin
     let mut nodes = Vec::new();
     let mut dates = Vec::new();
     flatten(if tree.is_array() { tree } else { chat.get("messages") }, |position, message| {
-        // An edit in place changes no other date.
+        // Include each message's `updatedAt`, because an edit in place changes no other date.
         dates.extend([message.get("updatedAt").date(), message.get("createdAt").date()]);
         nodes.push((position, node(message, left_out)));
     });
@@ -100,7 +100,7 @@ fn node(message: Json<'_>, left_out: &mut LeftOut) -> Result<Node<Message>, Stri
                 }));
             }
             "error" => left_out.add(ERRORS),
-            // It only says which agent goes on.
+            // This part only names the agent that continues.
             "agent_update" => {}
             _ => left_out.add(UNKNOWN_PARTS),
         }
@@ -127,7 +127,7 @@ fn string_or_value(text: Json<'_>) -> Option<String> {
     text.text().or_else(|| text.get("value").text())
 }
 
-/// Models also write the characters of markers as escapes.
+/// Removes citation markers, including those whose characters a model has written as escapes.
 fn cited(mut text: String) -> String {
     if text.contains(r"\ue202turn") {
         for mark in '\u{e200}'..='\u{e206}' {
@@ -137,7 +137,7 @@ fn cited(mut text: String) -> String {
     without_markers(&text)
 }
 
-/// Agents have the fields of a call at the top. OpenAI's assistants have them under its type.
+/// Converts a tool call. Agents store its fields at the top level, and OpenAI's assistants under its type.
 fn tool(call: Json<'_>) -> Part {
     let kind = call.get("type");
     let call = Some(call.get(kind.word())).filter(|typed| typed.is_object()).unwrap_or(call);

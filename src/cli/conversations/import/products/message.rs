@@ -73,13 +73,13 @@ pub(super) enum Content {
     /// The text that the product has extracted for its model.
     Text(String),
     DataUrl(String),
-    /// The ID with which its name begins, if the export has the file.
+    /// An ID with which the file's name begins, if the export contains the file.
     Stored(String),
     Missing,
 }
 
 impl Content {
-    /// The first of these that a product has recorded.
+    /// Returns the first source that the product has recorded: a data URL, an extracted text, or a file ID.
     pub(super) fn of(url: Json<'_>, text: Json<'_>, id: Json<'_>) -> Content {
         let inline = url.text().filter(|url| url.starts_with("data:")).map(Content::DataUrl);
         let extracted = || text.text().map(Content::Text);
@@ -158,14 +158,16 @@ impl Message {
         }
     }
 
-    /// Reads its attachments only now, since those of a whole chat may not fit in memory.
+    /// Returns the message as an event. Attachments are read only now, since a whole chat's may not fit in
+    /// memory.
     pub(super) fn event(&self, id: &str, archive: &mut Archive, left_out: &mut LeftOut) -> String {
         let mut parts = Vec::new();
         let mut sources = HashSet::new();
         let mut room = ATTACHED_BYTES_MAX;
         let mut follows_tool = false;
         for (number, part) in self.parts.iter().enumerate() {
-            // Otherwise the model would read the text as written before the tool's result.
+            // Begin a new step after a tool call, or the model would read the next part as preceding the
+            // tool's result.
             if std::mem::replace(&mut follows_tool, matches!(part, Part::Tool { .. })) && !follows_tool {
                 parts.push(STEP.to_owned());
             }
@@ -221,10 +223,12 @@ impl Message {
 }
 
 impl Attachment {
-    /// Takes its size out of `room`. The error is the kind of attachments that are left out so.
+    /// Converts the attachment to parts, and subtracts its size from `room`. An error names the category
+    /// under which the omitted attachment is counted.
     ///
-    /// Only images and PDFs become files, because the AI SDK's providers throw at other types. A text becomes
-    /// a text, which summaries, recall and search read too. Any other file is kept for pages alone.
+    /// Only images and PDFs become file parts, because the AI SDK's providers throw on other types. A text
+    /// file becomes a text part, which summaries, recall and search read too. Any other file is kept only for
+    /// display.
     fn parts(&self, archive: &mut Archive, room: &mut u64) -> Result<Vec<Value>, &'static str> {
         const MISSING: &str = "attachments that the export lacks";
         const UNREADABLE: &str = "attachments that cannot be read";
@@ -260,7 +264,7 @@ impl Attachment {
         })
     }
 
-    /// Reads like the placeholders in requests.
+    /// Returns a label such as `[file: NAME]`, in the style of the placeholders in model requests.
     fn label(&self) -> String {
         let kind =
             if self.media_type.as_ref().is_some_and(|it| it.starts_with("image")) { "image" } else { "file" };

@@ -2,7 +2,8 @@
 //!
 //! [`archive`] finds the files that hold chats, and [`split`] reads them one chat at a time, so memory does
 //! not grow with the export. A small reader for each product turns a chat into neutral [`message`]s, as its
-//! owner saw them. [`load`](super::load) stores their tree. Whatever does not arrive is counted or named.
+//! owner saw them. [`load`](super::load) stores their tree. Everything that is left out is counted or
+//! reported.
 
 mod archive;
 mod chatgpt;
@@ -35,7 +36,7 @@ use crate::formats::Format;
 use crate::progress;
 
 pub(super) const NAMES: &str = "ChatGPT, Claude, LibreChat and Open WebUI";
-/// How the ID begins that Claude and LibreChat give as the parent of a first message.
+/// The prefix of the ID that Claude and LibreChat give as the parent of a first message.
 const NO_PARENT: &str = "00000000-0000-";
 const DETACHED: &str =
     "some messages have lost their parent, and are stored as versions of the first message";
@@ -60,7 +61,8 @@ struct Chat {
 }
 
 impl Chat {
-    /// Has only the keys that are set, so that `not.metadata.archived=true` lists the others.
+    /// Returns the conversation's metadata. Unset keys are omitted, so `not.metadata.archived=true` lists the
+    /// chats that are not archived.
     fn metadata(&self, product: Product) -> Value {
         let values = [
             ("imported_from", Some(json!(product.name()))),
@@ -74,8 +76,8 @@ impl Chat {
         values.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
     }
 
-    /// Whether a message has lost its parent, and so would pass for a version of the first message. Real
-    /// versions of that have the same role, and name the same parent or none.
+    /// Whether a message has lost its parent, and so would be mistaken for a version of the first message.
+    /// Real versions of the first message have the same role, and name the same parent or none.
     fn has_detached_messages(&self) -> bool {
         let ids: HashSet<&str> = self.nodes.iter().map(|node| node.id.as_str()).collect();
         let parents: HashSet<&str> = self.nodes.iter().filter_map(|node| node.parent.as_deref()).collect();
@@ -117,7 +119,7 @@ enum Product {
 }
 
 impl Product {
-    /// The chat may be cut off.
+    /// Recognises the product by a chat's fields. The chat's JSON may be truncated.
     fn of(chat: Json<'_>) -> Option<Product> {
         let is_librechat = || chat.get("conversationId").text().is_some();
         chat.fields().find_map(|(name, value)| match &*name {
@@ -156,7 +158,7 @@ fn chats_in(value: Json<'_>) -> impl Iterator<Item = Json<'_>> {
     list.into_iter().flat_map(Json::items).chain(list.is_none().then_some(value))
 }
 
-/// Imports all chats. One that cannot be read or stored is named, and does not keep the others out.
+/// Imports all chats. A chat that cannot be read or stored is reported, and the others are still imported.
 pub(super) async fn import(
     destination: &mut Destination<'_>,
     mut archive: Archive,
@@ -212,7 +214,7 @@ struct Import<'a, 'd> {
 }
 
 impl Import<'_, '_> {
-    /// `None` if the chat has no messages.
+    /// Imports one chat. Returns `None` if it has no messages.
     async fn chat(&mut self, json: Json<'_>) -> Result<Option<Imported>, Stopped> {
         let archive = &mut self.archive;
         let left_out = &mut self.report.left_out;

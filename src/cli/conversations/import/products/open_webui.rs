@@ -25,7 +25,7 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
     let id = record.get("id").text();
     let history = chat.get("history");
     let mut nodes = Vec::<Node<Message>>::new();
-    // A message may have lost its parent, which still lists it.
+    // A message's `parentId` may be lost, while its parent still lists it in `childrenIds`.
     let mut ids = HashSet::new();
     let mut listed_by = HashMap::new();
     for (id, message) in history.get("messages").fields() {
@@ -74,7 +74,8 @@ pub(super) fn read(record: Json<'_>, left_out: &mut LeftOut) -> Result<Chat, Str
     })
 }
 
-/// Counts what only the lists of the chat have. They mostly repeat its messages and their attachments.
+/// Counts as left out what appears only in the chat's own lists `messages` and `files`. These mostly repeat
+/// the history and its attachments.
 fn count_unplaced(chat: Json<'_>, nodes: &[Node<Message>], left_out: &mut LeftOut) {
     let ids: BTreeSet<&str> = nodes.iter().map(|node| node.id.as_str()).collect();
     let mut attached = BTreeSet::new();
@@ -132,7 +133,7 @@ fn read_message(message: Json<'_>, at: Option<Timestamp>, left_out: &mut LeftOut
     Message::new(role == "user", parts, at, message.get("model"))
 }
 
-/// Counts what Open WebUI keeps alongside a message, and what has no part here.
+/// Counts as left out the extras that Open WebUI keeps alongside a message, for which no part type exists.
 fn count_extras(message: Json<'_>, left_out: &mut LeftOut) {
     let error = message.get("error");
     if error.is_object() || error.is_true() || error.text().is_some() {

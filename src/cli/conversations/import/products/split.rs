@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use super::LeftOut;
 use crate::text::NotText;
 
-/// Largest chat. It is in memory about twice.
+/// The maximum size of one chat, which takes about twice its size in memory.
 const CHAT_BYTES_MAX: usize = 128 << 20;
 
 /// The line on which a chat begins, and its valid JSON or what is wrong with it.
@@ -25,7 +25,7 @@ impl<R: Read> Chats<R> {
         Chats { source: BufReader::with_capacity(256 << 10, source), line: 1, is_in_array: false }
     }
 
-    /// Fails if the rest of the stream cannot be read.
+    /// Returns the next chat, or `None` at the end. Fails if the rest of the stream cannot be read.
     pub(super) fn next(&mut self, left_out: &mut LeftOut) -> Result<Option<Piece>, String> {
         if !self.find_object()? {
             return Ok(None);
@@ -81,7 +81,8 @@ impl<R: Read> Chats<R> {
 struct Scan {
     depth: u64,
     is_in_string: bool,
-    /// Where the next piece goes on: 1 if the last one ended with the backslash of an escape.
+    /// The offset at which to continue in the next piece: 1 if the last one ended with the backslash of an
+    /// escape.
     at: usize,
 }
 
@@ -124,7 +125,8 @@ fn checked(mut bytes: Vec<u8>, line: u64, left_out: &mut LeftOut) -> Result<Stri
     Ok(text)
 }
 
-/// JavaScript cuts titles and streamed text in the middle of an emoji. Browsers show U+FFFD for the rest.
+/// Replaces unpaired surrogates by U+FFFD, as browsers show them. They occur because JavaScript cuts titles
+/// and streamed text in the middle of an emoji.
 fn replace_lone_surrogates(json: &mut [u8], left_out: &mut LeftOut) {
     let unit = |json: &[u8], at: usize| {
         let digits = json.get(at..at + 6)?.strip_prefix(br"\u")?;

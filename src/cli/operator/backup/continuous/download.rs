@@ -35,7 +35,7 @@ pub(super) async fn run(args: &DownloadArgs) -> Result<String, Failed> {
     files::create_private_dir(directory).map_err(|error| BackupError::file(directory, error))?;
 
     let lists = Vec::from_iter(catalog.of_kind(Kind::Erasures));
-    // The chain's last link is pruned soonest.
+    // Copy the chain's newest file first, because it is pruned soonest.
     let names = || lists.iter().chain(chain.iter().rev());
     let bar = progress::bytes("downloading", names().map(|name| catalog.size(name)).sum());
     for name in names() {

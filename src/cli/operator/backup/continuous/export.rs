@@ -102,7 +102,7 @@ pub(super) async fn run(args: &ExportArgs, cluster: &Client, config: &Config) ->
     let bar = progress::bytes("reading", chain.size());
     let mut picks = args.selection().pick(chain, &mut erased, &bar).await?;
     bar.finish_and_clear();
-    // Checked only now, because picking says where a backup is damaged.
+    // This error is raised only now, because picking gives a more precise error for a damaged backup.
     let undone = erased.undone(&saved?.0);
     report(&picks);
     if let Err(why) = asked {
@@ -138,7 +138,7 @@ async fn add_latest_erasures(cluster: &Client, erased: &mut Erased) -> Result<()
     erased.add_list("the cluster's list".to_owned(), latest)
 }
 
-/// Names the erased conversations that are exported, and counts what is not.
+/// Reports the erased conversations that are exported, and counts the conversations that are left out.
 fn report(Picks { conversations, ended_otherwise, unsaved, .. }: &Picks) {
     for (id, Picked { end, verdict, .. }) in conversations {
         if let Some(end) = end {
@@ -165,7 +165,8 @@ fn report(Picks { conversations, ended_otherwise, unsaved, .. }: &Picks) {
     }
 }
 
-/// Restores the picked conversations, and repeats their redactions. A rejected one becomes missing.
+/// Restores the picked conversations, and repeats their redactions. A rejected conversation is recorded as
+/// missing.
 async fn restore(client: Client, mut chain: Chain, erased: Erased, picks: &mut Picks) -> Result<(), String> {
     let bar = progress::bytes("restoring", chain.size());
     let writers = Writers::start(Arc::new(client), erased, true);

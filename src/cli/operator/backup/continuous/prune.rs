@@ -80,7 +80,8 @@ async fn verify_kept(
     if let Some((name, why)) = find_damage(destination, catalog, &kept, scratch).await?.first() {
         return Err(format!("{name} is damaged: {}", show::on_one_line(why)).into());
     }
-    // A runner replaces its recent backups all the time, and no other backup needs them.
+    // Check that the kept backups still exist. Recent backups are exempt: a runner replaces them constantly,
+    // and no other backup needs them.
     let left = destination.list().await?;
     match kept.iter().find(|name| name.kind != Kind::Recent && !left.contains(name)) {
         Some(name) => Err(format!("{name} has been deleted meanwhile").into()),

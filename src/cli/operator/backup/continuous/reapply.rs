@@ -1,7 +1,8 @@
 //! `fastpaca backups reapply-erasures`: erases and redacts again what a rollback has brought back.
 //!
-//! It destroys only data that an erasure identifies for certain, and names the rest. It cannot tell a
-//! rollback from a copy of the cluster that has written to the same destination, so it asks at a terminal.
+//! The command destroys only data that an erasure identifies for certain, and reports the doubtful cases. It
+//! cannot distinguish a rollback from a copy of the cluster that has written to the same destination, so it
+//! asks for confirmation at a terminal.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -21,7 +22,7 @@ use crate::client::rescue::Rescue;
 use crate::client::{Client, path_of};
 use crate::conversation::RestoredErasure;
 
-/// Most erasures that the question names.
+/// The maximum number of erasures that the confirmation prompt lists.
 const EXAMPLES_MAX: usize = 20;
 
 #[derive(Debug, Args)]
@@ -49,7 +50,8 @@ pub(super) async fn run(args: &ReapplyArgs, client: &Client) -> Result<String, F
     let rescue = Rescue::begin(client).await?;
     let findings = lost::find(&rescue, &erased.into_set()).await?;
 
-    // Each ID with a seq, which is 0 for the whole conversation. Those findings precede its redactions.
+    // Pairs of ID and seq, where seq 0 means the whole conversation. The finding for a whole conversation
+    // precedes those for its redactions.
     let mut covered = BTreeSet::<(&str, u64)>::new();
     let mut due = Vec::new();
     for finding @ Finding { id, erasure, presence, .. } in &findings {

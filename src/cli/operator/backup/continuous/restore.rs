@@ -25,7 +25,7 @@ pub(in crate::cli) async fn restore(
         let selected = Selected::of(from, args.at).await?;
         let advice = format!(". To resume after an interruption, use --at {}", selected.backup.number);
         selected.announce("restoring", &advice);
-        // A wrong URL or key should not cost a whole download.
+        // Contact the cluster first, so that a wrong URL or key does not waste a whole download.
         quorum::cluster_id(&client).await?;
         let fetched = selected.fetch(args.scratch.create(config)?).await?;
         add_erasures(&selected.destination, &mut erased).await?;

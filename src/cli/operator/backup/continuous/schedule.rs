@@ -118,7 +118,7 @@ impl Schedule<'_> {
                     self.full = Some((full, Instant::now()));
                     return Ok(None);
                 }
-                // The file of the authority has become unreadable, but the first client still works.
+                // The CA file has become unreadable, so use the existing client, in the foreground.
                 Err(_) => Mode::Regular { keep },
             },
         };
@@ -132,7 +132,7 @@ impl Schedule<'_> {
         if let Some(damage) = self.runner.damage.take() {
             tracing::warn!(event = "backup_damaged", "{damage}");
         }
-        // The cluster may have a new certificate, so the file of its authority is read again.
+        // The cluster may have a new certificate, so the CA file is read again.
         if let Err(BackupError::Cluster(_)) = &outcome
             && let Ok(client) = connect(self.node, self.config)
         {
@@ -184,7 +184,7 @@ fn is_failure(outcome: &Outcome) -> bool {
 fn rest_after(stored: &Stored) -> Duration {
     let rests = match stored.name.kind {
         Kind::Hourly | Kind::Recent => true,
-        // Without a chain, each retry is another full backup.
+        // Without a chain, each retry is another full backup, so the runner rests between them too.
         Kind::Incomplete => !stored.has_chain,
         _ => false,
     };

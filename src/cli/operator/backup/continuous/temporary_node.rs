@@ -44,7 +44,8 @@ impl TemporaryNode {
         let config = settings(data_dir, operators);
         let stop = CancellationToken::new();
         let (started, address) = oneshot::channel();
-        // The command blocks its own runtime while it reads files and writes its output.
+        // The node gets its own thread, because the command blocks its runtime while it reads and writes
+        // files.
         let thread = thread::spawn({
             let (config, stop) = (config.clone(), stop.clone());
             move || serve(config, started, &stop)
@@ -71,7 +72,7 @@ impl TemporaryNode {
 impl Drop for TemporaryNode {
     fn drop(&mut self) {
         self.stop.cancel();
-        // A panic has been printed already.
+        // If the thread has panicked, the panic was already printed.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }

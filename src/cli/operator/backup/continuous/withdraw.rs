@@ -108,7 +108,8 @@ async fn find_withdrawable(
     destination: &Destination,
     mut erasures: ErasureSet,
 ) -> Result<(ErasureSet, Vec<String>), Failed> {
-    // A node that was restored from an older backup has erased data too, and remembers nothing of it.
+    // Ask only the destination's owner. A cluster that was restored from an older backup also contains erased
+    // data without remembering the erasures.
     let cluster = cluster_id(&quorum::cluster_id(client).await?)?;
     if destination.list().await?.owner() != Some(cluster) {
         let why = format!("cluster {cluster:032x} does not own {destination}: name the owner with --url");
