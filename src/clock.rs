@@ -20,7 +20,8 @@ pub(crate) fn now_ms() -> u64 {
     CONFIRMED.get().filter(|confirmed_ms| !agree(machine_ms, *confirmed_ms)).unwrap_or(machine_ms)
 }
 
-/// The time on another node that may be right instead of [`now_ms`], if that is later.
+/// The latest time on another node, if that time is later than this machine's and no time is confirmed yet.
+/// It may be the correct time instead of [`now_ms`].
 pub(crate) fn later_ms() -> Option<u64> {
     LATEST.get().filter(|latest_ms| *latest_ms >= machine_ms() + TOLERANCE.as_millis() as u64)
 }
@@ -34,7 +35,7 @@ pub(crate) fn agree(one_ms: u64, other_ms: u64) -> bool {
     one_ms.abs_diff(other_ms) < TOLERANCE.as_millis() as u64
 }
 
-/// Sets the current times that [`now_ms`] and [`later_ms`] go by.
+/// Sets the current times on which [`now_ms`] and [`later_ms`] are based.
 pub(crate) fn follow(confirmed_ms: Option<u64>, latest_ms: Option<u64>) {
     CONFIRMED.set(confirmed_ms);
     LATEST.set(latest_ms);

@@ -60,8 +60,8 @@ fn settled(removed: io::Result<()>, path: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates a directory for messages, which only its owner may enter, and those above it as usual. One that
-/// exists keeps its mode, because people chose it.
+/// Creates a directory for messages, which only its owner may enter. Missing parents get the default mode. An
+/// existing directory keeps its mode, because an operator chose that mode.
 pub fn create_private_dir(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
@@ -72,7 +72,7 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Opens or creates a file for messages. One that is created can be read by its owner only.
+/// Returns the options to open or create a file for messages. A new file is readable only by its owner.
 pub fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).create(true).mode(0o600);

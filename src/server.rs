@@ -100,7 +100,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Whether damaged files can cause it.
+    /// Whether damaged files can cause this error.
     fn may_be_damage(&self) -> bool {
         match self {
             Self::DataDir { source, .. } => {
@@ -131,7 +131,7 @@ pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
     if stop_on_stdin_close {
         let closed = stdin_closed.clone().drop_guard();
         std::thread::spawn(move || {
-            // An error also means that nobody holds the other end.
+            // A read error also means that the other end of the pipe is closed.
             let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
             drop(closed);
         });
@@ -146,7 +146,8 @@ pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
         error!(event = "start_failed", error = %format!("{error}{remedy}"));
         ExitCode::FAILURE
     });
-    // What still runs is a recovery whose result is not needed, or work that a second signal interrupted.
+    // Do not wait for remaining tasks: they are a recovery whose result is not needed, or work that a second
+    // signal interrupted.
     runtime.shutdown_background();
     code
 }
@@ -158,8 +159,8 @@ pub(crate) fn raise_file_limit() {
     }
 }
 
-/// If too few files may be open for all connections, clients get fewer, and the log says how to raise the
-/// limit. So there are always files for health checks, other nodes and the journal.
+/// Lowers the limits on client connections if the open-file limit is too low for them, and logs how to raise
+/// that limit. This leaves file descriptors for health checks, other nodes and the journal.
 fn fit_connections(config: &mut Config) {
     let needed = config.open_files_needed();
     let Some(open_files) = getrlimit(Resource::Nofile).current.filter(|limit| *limit < needed) else {
@@ -174,7 +175,8 @@ fn fit_connections(config: &mut Config) {
     warn!(event = "file_limit_low", open_files, needed, connections, reason);
 }
 
-/// The kernel gives no reason when it kills a process. The node still starts, since small messages need less.
+/// Warns if memory is low, because the kernel gives no reason when it kills a process. The node still starts,
+/// since small messages need less memory.
 fn warn_of_low_memory() {
     let memory_mib = platform::usable_memory_bytes().map(|bytes| bytes as u64 >> 20);
     if let Some(memory_mib) = memory_mib.filter(|mib| *mib < MEMORY_MIB_MIN) {
@@ -275,7 +277,7 @@ impl Server {
         );
 
         let in_data_dir = |source| StartError::DataDir { dir: config.data_dir.display().to_string(), source };
-        // Its lock comes first, so that a second process overwrites no file of a running node.
+        // Lock the journal first, so that a second process overwrites no file of a running node.
         let journal = RealDisk::open(&config.data_dir.join("journal"))?;
         let node_id = node_id(&config.data_dir).map_err(in_data_dir)?;
         let (file, membership) = DurableFile::open(&config.data_dir).map_err(in_data_dir)?;

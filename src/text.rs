@@ -96,14 +96,14 @@ fn decode_utf16(bytes: &[u8], big_endian: bool, line: &mut u64) -> Result<String
     if rest.is_empty() { Ok(text) } else { Err(NotText::Utf16 { line: *line }) }
 }
 
-/// Makes the text of others safe to share a line: replaces control characters, line breaks, and characters
+/// Makes untrusted text safe to print within a line: replaces control characters, line breaks, and characters
 /// that change the direction of text.
 pub(crate) fn on_one_line(text: &str) -> String {
     let is_odd = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars().map(|c| if is_odd(c) { '\u{fffd}' } else { c }).collect()
 }
 
-/// A text as an argument that people can copy into a shell.
+/// Quotes a text if necessary, so that people can copy it into a shell as one argument.
 pub(crate) fn argument(text: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "._:@+/-".contains(c);
     if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }

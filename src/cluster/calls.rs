@@ -26,7 +26,7 @@ pub(super) const STATUS: u16 = 33;
 /// Carries a [`ChangeRequest`] and returns [`ChangeResponse`].
 pub(super) const CHANGE: u16 = 34;
 /// Carries a [`StateRequest`] and returns the newest state that the node knows, as a [`StateResponse`].
-/// Returns `null` if the caller has that one.
+/// Returns `null` if the caller already has that state.
 pub(super) const STATE: u16 = 35;
 /// Returns [`Report`].
 pub(super) const REPORT: u16 = 36;
@@ -58,7 +58,7 @@ pub(super) struct NodeIdentity {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ChangeRequest {
     pub(super) change: StateChange,
-    /// How many more times it may be forwarded.
+    /// How many more times the request may be forwarded.
     pub(super) hops_left: u8,
 }
 
@@ -87,7 +87,7 @@ pub(super) enum FailureKind {
     UnknownOutcome,
 }
 
-/// Older versions send `null` instead, and respond as if `known` were 0.
+/// The body of [`STATE`]. Older releases send `null` instead, and respond as if `known` were 0.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StateRequest {
     /// The version that the caller has.
@@ -101,17 +101,17 @@ pub(super) struct StateResponse {
     pub(super) state: String,
 }
 
-/// What a node knows of the groups it leads, and of itself.
+/// A node's report about itself and the groups that it leads.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Report {
-    /// Version of the state that it follows.
+    /// The version of the cluster state that the node follows.
     pub(super) version: u64,
-    /// The groups it leads, unless their membership is changing.
+    /// The membership of each group that the node leads, unless that membership is changing.
     pub(super) led: BTreeMap<u16, Membership>,
-    /// The groups it leads, with their terms, even if their membership is changing.
+    /// The term of each group that the node leads, even if the group's membership is changing.
     #[serde(default)]
     pub(super) terms: BTreeMap<u16, u64>,
-    /// Conversation groups with a replica that runs there.
+    /// The number of conversation groups with a running replica on the node.
     #[serde(default)]
     pub(super) hosted: u32,
     /// Committed entries that its replicas have not applied yet, in total.
@@ -120,7 +120,8 @@ pub(super) struct Report {
     /// The node itself, and all nodes that it reaches.
     #[serde(default)]
     pub(super) reached: BTreeSet<NodeId>,
-    /// The nodes that it counts as dead: it has not reached them for [`super::last_seen::DEAD_AFTER`].
+    /// The nodes that the reporting node has not reached for [`super::last_seen::DEAD_AFTER`], and so counts
+    /// as dead.
     #[serde(default)]
     pub(super) lost: BTreeSet<NodeId>,
     /// Since protocol 15.

@@ -1,5 +1,5 @@
-//! What joining nodes and operators do to the cluster state: admit, drain, undrain, remove. Also what the
-//! first command does that older nodes cannot read: require a version of the peer protocol. Pure.
+//! Changes to the cluster state. Joining nodes and operators admit, drain, undrain and remove nodes. The
+//! first command that older nodes cannot read makes the state require a version of the peer protocol. Pure.
 //!
 //! No change moves replicas; [`crate::cluster::plan`] does that afterwards. A rejected change leaves the
 //! state as it was.
@@ -34,7 +34,7 @@ pub enum StateChange {
     Reinstate { name: String, at_ms: u64 },
 }
 
-/// As the log says it, such as `drain node-1`.
+/// Formats the change for the log, such as `drain node-1`.
 impl fmt::Display for StateChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -60,7 +60,7 @@ pub enum Rejection {
         "two nodes are called `{0}`: another node of that name is up, or was until a moment ago; give each its own FASTPACA_NODE_NAME, or, where this one replaces a node whose disk is lost, start it with FASTPACA_REPLACE=true"
     )]
     NameTaken(String),
-    /// Of a node that may replace the one with its name. That one is not lost yet, or not at all.
+    /// A replacement asks for the name of a node that does not count as dead yet, and may still be running.
     #[error(
         "another node called `{0}` was up a moment ago: this one replaces it once that one has been out of reach for {seconds} s; if both are to run, give each its own FASTPACA_NODE_NAME",
         seconds = DEAD_AFTER.as_secs()
@@ -115,15 +115,16 @@ impl ClusterState {
             StateChange::Undemote { name } => self.undemote(name),
             StateChange::Reinstate { name, at_ms } => self.reinstate(name, *at_ms),
         }?;
-        // An older member would hand a demoted node its leaderships back.
+        // A member older than protocol 20 would hand leaderships back to a demoted node, so end all
+        // demotions.
         if self.older_than(PROTOCOL_20).is_some() {
             self.demotions.nodes.clear();
         }
         Ok(changed)
     }
 
-    /// Keeps out nodes that do not speak this version of the peer protocol. Rejected while any member, also
-    /// one that is down, speaks less. Returns whether anything changed.
+    /// Keeps out nodes that do not speak this version of the peer protocol. Rejected while any member, even
+    /// one that is down, speaks only older versions. Returns whether anything changed.
     pub fn require(&mut self, protocol: u16) -> Result<bool, Rejection> {
         if let Some(older) = self.older_than(protocol) {
             return Err(older.too_old(protocol));
@@ -198,7 +199,7 @@ impl ClusterState {
         Ok(self.set(node, NodeState::Active))
     }
 
-    /// Removes a node for good. It must be drained, or dead and possible to spare.
+    /// Removes a node permanently. The node must be drained, or else be dead and not needed for any majority.
     pub fn remove(&mut self, name: &str, seen: &Observed) -> Result<(), Rejection> {
         let node = self.find(name)?;
         if self.active().all(|other| other == node) {

@@ -1,7 +1,7 @@
 //! Reads and writes the cluster state, which is the newest event of the meta group's only conversation.
 //!
-//! If that event is damaged, an earlier one stands in. Another replica has the newest, or else this node is
-//! the only member, and writes the next state over it.
+//! If the newest event is damaged, an earlier state is used instead. Either another replica has the newest
+//! state, or this node is the only member and its next state supersedes the damaged one.
 
 use std::sync::Arc;
 
@@ -77,9 +77,9 @@ async fn load(node: &Node, known: u64) -> Result<Option<Arc<Document>>, Document
     Ok(read.filter(|document| document.version > known))
 }
 
-/// Watches the version of the state that is applied here. The channel closes when a snapshot has brought
-/// another state, and when this node's replica of the meta group is removed. `None` if it has none, or if
-/// that cannot be read at present.
+/// Watches the version of the state that is applied here. The channel closes when a snapshot replaces the
+/// state, and when this node's replica of the meta group is removed. `None` if this node has no such replica,
+/// or if the replica cannot be read at present.
 pub(super) fn versions(node: &Node) -> Option<watch::Receiver<u64>> {
     node.group(META_GROUP)?.store.watch(&id()).ok()
 }
@@ -109,15 +109,16 @@ fn load_blocking(group: &Group) -> Result<Option<Arc<Document>>, DocumentError> 
     let is_alone = group.voters().len() + group.learners().len() == 1;
     match earlier.iter().find_map(|event| Some((event.seq, read(event.location).ok()?))) {
         Some((_, state)) if is_alone => Ok(Some(Arc::new(Document { version, state }))),
-        // An event's seq is at most its version. So no change can be based on this state.
+        // Use the older event's seq as the version. A seq is at most its event's version, so the
+        // compare-and-set of any change that is based on this outdated state fails.
         Some((seq, state)) => Ok(Some(Arc::new(Document { version: seq, state }))),
         None if is_alone => Err(damaged),
         None => Ok(None),
     }
 }
 
-/// On the leader: redacts the earlier states that no replica can read. Nothing needs them, and their files
-/// would be kept and delay erasures for good. If this fails, a later call tries again.
+/// On the leader: redacts the earlier states that no replica can read. Nothing needs those states, but their
+/// damaged files would be kept, and would delay erasures forever. After a failure, a later call tries again.
 pub(super) async fn give_up_lost(node: &Node, shards: &Shards) -> Option<()> {
     node.lost_conversations().find(|(lost, _)| *lost == id())?;
     let store = node.group(META_GROUP)?.store.clone();

@@ -1,5 +1,5 @@
-//! Brings this node to what the cluster state says: its replicas, the memberships of groups it leads, and who
-//! leads.
+//! Reconciles this node with the cluster state: its replicas, the memberships of the groups that it leads,
+//! and its leaderships.
 //!
 //! Everything is derived from the state and the actual memberships. So a step may fail or be interrupted, and
 //! the next round continues from there.
@@ -25,14 +25,15 @@ use crate::store::Failure;
 /// Most leaderships to transfer concurrently. Each transfer is an election, and the groups have to wait
 /// meanwhile.
 const TRANSFERS_MAX: usize = 4;
-/// The same for a demoted node. Its groups are slow already, and it may get to make only a few rounds.
+/// The most leaderships that a demoted node transfers concurrently. The limit is higher because the node's
+/// groups are slow already, and the node may manage only a few rounds.
 const DEMOTED_TRANSFERS_MAX: usize = 32;
 /// Time between two rounds when there is nothing to do.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two rounds while something changes.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a group that has the right members is not checked again. There must be an end to it: a change of
-/// members may take effect after its caller has given up.
+/// How long a group that has the right members is not checked again. The time is limited because a membership
+/// change may take effect after its caller has given up.
 const SETTLED_FOR: Duration = Duration::from_secs(60);
 /// How long a node leaves leaderships where they are after its start.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -41,7 +42,8 @@ const HAND_OVER_POLL: Duration = Duration::from_millis(10);
 /// How long a node that shuts down waits for others to take its leaderships.
 const HAND_OVER_MAX: Duration = Duration::from_secs(10);
 
-/// Why a node stops if the meta group halts. Without it, the node could not tell where any group is hosted.
+/// The reason with which a node stops if the meta group halts. Without the meta group, the node could not
+/// tell where any group is hosted.
 pub(crate) const STATE_HALTED: &str =
     "a log entry of the cluster state could not be applied: see group_halted in the log";
 
@@ -89,7 +91,7 @@ impl Keeper {
         }
     }
 
-    /// Makes a round whenever the state changes, and from time to time.
+    /// Runs a reconciliation round whenever the cluster state changes, and periodically.
     pub(super) async fn keep(self: Arc<Self>) {
         let mut documents = self.known.subscribe();
         loop {
@@ -135,8 +137,8 @@ impl Keeper {
         busy | (!has_space && !self.hand_over().await)
     }
 
-    /// Does what the state says. With `to_preferred`, leaderships move to the preferred leaders, too. Returns
-    /// true while something is still changing.
+    /// Applies the cluster state to this node. With `to_preferred`, also moves leaderships to the preferred
+    /// leaders. Returns true while something is still changing.
     async fn carry_out(&self, document: &Document, to_preferred: bool) -> bool {
         let state = &document.state;
         if state.is(self.me, NodeState::Removed) {
@@ -153,15 +155,16 @@ impl Keeper {
             self.step(&group, &state.groups[usize::from(group.number())], change).await;
         }))
         .await;
-        // Another replica can send the snapshot that a damaged message keeps this one from sending.
+        // If a damaged message keeps this replica from sending a snapshot, let another replica lead and send
+        // it.
         let damaged = led.iter().filter(|group| group.store.take_export_damage());
         join_all(damaged.filter_map(|group| Some(group.transfer(group.heir()?)))).await;
         if !to_preferred {
             return busy;
         }
         self.transfer_to_preferred(&led, state).await;
-        // With a round trip of over a second, other nodes count as responsive only for moments. A demoted
-        // node that looked once a second could miss all of them.
+        // A demoted leader keeps polling quickly. With a round trip of over a second, other nodes count as
+        // responsive only for moments, and one check per second could miss all of those moments.
         busy || (state.is_demoted(self.me) && !led.is_empty())
     }
 
@@ -189,7 +192,7 @@ impl Keeper {
                 Some(MembershipStep::Settled) => {
                     settled.insert(number, Settled { version, term, at: Instant::now() });
                 }
-                // It does not lead any more.
+                // This node no longer leads the group.
                 None if !group.is_leader() => {}
                 change => unsettled.push((group.clone(), change)),
             }
@@ -227,7 +230,8 @@ impl Keeper {
             document.state.hosted_by(self.me).map(|(group, replica)| (group, replica.id)).collect();
         let mut busy = false;
         for (number, replica) in self.node.held() {
-            // If the state would give out this id again, it is older than the replica. Then keep the replica.
+            // If the state has not allocated this replica ID yet, the state is older than the replica. Keep
+            // the replica in that case.
             let known = document.state.groups[usize::from(number)].next_replica > replica;
             if known && wanted.get(&number) != Some(&replica) {
                 busy = true;
@@ -264,8 +268,8 @@ impl Keeper {
         }
     }
 
-    /// Transfers some leaderships to nodes that should rather have them. A snapshot that is being sent is
-    /// finished first, since the next leader may be unable to send it.
+    /// Transfers some leaderships to better-suited nodes. A snapshot that is being sent is finished first,
+    /// since the next leader may be unable to send it.
     async fn transfer_to_preferred(&self, led: &[Arc<Group>], state: &ClusterState) {
         let transfers = led.iter().filter_map(|group| {
             let heir = self.better_leader(group, state)?;
@@ -275,8 +279,9 @@ impl Keeper {
         join_all(transfers.take(most)).await;
     }
 
-    /// The replica that should take over a group that is led here, and can do so now: the one that the state
-    /// names or, if this node is demoted, any that is not. The state names none for the meta group.
+    /// The replica that should take over a group that is led here, and can do so now. This is the leader that
+    /// the state names or, if this node is demoted, any replica that is not demoted. The state names no
+    /// leader for the meta group.
     fn better_leader(&self, group: &Group, state: &ClusterState) -> Option<ReplicaId> {
         let named = state.leader_for(group.number()).filter(|_| group.number() != META_GROUP);
         let named = named.map(|leader| leader.id).filter(|leader| group.could_lead(*leader));

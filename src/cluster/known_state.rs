@@ -1,4 +1,4 @@
-//! The cluster state that this node goes by, and the subscribers to its changes.
+//! The cluster state that this node follows, and the subscribers to its changes.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::shards::Placement;
 
 /// Time between two checks for a newer state, if no replica here reports one.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between those checks until there is a first state.
+/// Time between two checks for a state while this node has none yet.
 const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The newest cluster state that this node knows.
@@ -36,7 +36,7 @@ pub(super) struct KnownState {
     last_seen: Arc<LastSeen>,
     document: watch::Sender<Option<Arc<Document>>>,
     placement: watch::Sender<Arc<Placement>>,
-    /// When this process last learnt of a new version. Locked until all parts of the node go by it.
+    /// When this process last learnt of a new version. Locked until all parts of the node use that version.
     published: Mutex<Instant>,
     /// The last result of [`KnownState::is_balanced`], with the version of its state.
     balanced: Mutex<Option<(u64, bool)>>,
@@ -120,12 +120,13 @@ impl KnownState {
     async fn wait_for_news(&self) {
         let known = self.version();
         let versions = document::versions(&self.parts.node);
-        // The replica here gets every new state, except for one that removes this node: `learn_of_removal`
-        // asks for that. Without a replica, other nodes have to be asked again and again.
+        // The local replica receives every new state, except for a state that removes this node, which
+        // `learn_of_removal` fetches. A node without a replica has to poll other nodes.
         let is_told = known > 0 && versions.is_some() && self.hosts_meta();
         let told = async {
             match versions {
-                // The channel closes when the replica gets another state or is removed. Look again then, too.
+                // The channel closes when a snapshot replaces the state or the replica is removed. Check for
+                // a newer state in those cases too.
                 Some(mut versions) => drop(versions.wait_for(|version| *version > known).await),
                 None => pending().await,
             }
@@ -137,8 +138,8 @@ impl KnownState {
         }
     }
 
-    /// Asks other nodes whether this one was removed. Its own replica of the meta group gets no more entries
-    /// then.
+    /// Asks other nodes whether this node was removed. A removed node's replica of the meta group receives no
+    /// more entries, so it cannot tell.
     pub(super) async fn learn_of_removal(&self) {
         let newer = self.newest_elsewhere().await;
         if let Some(newer) = newer.filter(|newer| newer.state.is(self.me, NodeState::Removed)) {
@@ -146,7 +147,7 @@ impl KnownState {
         }
     }
 
-    /// 0 if there is no state yet.
+    /// The version of the known state, or 0 if there is no state yet.
     fn version(&self) -> u64 {
         self.document.borrow().as_ref().map_or(0, |document| document.version)
     }
@@ -172,8 +173,8 @@ impl KnownState {
             let response =
                 calls::call(&self.parts.peers, NodeId(remote.node_id), calls::STATE, &request).await;
             let Ok(Some(StateResponse { version, state })) = response else { continue };
-            // A newer version may write a state that this one cannot read. Another node may still have an
-            // older state. Older versions send their state even if it is known here.
+            // Skip a state that this release cannot read: another node may still have an older, readable
+            // state. Check the version too, because older releases send their state even if it is known here.
             if version > request.known
                 && let Ok(state) = ClusterState::decode(&state)
                 && self.bootstrap.cluster() == Some(state.cluster)
@@ -184,8 +185,8 @@ impl KnownState {
         None
     }
 
-    /// Makes this node go by a state, unless it goes by one that is as new. Two tasks look for newer states,
-    /// and the other one may have been faster.
+    /// Makes this node follow a state, unless its current state is at least as new. Two tasks look for newer
+    /// states, and the other task may have been faster.
     fn publish(&self, document: Arc<Document>) {
         let mut published = self.published.lock();
         if document.version <= self.version() {
@@ -199,13 +200,15 @@ impl KnownState {
             self.parts.shards.reject_writes(false);
         }
         self.parts.shards.protocol_is_required(document.state.needs);
-        // From then on, no release that cannot read sealed files starts with this data.
+        // Once the state requires this protocol, no release that cannot read sealed files starts with this
+        // data.
         if document.state.needs >= OLDEST_PROTOCOL {
             self.parts.node.allow_sealing();
             self.parts.node.compress_snapshots();
         }
         self.parts.peers.set_markers(markers::of(&document.state));
-        // A drained member may be switched off, which must not stop the others' time.
+        // Only voters confirm the cluster's time. A drained member may be switched off, which must not keep
+        // the others from confirming the time.
         let replicas = document.state.groups.iter().flat_map(|placement| &placement.replicas);
         let voters = replicas.filter(|replica| replica.role == Role::Voter);
         self.parts.node.set_members(voters.map(|replica| replica.node.0));
@@ -219,7 +222,7 @@ impl KnownState {
         let placement = Arc::new(Placement::new(hosts).with_demoted(demoted));
         *published = Instant::now();
         self.document.send_replace(Some(document));
-        // Last, since the node may count as ready from then on.
+        // Publish the placement last, since the node may count as ready from then on.
         self.placement.send_replace(placement);
     }
 

@@ -21,7 +21,7 @@ pub(super) struct LastSeen {
     peers: Peers,
     /// Since when each node is out of reach. `None` while it is in reach.
     missing: Mutex<BTreeMap<NodeId, Option<Instant>>>,
-    /// Nodes that were never in reach count as missing from then on.
+    /// When this node started. Nodes that were never reachable count as missing from this time on.
     started: Instant,
 }
 
@@ -30,8 +30,8 @@ impl LastSeen {
         LastSeen { me, peers: parts.peers.clone(), missing: Mutex::default(), started: Instant::now() }
     }
 
-    /// Notes which nodes are in reach, each time that a link changes. This has its own loop because finding
-    /// nodes may wait for DNS, and must not make the times later than they are.
+    /// Records which nodes are reachable, each time that a link changes. This is a separate loop because
+    /// discovery may wait for DNS, which would delay the recorded times.
     pub(super) async fn note_links(self: Arc<Self>) {
         let mut links = self.peers.links();
         loop {

@@ -43,8 +43,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the loops. Call it within the runtime of requests. `membership` is what `file` remembers.
-    /// `placement` receives who hosts which group, once that is known.
+    /// Starts the loops. Call this within the runtime that serves requests. `membership` is the record stored
+    /// in `file`. `placement` receives which nodes host each group, once that is known.
     pub fn start(
         settings: ClusterSettings,
         parts: NodeParts,
@@ -82,7 +82,7 @@ impl Cluster {
         let tasks = TaskTracker::new();
         let cluster = Cluster { bootstrap, known, keeper, prober, control, stop, tasks };
 
-        // The shards must not keep alive what holds them.
+        // Give the shards weak references, because `known` holds the shards and would form a cycle.
         let weak = Arc::downgrade(&cluster.known);
         let node = parts.node.clone();
         parts.shards.require_share(move || share::lacking(me, &node, &*weak.upgrade()?));

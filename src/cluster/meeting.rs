@@ -21,7 +21,7 @@ use crate::logging::Retried;
 use crate::peer::Peers;
 use crate::store::Failure;
 
-/// Time between two checks of which nodes are there and what they say, until all is as it should be.
+/// Time between two discovery rounds while this node is not a member, lacks a link or has an outdated record.
 const MEET_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a node logs why it has no cluster yet.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(20);
@@ -113,7 +113,8 @@ impl Meeting {
         }
     }
 
-    /// The first node of a cluster that grew may still have no seeds. It works until it loses its disk.
+    /// Warns if this node has no seeds although its cluster has other members, as can happen to the first
+    /// node of a cluster that grew. Such a node works until it loses its disk.
     fn warn_without_seeds(&mut self, state: Option<&ClusterState>) {
         let is_at_risk = !self.discovery.has_seeds() && state.is_some_and(|state| !state.has_one_member());
         if is_at_risk && self.warned_of_seeds.is_none_or(|at| at.elapsed() >= SEEDS_WARNING_INTERVAL) {
@@ -163,8 +164,8 @@ impl Meeting {
             self.known.learn_of_removal().await;
             return false;
         }
-        // The next state shows whether that was enough. A leader before protocol 19 accepts the record but
-        // drops its zone, so an immediate retry would not help.
+        // The next state shows whether the update took effect. A leader before protocol 19 accepts the record
+        // but drops its zone, so an immediate retry would not help.
         only_zone_differs
     }
 }

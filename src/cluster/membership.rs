@@ -1,4 +1,4 @@
-//! How a group's members come to be those that the cluster state says. Pure.
+//! Changes a group's members, step by step, to those that the cluster state lists. Pure.
 //!
 //! The leader of each group asks [`next_change`] for one step at a time.
 
@@ -17,7 +17,7 @@ pub struct Membership {
     pub caught_up: BTreeSet<ReplicaId>,
 }
 
-/// What a group's leader does next to bring its group to the document.
+/// The next step that a group's leader takes to make the membership match the placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipStep {
     /// Nothing: the membership matches the placement.

@@ -16,9 +16,9 @@
 //! - `meeting` finds other nodes, until this one is a member and after.
 //! - `leading` plans and changes the state on the node that leads the meta group.
 //! - `keeper` makes this node host what the state says. `share` tells whether it has all of it.
-//! - `requirement` keeps older nodes out once the cluster needs what they do not know. `upgrade` decides
-//!   when that is, unless a request does.
-//! - `known_state` is the state that this node goes by. `last_seen` is when each node was last in reach.
+//! - `requirement` keeps older nodes out once the cluster needs a newer protocol. `upgrade` decides when to
+//!   require that protocol, unless a request needs it first.
+//! - `known_state` is the state that this node follows. `last_seen` is when each node was last reachable.
 //! - `comparison` checks that the replicas of each group are the same.
 //! - `wiped` asks the members how far erased data is gone from their files.
 //! - `bootstrap` creates or joins a cluster.

@@ -25,9 +25,9 @@ pub(super) fn meta_voters(nodes: usize) -> usize {
     }
 }
 
-/// Places the groups of a new cluster. Consecutive members host a group, which balances the replicas. The one
-/// that leads the fewest groups is the preferred leader. Every other round, the second and third swap
-/// positions, so that a lost node's groups do not all go to the same node.
+/// Places the groups of a new cluster. Consecutive members host a group, which balances the replicas. The
+/// host that leads the fewest groups is the preferred leader. In every other pass over the members, the
+/// second and third host swap positions, so that a lost node's groups do not all go to the same node.
 pub(super) fn initial_placement(members: &BTreeSet<NodeId>, conversations: u16) -> Vec<GroupPlacement> {
     let members: Vec<NodeId> = members.iter().copied().collect();
     let nodes = members.len();

@@ -8,9 +8,9 @@
 //!
 //! What always holds:
 //! - At most [`MOVES_MAX`] groups move concurrently, that is, differ from their placement.
-//! - A moving group finishes before it is planned again, unless it cannot or need not. It cannot if its new
-//!   voter died or is lost to the leader, or if one of its nodes was removed. It need not if the node of its
-//!   new voter is being drained.
+//! - A moving group finishes its move before it is planned again, with two exceptions. The move cannot finish
+//!   if the new voter died or is unreachable for the leader, or if one of the group's nodes was removed. The
+//!   move is pointless if the new voter's node is being drained.
 //! - No change leaves a group with fewer caught-up voters than it had, unless the operator left fewer nodes
 //!   than that.
 //! - No replica is taken off a dead node just because it is dead. Only an operator, or a node that replaces
@@ -54,7 +54,7 @@ pub struct Observed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reachability {
     Up,
-    /// Out of reach for a short time, or not heard of yet. It keeps its replicas and gets no new ones.
+    /// Unreachable for a short time, or not heard from yet. The node keeps its replicas and gets no new ones.
     Silent,
     /// Out of reach for so long that no one should wait for it.
     Dead,
@@ -265,8 +265,8 @@ impl<'a> Planner<'a> {
         (new != *old && is_safe(&voters, actual, count)).then_some(new)
     }
 
-    /// The nodes of replicas that can be voters. First those that should be, the best ones first, then those
-    /// to use if there are not enough.
+    /// The nodes whose replicas can be voters, in two lists: the nodes that should stay voters, best first,
+    /// and the fallback nodes to use if the first list is too short.
     fn candidates(&self, group: u16, actual: &Membership) -> (Vec<NodeId>, Vec<NodeId>) {
         let replicas = &self.state.groups[usize::from(group)].replicas;
         let usable = replicas.iter().filter(|replica| !self.is_lost(group, replica, actual));
@@ -281,7 +281,7 @@ impl<'a> Planner<'a> {
         stay.sort_by_key(|replica| (replica.role, !actual.caught_up.contains(&replica.id), load(replica)));
         let is_removed = |replica: &&Replica| self.state.is(replica.node, NodeState::Removed);
         let is_voter = |replica: &&Replica| actual.voters.contains_key(&replica.id);
-        // A new replica on such a node may have become a voter by now.
+        // A new replica on a draining or removed node may have become a voter by now.
         fall_back
             .retain(|replica| is_voter(replica) || (replica.role == Role::Voter && !is_removed(replica)));
         fall_back.sort_by_key(|replica| (!is_voter(replica), is_removed(replica)));
@@ -313,7 +313,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Moves voters from the fullest to the emptiest nodes. Each move reduces the sum of the squared loads,
-    /// so this ends. No move takes a zone from a group, so `repair` never has to undo one.
+    /// so the loop terminates. No move reduces the number of a group's zones, so `repair` never has to undo a
+    /// move.
     fn balance_voters(&mut self) {
         while self.moving.len() < MOVES_MAX {
             let Some((group, from, to)) = self.best_shift() else { return };

@@ -1,4 +1,4 @@
-//! Has the cluster state require a version of the peer protocol, for commands and files that older nodes
+//! Makes the cluster state require a version of the peer protocol, for commands and files that older nodes
 //! cannot read.
 
 use std::sync::{Arc, Weak};
@@ -11,7 +11,7 @@ use super::known_state::KnownState;
 use super::leading::state_writer::StateWriter;
 use crate::shards::{RequireProtocol, Unavailable};
 
-/// The shards hold this, and what it refers to holds the shards. So it keeps nothing alive.
+/// Uses weak references to avoid a cycle: the shards hold this value, and its targets hold the shards.
 pub(super) struct Requirement {
     known: Weak<KnownState>,
     writer: Weak<StateWriter>,
@@ -26,7 +26,8 @@ impl Requirement {
 impl RequireProtocol for Requirement {
     fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>> {
         Box::pin(async move {
-            // The leader of the meta group would reject it for the same reason.
+            // Fail early: the leader of the meta group would reject the change while an older node is a
+            // member.
             self.check(protocol)?;
             let writer = self.writer.upgrade().ok_or(Unavailable::Stopping)?;
             let required = writer.change(StateChange::Require { protocol }, calls::HOPS_MAX).await;

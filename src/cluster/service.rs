@@ -20,7 +20,7 @@ use crate::peer::{Rejected, Remote, ResponseFuture, Service, served_by};
 /// Serves the methods of [`calls`].
 #[derive(Clone)]
 pub(super) struct ClusterService {
-    /// Calls arrive on the threads of the links, which must not be blocked. So they are served here.
+    /// The runtime that serves the calls. They arrive on the threads of the links, which must not be blocked.
     runtime: Handle,
     bootstrap: Arc<Bootstrap>,
     known: Arc<KnownState>,
@@ -41,7 +41,7 @@ impl Service for ClusterService {
 }
 
 impl ClusterService {
-    /// Call it within the runtime of requests and Raft.
+    /// Call this within the runtime that runs requests and Raft.
     pub(super) fn new(
         bootstrap: &Arc<Bootstrap>,
         known: &Arc<KnownState>,

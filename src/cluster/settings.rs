@@ -25,7 +25,7 @@ pub struct ClusterSettings {
     pub advertise: Option<String>,
     /// Listen address. Used until another node has reported the address it sees.
     pub listen: String,
-    /// The time between two rounds in which replicas are compared, as far as that is due.
+    /// The time between two rounds of replica comparisons. A round compares only the groups that are due.
     pub comparison_interval: Duration,
 }
 

@@ -9,10 +9,11 @@ use super::zones::Zones;
 use crate::raft::Node;
 use crate::shards::placement::GROUPS;
 
-/// If the state has not changed for this long, it places all that it will place for now.
+/// If the cluster state has not changed for this long, the planner is assumed to have no more replicas for
+/// this node.
 const PLANNED_AFTER: Duration = Duration::from_secs(60);
 
-/// What this node still has to get, in words. `None` if it has everything.
+/// Describes what this node still lacks before it is ready. `None` if it has everything.
 pub(super) fn lacking(me: NodeId, node: &Node, known: &KnownState) -> Option<String> {
     if let Some(healing) = node.healing() {
         return Some(healing);

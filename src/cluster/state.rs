@@ -27,8 +27,8 @@ pub use crate::shards::placement::META_GROUP;
 pub const REPLICATION: usize = 3;
 
 const FORMAT: u32 = 1;
-/// The format of a state that requires a version of the peer protocol. Versions that do not know the
-/// requirement must not go by such a state.
+/// The format of a state that requires a version of the peer protocol. Releases that do not know this
+/// requirement must reject such a state.
 const FORMAT_WITH_NEEDS: u32 = 2;
 
 macro_rules! hex_id {
@@ -81,8 +81,8 @@ pub type ReplicaId = u64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
     pub cluster: ClusterId,
-    /// All members speak this version of the peer protocol or a newer one, and no other node may join. It
-    /// never goes down. 0 until something was written that older nodes cannot read.
+    /// The required version of the peer protocol. All members speak it or a newer one, and no older node may
+    /// join. The value never decreases. It is 0 until something was written that older nodes cannot read.
     pub needs: u16,
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     /// By group number. The last one is [`META_GROUP`].
@@ -100,7 +100,7 @@ pub struct NodeRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     pub state: NodeState,
-    /// The number of the start at which it last sent this record.
+    /// The number of the node's start during which the node last sent this record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<u64>,
     /// Proves after a restart that the node has its newest data.
@@ -130,7 +130,7 @@ pub enum NodeState {
     Active,
     /// Goes on serving while its replicas move to other nodes.
     Draining,
-    /// May not come back under this id. Kept in the document so that the node can be told.
+    /// The node may not rejoin under this ID. Its record is kept so that the node can learn of its removal.
     Removed,
 }
 
@@ -152,7 +152,8 @@ pub struct Replica {
 pub enum Role {
     Voter,
     Learner,
-    /// Should not be a member. Its node keeps it until the committed membership was seen without it.
+    /// The replica should not be a member. Its node keeps it until a committed membership without it was
+    /// observed.
     Leaving,
 }
 

@@ -1,7 +1,8 @@
 //! When an upgrade becomes final.
 //!
-//! It does once the cluster state requires the new version of the peer protocol. The first request that needs
-//! that version has this effect, and otherwise this module does, a day after the last node was upgraded.
+//! An upgrade is final once the cluster state requires the new version of the peer protocol. The first
+//! request that needs the new version sets this requirement. Otherwise this module sets it, a day after the
+//! last node was upgraded.
 //!
 //! An operator can *hold* an upgrade. The node's record then names the previous version as its newest. So the
 //! cluster behaves exactly as if that node were not upgraded yet, and older nodes need to know nothing of it.
@@ -38,11 +39,11 @@ pub(super) struct Upgrade {
     pub(super) writer: Arc<StateWriter>,
 }
 
-/// What a node reports of its part.
+/// What a node reports about the upgrade.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UpgradeReport {
-    /// When it will make the upgrade final, as a Unix time in milliseconds.
+    /// When the node will make the upgrade final, as a Unix time in milliseconds.
     pub(super) final_at_ms: Option<u64>,
     pub(super) is_held: bool,
 }
@@ -84,8 +85,9 @@ impl Upgrade {
                 return;
             }
             if state.older_than(PROTOCOLS.0).is_none() && state.needs < PROTOCOLS.0 {
-                // This node proposes commands that releases before the last one cannot read. If one of them
-                // is put back, it must reject the cluster state, instead of halting at such a command.
+                // This node proposes commands that releases older than the previous one cannot read. If such
+                // a release is reinstalled, it must reject the cluster state instead of halting at such a
+                // command.
                 let _ = self.change(StateChange::Require { protocol: PROTOCOLS.0 }).await;
             }
             let is_due = self.spoken_for(state, newest).await.is_some_and(|time| time >= FINAL_AFTER);
@@ -110,12 +112,12 @@ impl Upgrade {
     /// Ends this node's hold, and makes the upgrade final unless another node prevents that.
     pub(super) async fn finish(&self) -> Result<(), String> {
         self.hold(false).await?;
-        // The status names the nodes for which this is rejected.
+        // Ignore a rejection: the cluster status names the nodes that prevent the change.
         let _ = self.change(StateChange::Require { protocol: newest_protocol(&self.peers) }).await;
         Ok(())
     }
 
-    /// Holds the upgrade, or ends that. On return, the cluster state has this node's new record.
+    /// Holds the upgrade, or releases the hold. On return, the cluster state has this node's new record.
     pub(super) async fn hold(&self, is_held: bool) -> Result<(), String> {
         let document = self.known.document().ok_or("the node has not joined a cluster yet")?;
         let known = document.state.nodes.get(&self.me).ok_or("the node is no member")?;

@@ -1,4 +1,4 @@
-//! How far the members of the cluster have removed from their files what was erased.
+//! Reports how far each member of the cluster has wiped erased data from its files.
 
 use std::sync::{Arc, Weak};
 
@@ -50,7 +50,7 @@ impl Wiped {
         Ok(MemberReports { reports: join_all(reports).await, own_name, removed: removed.collect() })
     }
 
-    /// Asks another member. The error is for people.
+    /// Asks another member for its report. The error is a message for operators.
     async fn ask(&self, node: NodeId) -> Result<WipeReport, String> {
         let asked = calls::call(&self.peers, node, calls::WIPED, &()).await;
         let links = self.peers.links().borrow().clone();
@@ -64,7 +64,7 @@ impl Wiped {
     }
 }
 
-/// The shards hold this, and what it refers to holds the shards. So it keeps nothing alive.
+/// Uses a weak reference to avoid a cycle: the shards hold this value, and [`Wiped`] holds the shards.
 pub(super) struct AskAll(pub(super) Weak<Wiped>);
 
 impl AskMembers for AskAll {

@@ -272,7 +272,7 @@ fn parse_web_origin(raw: &str) -> Result<String, Rejected> {
 
 fn parse_metadata_keys(raw: &str) -> Result<Vec<String>, Rejected> {
     let keys: Vec<String> = raw.split(',').map(|key| key.trim().to_owned()).collect();
-    // What is left of JSON or of a comment would be indexed instead of the key.
+    // Reject remnants of JSON or of a comment, which would be indexed instead of the intended key.
     let is_plain = |key: &&String| !key.is_empty() && !key.contains('"') && !key.contains(" #");
     let different: BTreeSet<&String> = keys.iter().filter(is_plain).collect();
     if different.len() == keys.len() && keys.len() <= INDEXED_KEYS_MAX { Ok(keys) } else { Err(Rejected) }

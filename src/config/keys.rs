@@ -35,7 +35,8 @@ pub struct Rights {
 /// The keys file of a node, which is read again and again.
 pub struct KeysFile {
     path: PathBuf,
-    /// The node's other secrets. A token lets anybody test guesses at its key, so no named key may be one.
+    /// The node's other secrets, which no named key may equal: a token lets anybody test guesses at the key
+    /// that signed it.
     reserved: Vec<Secret>,
     last_read: Option<Result<String, String>>,
 }
@@ -52,7 +53,8 @@ impl KeysFile {
         Ok(Some(KeysFile { path, reserved, last_read: None }))
     }
 
-    /// The keys. `None` if the file is as it was at the last call, so that a fault is reported once.
+    /// Reads the keys. Returns `None` if the file is unchanged since the last call, so that an error is
+    /// reported only once.
     pub fn changed(&mut self) -> Result<Option<Vec<NamedKey>>, ConfigError> {
         let text = text_of(&self.path);
         if self.last_read.replace(text.clone()).as_ref() == Some(&text) {

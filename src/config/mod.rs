@@ -52,7 +52,8 @@ pub const PEER_PATH: &str = "/internal/peer/v1";
 /// The file in the data directory that stores a generated node name.
 const NODE_NAME_FILE: &str = "node_name";
 
-/// Keys and secrets that the documentation and the sample files show. So they are no secrets.
+/// Keys and secrets that appear in the documentation and the sample files. A node rejects them, because they
+/// are public.
 const PUBLISHED_SECRETS: [&str; 6] = [
     "replace-by-the-output-of-openssl-rand-hex-32",
     "...",
@@ -66,7 +67,7 @@ const PUBLISHED_SECRETS: [&str; 6] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessLogLevel {
     Off,
-    /// Those whose credential is missing, wrong or insufficient.
+    /// Requests whose credential is missing, wrong or insufficient.
     Rejected,
     All,
 }
@@ -194,7 +195,8 @@ pub struct Config {
     pub scrub_interval: Duration,
     pub erase_within: Duration,
     pub record_cache_bytes: u64,
-    /// `None` for these two: see [`Config::read_caches`].
+    /// If this size or `window_cache_bytes` is `None`, [`Config::read_caches`] derives it from the node's
+    /// memory.
     pub message_cache_bytes: Option<u64>,
     pub window_cache_bytes: Option<u64>,
     pub index_cache_bytes: u64,
@@ -206,7 +208,7 @@ pub struct Config {
     pub postgres_pool_size: usize,
     pub flush_interval: Duration,
     pub flush_batch_size: usize,
-    /// `None`: all.
+    /// `None`: the nodes keep all events, and nothing is trimmed.
     pub tail_keep: Option<u64>,
     pub archive_compact: bool,
     pub migrate: bool,
@@ -315,8 +317,8 @@ impl Config {
         self.max_connections as u64 + RESERVED_FILES
     }
 
-    /// Lowers the limits on client connections, if this is how many files may be open. Otherwise clients
-    /// could use up all files, and the node could neither respond to health checks nor open its own files.
+    /// Lowers the limits on client connections to fit a limit of `open_files`. Otherwise clients could use up
+    /// all file descriptors, and the node could neither respond to health checks nor open its own files.
     pub(crate) fn fit_into(&mut self, open_files: u64) {
         let left = open_files.saturating_sub(RESERVED_FILES).max(open_files / 2).max(1);
         let left = usize::try_from(left).unwrap_or(usize::MAX);
@@ -367,8 +369,8 @@ impl Config {
         (meant != given).then(|| PathBuf::from(meant))
     }
 
-    /// Whether every user of the machine can read the messages here. Only in a directory that was not made by
-    /// this version.
+    /// Whether every user of the machine can read the messages in the data directory. This can be true only
+    /// for a directory that this release did not create.
     pub fn is_open_to_others(&self) -> bool {
         let inner = ["journal", "index"].map(|name| self.data_dir.join(name));
         files::lets_others_in(&self.data_dir) && inner.iter().any(|dir| files::lets_others_in(dir))
@@ -408,7 +410,8 @@ impl Config {
         Err(ConfigError::Tls { name: settings::env_name(key), key, path: error.file, why: error.why })
     }
 
-    /// A command may send such a key, for example to a node of version 0.1.0 that accepts it. A node may not.
+    /// Rejects keys and secrets from the documentation. Only a node checks this: a command may send such a
+    /// key, for example to a node of version 0.1.0 that accepts it.
     fn check_secrets(&self) -> Result<(), ConfigError> {
         for (key, secrets) in [("api_key", &self.api_keys), ("cluster_secret", &self.cluster_secrets)] {
             let published = secrets.iter().find(|secret| PUBLISHED_SECRETS.contains(&secret.expose()));
@@ -554,7 +557,8 @@ impl LoadedConfig {
         Ok(self.config)
     }
 
-    /// Two simultaneous first starts get the same name, since either of them may become the node.
+    /// Generates and stores a node name. Two simultaneous first starts get the same name, since either of
+    /// them may become the node.
     fn generate_node_name(&mut self) -> io::Result<()> {
         let path = self.config.data_dir.join(NODE_NAME_FILE);
         let _lock = files::lock(&path)?;

@@ -21,7 +21,7 @@ pub(super) struct Setting {
     pub(super) section: &'static str,
     /// The key in the file; in upper case and after [`PREFIX`], it is the environment variable.
     pub(super) key: &'static str,
-    /// `None`: nothing, and the documentation says what that means.
+    /// `None` if the setting is unset by default. Its documentation says what that means.
     pub(super) default: Option<&'static str>,
     /// What the sample shows where there is no default.
     pub(super) example: &'static str,

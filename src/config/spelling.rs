@@ -21,8 +21,8 @@ const TIMES: [(&[&str], u64); 6] = [
     (&["w", "week", "weeks"], 604_800_000),
 ];
 
-/// The value without quotes and whitespace around it. `docker --env-file` keeps quotes, and lines of files
-/// from Windows end in `\r`.
+/// Returns the value without surrounding quotes and whitespace. `docker --env-file` keeps quotes, and lines
+/// of files from Windows end in `\r`.
 pub(super) fn meant(raw: &str) -> &str {
     let text = raw.trim();
     let inner = |quote: char| {

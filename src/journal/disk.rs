@@ -223,7 +223,8 @@ impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         if self.is_uncached {
             match self.read_aligned(buffer, offset) {
-                // The device needs a larger alignment. That must not pass for damage.
+                // The device needs a larger alignment. Fall back to cached reads, so that the error is not
+                // mistaken for damage.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                     platform::bypass_cache(&self.file, false)?;
                 }

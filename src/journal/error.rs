@@ -1,4 +1,4 @@
-//! The errors of the journal. There is one for each different reaction of the caller.
+//! The errors of the journal. Each variant calls for a different reaction from the caller.
 
 use std::io;
 

@@ -31,7 +31,7 @@ pub(super) const FORMAT_VERSION: u16 = 1;
 pub const FIRST_SEGMENT: u32 = 1;
 /// From this number on, a [`Position`] is in a [sealed file](super::sealed) instead of a segment.
 pub const FIRST_SEALED: u32 = 1 << 31;
-/// The file of a body that a snapshot could not bring, because no replica had it. No file has this number.
+/// The file number of a body that a snapshot omitted because no replica had it. No file has this number.
 pub const NO_FILE: u32 = u32::MAX;
 /// The number in the name of the [`marker`].
 pub(super) const MARKER_SEGMENT: u32 = 0;
@@ -382,7 +382,7 @@ impl FrameHeader {
 /// The content of the file that marks a journal with sealed files: a segment header of format version 2.
 /// Releases without sealing read it as the oldest segment, and reject the journal as too new.
 ///
-/// No sealed file has ever had the number `unused` or a higher one.
+/// `unused` is a number that is higher than that of any sealed file so far.
 pub(super) fn marker(unused: u32) -> Vec<u8> {
     let mut block = vec![0; BLOCK_BYTES as usize];
     block[0..8].copy_from_slice(&SEGMENT_MAGIC);
@@ -393,7 +393,8 @@ pub(super) fn marker(unused: u32) -> Vec<u8> {
     block
 }
 
-/// The number in a [`marker`]. `None` if the marker is damaged, or is that of release 0.3.0, which has none.
+/// The number in a [`marker`]. `None` if the marker is damaged, or was written by release 0.3.0, which stored
+/// no number.
 pub(super) fn decode_marker(block: &[u8; BLOCK_BYTES as usize]) -> Option<u32> {
     let unused = u32_at(block, 12);
     (unused >= FIRST_SEALED && marker(unused) == block).then_some(unused)

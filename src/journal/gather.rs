@@ -14,7 +14,7 @@ use super::queue::Queue;
 
 /// The writer stops yielding after this time.
 const GATHER_MAX: Duration = Duration::from_millis(1);
-/// A wait that takes no longer than this may be repeated, whatever it brings.
+/// A wait that takes no longer than this is never penalised, even if no append joined the batch.
 const CHEAP: Duration = Duration::from_micros(100);
 /// How many syncs are saved when an append joins a batch and needs none of its own. It is more than one,
 /// because each batch also costs two thread switches and wakes other threads. With 1, three nodes on two
@@ -31,7 +31,7 @@ pub(super) struct Gather {
     sync: Duration,
     /// How many more batches skip gathering.
     skip: u32,
-    /// How many batches skipped it the last time.
+    /// How many batches skipped gathering after the last useless wait.
     skipped: u32,
 }
 
@@ -66,7 +66,7 @@ impl Gather {
         }
     }
 
-    /// A batch was written and synced in this time.
+    /// Records how long it took to write and sync a batch.
     pub(super) fn synced(&mut self, took: Duration) {
         self.sync = if self.sync.is_zero() { took } else { took.min(self.sync + self.sync / 64) };
     }

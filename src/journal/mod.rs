@@ -137,7 +137,7 @@ const RESERVE_KEPT_MAX: u64 = 128 << 20;
 /// The state of the journal at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stats {
-    /// Everything before it survives a power loss.
+    /// Everything before this position survives a power loss.
     pub synced: Position,
     /// Where the last queued frame ends.
     pub end: Position,
@@ -147,7 +147,7 @@ pub struct Stats {
     pub space: Space,
     /// Free bytes on the disk at the last check.
     pub free_bytes: u64,
-    /// With fewer free bytes there is no space for data: [`Options::reserve_bytes`].
+    /// [`Options::reserve_bytes`]. With fewer free bytes, the disk counts as having no space for data.
     pub reserve_bytes: u64,
     /// How many bytes can be appended before another file is needed.
     pub prepared_bytes: u64,
@@ -267,7 +267,7 @@ impl Journal {
     /// [`Options::idle_delay`].
     ///
     /// # Panics
-    /// If a draft's kind is one that the journal writes itself.
+    /// If a frame has a kind that only the journal writes: `Checkpoint` or `Watermark`.
     pub async fn append(
         &self,
         frames: &[NewFrame<'_>],
@@ -282,7 +282,7 @@ impl Journal {
     /// thread.
     ///
     /// # Panics
-    /// If a draft's kind is one that the journal writes itself.
+    /// If a frame has a kind that only the journal writes: `Checkpoint` or `Watermark`.
     pub fn try_append(
         &self,
         frames: &[NewFrame<'_>],
@@ -315,8 +315,9 @@ impl Journal {
         self.inner.shared.sync_time()
     }
 
-    /// Whether there is free disk space outside the reserve. If not, nothing should be proposed that can be
-    /// rejected. Frames that are appended all the same use the reserve, and wait once that is used up.
+    /// Whether there is free disk space outside the reserve. If not, callers should reject every write that
+    /// can be rejected. Frames that are appended anyway use the reserve, and wait once the reserve is used
+    /// up.
     pub fn has_space(&self) -> bool {
         self.inner.shared.has_space()
     }
@@ -375,7 +376,7 @@ impl Journal {
         self.inner.shared.next_position()
     }
 
-    /// Waits until the frame at `position` is on disk. Does not hurry a lazy one.
+    /// Waits until the frame at `position` is on disk. Does not make a lazy frame urgent.
     pub async fn until_synced(&self, position: Position) -> io::Result<()> {
         self.inner.shared.until_synced(position).await
     }
@@ -397,7 +398,7 @@ impl Journal {
             if let Some(bytes) = shared.read_queued(at, len) {
                 return Ok(bytes);
             }
-            // If it was written a moment ago, it is no longer in the queue.
+            // The range may have been written, and removed from the queue, since the first check.
             if !is_written(shared.written()) {
                 return Err(io::Error::new(
                     io::ErrorKind::UnexpectedEof,
@@ -433,9 +434,8 @@ impl Journal {
         Ok(payload)
     }
 
-    /// Reads a segment from the disk itself, as far as it is synced, and returns the offset of its first
-    /// damage. `go_on` gets the number of bytes that were read each time, and ends the scan by returning
-    /// false.
+    /// Reads the synced part of a segment, bypassing the page cache, and returns the offset of its first
+    /// damage. `go_on` receives the size of each read, and ends the scan by returning false.
     pub fn find_damage(&self, segment: u32, go_on: &mut dyn FnMut(usize) -> bool) -> io::Result<Option<u32>> {
         let stats = || self.segments().into_iter().find(|stats| stats.segment == segment);
         let synced = self.synced();
@@ -444,14 +444,14 @@ impl Journal {
             return Ok(None);
         };
         let end = Position::new(segment, used_bytes).min(synced).offset;
-        // By its name, since an open file stays readable after it was deleted.
+        // Open the file by name, because a cached handle stays readable after the file was deleted.
         let file = self.inner.disk.open_uncached(&segment_file(segment)).map_err(ScanError::from);
         let offset = match file.and_then(|file| Scanner::new(file, segment, file_bytes).verify(end, go_on)) {
             Ok(()) => return Ok(None),
             Err(ScanError::Damaged { offset, .. }) => offset,
             Err(ScanError::Io(error)) => unless_damaged(Err(error))?.unwrap_or(0),
         };
-        // It may have been removed meanwhile.
+        // Report no damage if the segment was removed during the scan.
         Ok(stats().map(|_| offset))
     }
 
@@ -463,7 +463,8 @@ impl Journal {
     /// Removes the segments before `segment`, oldest first, and returns how many. Fails if the newest synced
     /// checkpoint needs one of them. Blocks on the disk.
     ///
-    /// The `kept` ones are set aside, and stay readable until a later call no longer names them.
+    /// The segments in `kept` are set aside instead, and stay readable until a later call omits them from
+    /// `kept`.
     pub fn remove_segments_before(&self, segment: u32, kept: &BTreeSet<u32>) -> io::Result<usize> {
         let OpenJournal { shared, segments, disk, .. } = &*self.inner;
         let _one_at_a_time = self.inner.removing.lock();
@@ -495,7 +496,7 @@ impl Journal {
         Ok(removed)
     }
 
-    /// Whether a small entry that leads to free space may use the reserve. Part of the reserve always stays
+    /// Whether a small entry that will free disk space may use the reserve. Part of the reserve always stays
     /// for votes and for reclaiming, so no number of such entries can stop the node.
     pub fn can_spare_reserve(&self) -> bool {
         let options = &self.inner.shared.options;
@@ -508,7 +509,7 @@ impl Journal {
         &self.inner.sealed
     }
 
-    /// Whether there is room for sealed files. They may use part of the reserve, since they lead to free
+    /// Whether there is room for sealed files. They may use part of the reserve, since sealing frees disk
     /// space, but they cannot use the room in prepared segments.
     pub fn can_seal(&self) -> bool {
         let (_, _, free_bytes) = self.inner.shared.levels();

@@ -38,7 +38,7 @@ pub type OnPoison = Arc<dyn Fn(&str) + Send + Sync>;
 pub struct Options {
     /// The node that this journal belongs to. A journal of another node is not opened.
     pub node_id: u128,
-    /// How far the journal is known to have been synced. If it ends before that, it is damaged.
+    /// How far the journal is known to have been synced. A journal that ends before this position is damaged.
     pub synced_to: Position,
     /// Length of new segment files: a multiple of 4096, from 16 KiB to 1 GiB.
     pub segment_bytes: u32,
@@ -52,7 +52,7 @@ pub struct Options {
     pub idle_delay: Duration,
     /// How often the free disk space is checked.
     pub space_interval: Duration,
-    /// How long the disk may take for a batch. After that it counts as hanging.
+    /// How long the disk may take for a batch before the disk counts as hanging.
     pub hangs_after: Duration,
     /// Called for each batch.
     pub on_batch: OnBatch,

@@ -46,7 +46,7 @@ impl Preparer {
     }
 
     pub(super) fn look_at_space(&mut self) {
-        // If the disk does not respond, the last known state remains.
+        // If the free space cannot be measured, the last known state remains.
         let Ok(free) = self.disk.free_bytes() else {
             return;
         };
@@ -68,7 +68,7 @@ impl Preparer {
             }
             Err(error) if is_no_space(&error) => {
                 self.exhausted = true;
-                // If this fails, the next attempt empties the file.
+                // If the removal fails, the next attempt truncates the file.
                 let _ = self.disk.remove(&unfinished_file(segment));
             }
             Err(error) => {

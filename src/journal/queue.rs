@@ -26,8 +26,8 @@ use super::format::{BLOCK_BYTES, FRAME_HEADER_BYTES, FrameKind, Position};
 pub enum Space {
     /// More than the reserve.
     Ample,
-    /// Only the reserve is left. It is for frames that were accepted before, for votes, and for what is
-    /// needed to free space.
+    /// Only the reserve is left. The reserve is for frames that were already accepted, for votes, and for the
+    /// writes that free space.
     Low,
     /// The next segment could not be created.
     Exhausted,
@@ -82,7 +82,7 @@ pub(super) struct Start {
 /// The newest synced checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Checkpoint {
-    /// The batch that holds it.
+    /// The position of the batch that contains the checkpoint.
     pub(super) batch: Position,
     pub(super) scan_from: Position,
 }
@@ -93,7 +93,7 @@ pub(super) struct Request<'a> {
     pub(super) drafts: &'a [NewFrame<'a>],
     /// The measurements of the drafts, in the same order.
     pub(super) measured: &'a [Measured],
-    /// The `scan_from` of the checkpoint, if the draft is one.
+    /// The `scan_from` of the checkpoint, if the draft is a checkpoint frame.
     pub(super) checkpoint: Option<Position>,
 }
 
@@ -243,7 +243,7 @@ impl Queue {
         Taken { batch, completions }
     }
 
-    /// The batch being written is on disk.
+    /// Releases the batch that was being written, once it is on disk.
     pub(super) fn let_go(&mut self, batch: &Sealed) {
         debug_assert_eq!(
             self.writing.as_ref().map(|w| w.base),

@@ -1,8 +1,8 @@
 //! Reads what is intact of a journal that may be too damaged to open. Changes no file.
 //!
-//! The checksum of a frame's header covers its position, so a frame proves itself: it needs neither the
-//! header of its segment, nor the rest of its batch. Batches are chained, so one that is missing altogether
-//! shows in the next one. A lost end shows only if a file is short or missing.
+//! The checksum of a frame's header covers the frame's position, so a frame can be verified without the
+//! header of its segment or the rest of its batch. Batches are chained, so the next batch reveals a batch
+//! that is missing altogether. A lost end is detected only if a file is short or missing.
 
 use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
@@ -28,17 +28,17 @@ use super::shared::JournalState;
 use super::{Frame, Journal, OpenJournal, Options};
 
 const BLOCK: usize = BLOCK_BYTES as usize;
-/// If the header of a batch is lost, its frames are looked for in this many later recovery epochs too.
+/// If the header of a batch is lost, the scan tries this many later recovery epochs too, to find its frames.
 const EPOCHS_AHEAD: u32 = 2;
 
 /// What a scan finds, in the order of the journal.
 #[derive(Debug)]
 pub enum Remains {
-    /// A checkpoint has only its owner's part of the payload.
+    /// An intact frame. A checkpoint's payload omits the `scan_from` that the journal prepended.
     Intact(Frame),
     /// A frame whose payload is damaged.
     Damaged { at: Position, kind: FrameKind, group: u16 },
-    /// Any number of frames may be missing. `to` is where the next one begins, if there is one.
+    /// Any number of frames may be missing. `to` is where the next frame begins, if there is one.
     Gap { from: Position, to: Option<Position> },
 }
 
@@ -48,7 +48,7 @@ impl Journal {
     pub fn read_only(dir: &Path) -> Result<Journal, OpenError> {
         let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::open(dir)?);
         let listing = || format!("listing {}", dir.display());
-        // Everything counts as written.
+        // Put the end past all segments, so that every position counts as written and is read from the files.
         let end = Position::new(FIRST_SEALED, 0);
         let start = Start { base: end, limit: 0, end, epoch: 0, prepared: 0, checkpoint: None };
         let options = Options::new(0);
@@ -86,7 +86,8 @@ impl Journal {
                     scan.follow(header.previous_chain, header.epoch);
                     is_short = bytes.len() < header.segment_bytes as usize;
                 }
-                // No later batch can show what is missing before the first one that is found.
+                // Assume a gap: the chain cannot reveal batches that are missing before the first batch that
+                // is found.
                 Err(_) if scan.chain.is_none() => _ = scan.gap_from.get_or_insert(scan.end),
                 Err(_) => {}
             }
@@ -116,7 +117,7 @@ fn readable_bytes(disk: &dyn Disk, name: &str) -> io::Result<Bytes> {
 
 struct Scan<'a> {
     visit: &'a mut dyn FnMut(Remains),
-    /// What the next batch repeats if it follows the last one.
+    /// The CRC of the last batch's header, which the next batch repeats if no batch is missing in between.
     chain: Option<u32>,
     epoch: u32,
     /// Where damage was found after the last frame.
@@ -159,7 +160,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Reads a header that names the batch before it.
+    /// Follows the `chain` of a segment or batch header. Records a gap if it does not match the last batch.
     fn follow(&mut self, chain: u32, epoch: u32) {
         if self.chain.is_some_and(|last| last != chain) {
             self.gap_from.get_or_insert(self.end.align_up());
@@ -176,7 +177,8 @@ impl Scan<'_> {
         let FrameHeader { len, payload_crc, kind, group } = epochs.find_map(|epoch| decode(epoch).ok())?;
         let position = at.plus(FRAME_HEADER_BYTES);
         let range = position.offset as usize..position.offset as usize + len as usize;
-        // The file is cut off, or damaged bytes have a header's checksum by chance.
+        // The payload is out of range if the file is cut off, or if damaged bytes match a header's checksum
+        // by chance.
         let payload = bytes.slice_ref(bytes.get(range)?);
         self.end_gap(Some(at));
         self.end = position.plus(payload.len());
@@ -200,7 +202,7 @@ impl Scan<'_> {
 /// A directory that may be mounted read-only.
 struct ReadOnlyDisk {
     path: PathBuf,
-    /// Holds a shared `flock`, unless the directory has no such file.
+    /// Holds a shared `flock`, unless the directory has no lock file.
     _lock: Option<File>,
 }
 

@@ -19,7 +19,6 @@ static EMPTY: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 /// A frame that recovery has read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is.
     pub kind: FrameKind,
     /// The Raft group it belongs to.
     pub group: u16,
@@ -176,7 +175,7 @@ impl Scanner {
 pub(super) struct Survey {
     /// How many valid batch headers there are.
     pub(super) batches: usize,
-    /// The newest watermark in them.
+    /// The newest watermark in the valid batch headers.
     pub(super) watermark: Position,
     /// The offset after the last byte that is not zero. 0 if there is none.
     pub(super) used_to: u32,

@@ -15,7 +15,6 @@ use super::format::{Position, parse_set_aside_file, segment_file, set_aside_file
 /// The size of one segment, for callers that decide what to remove or rewrite.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentStats {
-    /// Its number.
     pub segment: u32,
     /// How many bytes are used, with headers and padding. The rest of the file is zeros.
     pub used_bytes: u32,
@@ -25,9 +24,10 @@ pub struct SegmentStats {
 
 pub(super) struct Segments {
     disk: Arc<dyn Disk>,
-    /// The last one is the active one.
+    /// The segments by number. The last segment is the active one.
     table: Mutex<BTreeMap<u32, SegmentStats>>,
-    /// Locked while a file is opened or renamed, since it decides the file's name.
+    /// The segments that were set aside. Locked while a file is opened or renamed, since this set determines
+    /// the file's name.
     set_aside: RwLock<BTreeSet<u32>>,
     handles: Mutex<Handles>,
 }
@@ -70,7 +70,7 @@ impl Segments {
         }
         let set_aside = self.set_aside.read();
         if set_aside.contains(&segment) {
-            // It is not kept open, so that an operator can put a good copy in its place.
+            // Do not cache the handle, so that an operator can replace the file with a good copy.
             return self.disk.open(&set_aside_file(segment));
         }
         let file = self.disk.open(&segment_file(segment))?;

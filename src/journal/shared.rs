@@ -1,8 +1,8 @@
 //! The state that appenders, readers, the writer and the preparer share, and how they wait for each other.
 //!
-//! The queue is under one mutex. It is held only while memory is copied: to encode a frame, to take a batch,
-//! or to copy a queued range. It is never held during IO. What others ask for most can be read without it:
-//! where the journal ends, how far it is written, how far it is synced, and whether it is poisoned.
+//! The queue is under one mutex, which is held only while memory is copied: to encode a frame, to take a
+//! batch, or to copy a queued range. The mutex is never held during IO. The most frequently read values need
+//! no lock: where the journal ends, how far it is written, how far it is synced, and whether it is poisoned.
 
 use std::io;
 use std::sync::OnceLock;
@@ -50,7 +50,8 @@ pub(super) struct JournalState {
     batches_ms: [AtomicU64; 2],
     pub(super) checkpoint: Mutex<Option<Checkpoint>>,
     poison: OnceLock<String>,
-    /// Whether the queue's `space` is ample. Each write of a client asks, and need not wait for the queue.
+    /// Whether the queue's `space` is ample. Every client write checks this, so it is readable without the
+    /// lock.
     has_space: AtomicBool,
     /// The writer thread has ended, so nothing will be synced any more.
     stopped: AtomicBool,
@@ -93,7 +94,8 @@ impl JournalState {
         let over = queue.queued_bytes as u64 + bytes > self.options.queue_bytes_max as u64;
         // An append that is larger than the whole limit is accepted when nothing else is queued.
         if over && queue.queued_bytes > 0 {
-            // The append waits for the room of queued frames. If they are lazy, they must be written now.
+            // The append must wait until queued frames are written. If those frames are lazy, make them
+            // urgent.
             let end = queue.end;
             if queue.hurry(end) {
                 self.work.notify_one();
@@ -156,7 +158,7 @@ impl JournalState {
             self.prepare.notify_one();
         }
         if queue.is_urgent() {
-            // What was queued for the segment before must not wait for others.
+            // The frames that were queued for the previous segment must not wait for further appends.
             self.work.notify_one();
         }
         Ok(begun)
@@ -256,9 +258,9 @@ impl JournalState {
 
     // ---- the writer's side
 
-    /// Waits until there is a batch to write. `None` when the journal ends. `unproven` says that no watermark
-    /// covers the last batch yet. If there is no room for a watermark, this is tried again after each idle
-    /// delay.
+    /// Waits until there is a batch to write. `None` when the journal ends. `unproven` means that no
+    /// watermark covers the last batch yet. If there is no room for a watermark, the writer tries again after
+    /// each idle delay.
     pub(super) fn next_batch(
         &self,
         chain: u32,
@@ -317,13 +319,13 @@ impl JournalState {
         Some(queue.take(chain, self.synced(), std::mem::take(buffer)))
     }
 
-    /// The writer gives a batch to the disk.
+    /// Records that the writer begins to write a batch.
     pub(super) fn begins_to_write(&self) {
         let since = self.opened.elapsed().as_millis() as u64;
         self.writing_since.store(since.max(1), Ordering::Relaxed);
     }
 
-    /// The disk has taken the batch, or has failed.
+    /// Records that the batch was written and synced, or has failed.
     pub(super) fn ends_writing(&self) {
         let [last, before] = &self.batches_ms;
         let took = self.writing_for().as_millis() as u64;
@@ -364,7 +366,7 @@ impl JournalState {
         self.room.notify_waiters();
     }
 
-    /// Records a failure of the disk. The first one fails all waiting appends in order, and every later
+    /// Records a failure of the disk. The first failure fails all waiting appends in order, and every later
     /// append.
     pub(super) fn poison(&self, reason: String, in_flight: Vec<Completion>) {
         if self.poison.set(reason.clone()).is_err() {
@@ -444,10 +446,10 @@ impl JournalState {
         }
     }
 
-    /// Files were written or removed. Whether appends are possible again is left to the next check of the
-    /// space.
+    /// Updates the free bytes after files were written or removed. The next periodic check of the space
+    /// decides whether appends are possible again.
     pub(super) fn measure_free_bytes(&self, disk: &dyn Disk) {
-        // If the disk does not respond, the last known value remains.
+        // If the free space cannot be measured, the last known value remains.
         if let Ok(free_bytes) = disk.free_bytes() {
             self.queue.lock().free_bytes = free_bytes;
         }

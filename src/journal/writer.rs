@@ -30,7 +30,7 @@ pub(super) struct Writer {
     pub(super) end: Position,
     /// CRC of the last written batch header.
     pub(super) chain: u32,
-    /// An append was told that the last batch is on disk, but no later batch proves that yet.
+    /// Whether the last batch was acknowledged as durable, but no later batch proves that on disk yet.
     pub(super) unproven: bool,
     /// The buffer of an earlier batch, for reuse. Two buffers take turns.
     pub(super) spare: Vec<u8>,

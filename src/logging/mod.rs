@@ -28,16 +28,17 @@ pub(crate) const ACCESS_TARGET: &str = "fastpaca::access";
 
 static OUTPUT: LazyLock<Output> = LazyLock::new(Output::start);
 
-/// How often a failure is logged that goes on.
+/// How often a persistent failure is logged.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Work that is tried again and again, such as several times a second while all disks are full. Says when its
-/// failure should be logged.
+/// Limits how often the failure of retried work is logged. Such work may fail several times a second, for
+/// example while all disks are full.
 #[derive(Default)]
 pub(crate) struct Retried(Mutex<Option<Instant>>);
 
 impl Retried {
-    /// The work has failed. Returns whether to log it: it had not failed before, or that was logged long ago.
+    /// Records a failure. Returns whether to log it: true for the first failure, and once per
+    /// [`FAILURE_INTERVAL`] after that.
     pub(crate) fn failed(&self) -> bool {
         let mut logged_at = self.0.lock();
         let is_due = logged_at.is_none_or(|at| at.elapsed() >= FAILURE_INTERVAL);
@@ -47,7 +48,7 @@ impl Retried {
         is_due
     }
 
-    /// The work is done. Returns whether it had failed before.
+    /// Records a success. Returns whether the previous attempt had failed.
     pub(crate) fn succeeded(&self) -> bool {
         self.0.lock().take().is_some()
     }
@@ -84,7 +85,8 @@ fn log_panics() {
         let backtrace = Backtrace::capture().to_string();
         let message = panic.payload_as_str().unwrap_or("a panic without a message");
         tracing::error!(event = "panic", location, backtrace, "{message}");
-        // A panic may abort the process. The wait is short, because after most panics the node serves on.
+        // Flush, because a panic may abort the process. The wait is short, because the node survives most
+        // panics.
         output::flush(output::STALLED_AFTER);
     }));
 }

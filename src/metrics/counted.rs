@@ -1,4 +1,4 @@
-//! Gauges of what is going on, such as open streams or requests in progress.
+//! Gauges of current activity, such as open streams or requests in progress.
 
 use prometheus::IntGauge;
 

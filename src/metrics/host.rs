@@ -1,5 +1,5 @@
-//! How much of the machine all processes use. Compared with the metrics of this process, it shows whether
-//! this process or another one uses the machine up.
+//! How much of the machine all processes use. A comparison with this process's metrics shows whether this
+//! process or another one exhausts the machine.
 //!
 //! Read with each collection. What the system does not report stays 0.
 

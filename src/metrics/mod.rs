@@ -38,9 +38,9 @@ const TOKENS: &[f64] =
     &[100.0, 500.0, 1_000.0, 4_000.0, 16_000.0, 64_000.0, 128_000.0, 256_000.0, 1_000_000.0];
 const CALL_SECONDS: &[f64] =
     &[0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.1, 0.5, 2.5, 10.0];
-/// The lanes of a link, by their numbers.
+/// The label values for the lanes of a link, indexed by lane number.
 pub(crate) const LANES: [&str; 3] = ["control", "log", "bulk"];
-/// Why a handshake was rejected, by the reasons' numbers.
+/// The label values for rejected handshakes, indexed by the number of the reason.
 pub(crate) const REJECTIONS: [&str; 10] = [
     "other",
     "malformed",
@@ -55,14 +55,14 @@ pub(crate) const REJECTIONS: [&str; 10] = [
 ];
 /// Why a model call has failed, as a client has reported it.
 pub(crate) const MODEL_ERRORS: [&str; 5] = ["other", "overflow", "invalid", "content", "account"];
-/// What has made a provider accept a request.
+/// The label values for the fallback step after which a provider accepted a request.
 pub(crate) const RECOVERIES: [&str; 8] =
     ["overflow", "same", "strict", "clean", "files", "text", "half", "uncached"];
 /// Why a node is demoted.
 pub(crate) const DEMOTIONS: [&str; 3] = ["operator", "slow", "flapping"];
-/// What a leader sends again, by the numbers of [`Retried`].
+/// The label values for what a leader sends again, indexed by [`Retried`].
 const RETRIED: [&str; 3] = ["entries", "commits", "snapshot"];
-/// Why the archive was not written, by the kinds' numbers.
+/// The label values for failures to write the archive, indexed by the number of the kind.
 const ARCHIVE_FAILURES: [&str; 12] = [
     "other",
     "connection",
@@ -494,8 +494,8 @@ fn counter(name: &str, help: &str) -> Counter {
     valid(Counter::new(name, help))
 }
 
-/// Brings a counter up to what the system has counted. The system's counters never go back, except for
-/// moments in which their parts were not read atomically.
+/// Advances a counter to the value that the system reports. A lower value is ignored: the system's counters
+/// appear to decrease only when their parts were not read atomically.
 fn advance(counter: &Counter, to: f64) {
     counter.inc_by((to - counter.get()).max(0.0));
 }

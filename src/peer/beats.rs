@@ -1,5 +1,5 @@
-//! Common times for the regular work of a node. An idle node costs CPU mostly because it wakes up, and less
-//! for what it then does. So tasks that wake up regularly do it together.
+//! A shared schedule for the periodic work of a node. An idle node spends more CPU on waking up than on the
+//! work itself, so periodic tasks wake up together.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ impl Beats {
         Beats { start: Instant::now() }
     }
 
-    /// Waits for the next of the times that are `every` apart. Tasks that wait for 250 ms and for 1 s wake up
-    /// together once a second. Times that pass while the caller works are left out.
+    /// Waits for the next multiple of `every` since the schedule's start. Tasks that wait for 250 ms and for
+    /// 1 s wake up together once a second. Ticks that pass while the caller works are skipped.
     pub(crate) async fn wait(self, every: Duration) {
         sleep_until(self.after(Instant::now(), every)).await;
     }
 
-    /// The first of the times that are `every` apart and later than `now`.
+    /// The first multiple of `every` since the schedule's start that is later than `now`.
     pub(crate) fn after(self, now: Instant, every: Duration) -> Instant {
         let passed = now.saturating_duration_since(self.start).as_nanos() / every.as_nanos();
         self.start + Duration::from_nanos(((passed + 1) * every.as_nanos()) as u64)

@@ -23,7 +23,7 @@ type CallResult = Result<Bytes, CallError>;
 
 pub(crate) struct Caller {
     pub(crate) outbox: Outbox,
-    /// `None` once the connection is gone.
+    /// The calls that wait for a response, by ID. `None` once the connection is gone.
     waiting: Mutex<Option<BTreeMap<u64, oneshot::Sender<CallResult>>>>,
     next_id: AtomicU64,
     /// Largest body that the other side accepts.
@@ -138,7 +138,7 @@ impl ResponseReader {
         body_bytes_max: usize,
         rtt_us: Arc<AtomicU64>,
     ) -> ResponseReader {
-        // The queue of the other side holds this much, or a single larger body.
+        // The other side's queue holds at most `queue_bytes_max`, or a single larger body.
         let bytes_max = body_bytes_max + lane.queue_bytes_max() as usize;
         ResponseReader { caller, bodies: Reassembly::new(body_bytes_max, bytes_max, CALLS_MAX), rtt_us }
     }

@@ -20,24 +20,24 @@ use super::frame::{FRAME_BYTES_MAX, Frame, Violation};
 use super::outbox::Outbox;
 use crate::metrics::Metrics;
 
-/// Time between two heartbeats on the control connection, and on the others. A heartbeat sends a ping if
-/// nothing was received since the last one.
+/// Time between two heartbeats: `HEARTBEAT` on the control connection, and `QUIET_HEARTBEAT` on the others. A
+/// heartbeat sends a ping if nothing was received since the previous heartbeat.
 const HEARTBEAT: Duration = Duration::from_millis(250);
 const QUIET_HEARTBEAT: Duration = Duration::from_secs(2);
-/// One of this many heartbeats sends a ping in any case, which measures the round-trip time.
+/// Every n-th heartbeat sends a ping regardless of traffic, to measure the round-trip time.
 const PING_EVERY: u32 = 16;
 /// A connection is given up after this many heartbeats without a frame from the other side.
 const MISSED_HEARTBEATS_MAX: u32 = 12;
-/// A connection is given up if the other side takes nothing for this long.
+/// A connection is given up if the other side accepts no data for this long.
 const WRITE_STALL_MAX: Duration = Duration::from_secs(10);
 /// Buffers of the websocket, per connection. Written frames are flushed once the outbox is empty.
 const READ_BUFFER_BYTES: usize = 8 << 10;
 const WRITE_BUFFER_BYTES: usize = 128 << 10;
 
-/// How many turns the other tasks of a thread get, in total, before written frames are flushed. A few turns
-/// save CPU, more save no more (`docs/decisions/007-fewer-calls-and-flushes-for-a-quorum-append.md`). The
-/// control connection has few frames, and they are urgent. There each turn would only be a system call for
-/// nothing.
+/// How often the writer yields to other tasks, in total, before it flushes written frames. A few yields save
+/// CPU, and further ones bring no gain (`docs/decisions/007-fewer-calls-and-flushes-for-a-quorum-append.md`).
+/// The control connection never yields: its frames are few and urgent, so a yield would only waste a system
+/// call.
 fn turns_before_flush(lane: Lane) -> usize {
     if lane == Lane::Control { 0 } else { 6 }
 }
@@ -126,9 +126,9 @@ async fn write<IO: AsyncRead + AsyncWrite + Unpin>(
     "closed here".to_owned()
 }
 
-/// The next frame, if there is one before the buffer should be flushed. Other tasks get a turn first, since
-/// they may be about to queue one: a flush costs a system call here and a wake-up there, which is more than
-/// many frames cost.
+/// The next frame, if one arrives before the buffer should be flushed. Yields to other tasks first, since
+/// they may be about to queue a frame. A flush costs a system call on this node and a wake-up on the other,
+/// which is more than many frames cost.
 async fn next_to_flush(outbox: &Outbox, turns: &mut usize) -> Option<Frame> {
     loop {
         match outbox.try_next().unwrap_or(None) {
@@ -173,7 +173,7 @@ async fn read<IO: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     }
 }
 
-/// Sends pings. Ends when the other side is silent, or takes nothing, for too long.
+/// Sends pings. Ends when the other side is silent, or accepts no data, for too long.
 async fn beat(outbox: &Outbox, lane: Lane, beats: Beats, pulse: &Pulse) -> String {
     let every = if lane == Lane::Control { HEARTBEAT } else { QUIET_HEARTBEAT };
     loop {
@@ -184,7 +184,8 @@ async fn beat(outbox: &Outbox, lane: Lane, beats: Beats, pulse: &Pulse) -> Strin
         if every * pulse.stall() > WRITE_STALL_MAX {
             return "the other side takes nothing".to_owned();
         }
-        // While a frame is handled nothing else is read, so the other side's pings get no pong.
+        // While this side handles a frame, it answers no pings. So it sends its own pings to show that it is
+        // alive.
         if pulse.is_busy() || pulse.silence() > 1 || beat % PING_EVERY == 1 {
             outbox.ping(pulse.now_us());
         }
@@ -200,7 +201,7 @@ struct Pulse {
     beats: AtomicU32,
     /// The heartbeat in which the last frame was received.
     heard: AtomicU32,
-    /// The heartbeat in which the other side last took something, while there is more to write. Otherwise 0.
+    /// The heartbeat in which the other side last accepted data, while there is more to write. Otherwise 0.
     writing: AtomicU32,
     /// Whether a frame is being handled.
     is_busy: AtomicBool,
@@ -253,7 +254,7 @@ impl Pulse {
         self.beats.load(Ordering::Relaxed) - self.heard.load(Ordering::Relaxed)
     }
 
-    /// Heartbeats since the other side last took something, while there is more to write.
+    /// Heartbeats since the other side last accepted data, while there is more to write.
     fn stall(&self) -> u32 {
         match self.writing.load(Ordering::Relaxed) {
             0 => 0,
@@ -262,7 +263,7 @@ impl Pulse {
     }
 }
 
-/// The length of a body. It has few parts, and none if it is empty.
+/// The total length of a body's parts. A body has few parts, and none if it is empty.
 pub(crate) fn length(body: &[Bytes]) -> usize {
     body.iter().map(Bytes::len).sum()
 }

@@ -1,5 +1,5 @@
-//! Keeps the link over one address: dials it, finds out which node is there, runs the three connections, and
-//! dials again.
+//! Maintains the link to one address: dials it, identifies the node there, runs the three connections, and
+//! redials when the link breaks.
 
 use std::io;
 use std::net::SocketAddr;
@@ -43,7 +43,7 @@ const HAS_TLS: &str =
 const HAS_NO_TLS: &str =
     "the node seems to speak no TLS, and this one does: set FASTPACA_TLS_CERT on all nodes or on none";
 
-/// What dialling needs from outside. Simulations bring their own.
+/// The network and the randomness that dialling uses. Simulations supply their own implementation.
 pub(crate) trait Network: Send + Sync + 'static {
     fn connect(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
 
@@ -97,7 +97,7 @@ pub(crate) async fn keep(shared: Arc<PeersState>, address: SocketAddr, stop: Can
             _ => backoff.next(shared.network.random()),
         };
         let is_duplicate = state == LinkState::Duplicate;
-        // Taken before the state is shown, so that a link that goes down in between is not missed.
+        // Subscribe before publishing the state, so that a link that goes down in between is not missed.
         let freed = shared.link_freed.notified();
         is_unlogged |= shared.links.set_state(address, state.clone());
         let may_be_starting = matches!(state, LinkState::Down(_)) && first_dial.elapsed() < START_GRACE;
@@ -176,7 +176,7 @@ impl Drop for ClaimedLink<'_> {
     }
 }
 
-/// Keeps a further connection of a link open while the link is up.
+/// Keeps the log or bulk connection of a link open while the link is up.
 async fn keep_lane(shared: Arc<PeersState>, link: Arc<Link>, address: SocketAddr, lane: Lane) {
     let mut backoff = Backoff::default();
     let keeping = async {

@@ -149,7 +149,8 @@ fn first_chunk(chunk: Bytes, total: u32) -> Result<Bytes, Violation> {
     if fits && (chunk.is_empty() == (total == 0)) { Ok(chunk) } else { Err(Violation::BadChunk) }
 }
 
-/// The unfinished bodies in one direction of one connection. `H` is what else the first frame of a body says.
+/// The unfinished bodies in one direction of one connection. `H` is the header data from a body's first
+/// frame, such as the method.
 ///
 /// Invariants:
 /// - `bytes` is the sum of the announced lengths (`total`) of the unfinished bodies, and at most `bytes_max`.

@@ -22,7 +22,7 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for resolving an advertised name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a connection ended whose [`Greeted::stop`] was cancelled.
+/// The reason that is reported when a connection ends because [`Greeted::stop`] was cancelled.
 pub(crate) const DISMISSED: &str = "the node was restarted, or belongs to another cluster";
 
 /// Why there is no connection.
@@ -177,13 +177,13 @@ fn own_hello(shared: &PeersState, lane: Lane) -> Hello {
     }
 }
 
-/// Passes a success on. A rejection that was made here is sent to the other side.
+/// Returns `result`. If this side has rejected the handshake, first sends the rejection to the other side.
 async fn or_tell<IO: AsyncRead + AsyncWrite + Unpin, T>(
     socket: &mut WebSocketStream<IO>,
     result: Result<T, Failed>,
 ) -> Result<T, GreetError> {
     if let Err(Failed::Here(rejection)) = &result {
-        // If this fails, the other side is gone, which has the same effect.
+        // If sending fails, the other side is gone, so the connection ends anyway.
         let _ = send(socket, HandshakeMessage::Rejection(rejection.clone()).encode()).await;
         let _ = socket.close(None).await;
     }

@@ -82,7 +82,8 @@ pub(crate) struct Accepting {
 }
 
 impl Accepting {
-    /// Responds to the first message. `own` takes over the lane of the connection.
+    /// Responds to the first message. The lane in `own` is replaced with the lane that the other side has
+    /// named.
     pub(crate) fn on_hello(
         secrets: Secrets,
         mut own: Hello,

@@ -44,13 +44,13 @@ pub(crate) struct Hello {
     pub(crate) instance: u64,
     pub(crate) incarnation: u64,
     pub(crate) cluster: Option<u128>,
-    /// The port on which it listens, at the address under which it is seen.
+    /// The port on which the node listens, at the IP address from which it connects.
     pub(crate) port: u16,
-    /// Largest body of a request that it accepts, in bytes.
+    /// The largest request body that the node accepts, in bytes.
     pub(crate) body_bytes_max: u32,
     pub(crate) nonce: [u8; 32],
     pub(crate) name: String,
-    /// `host:port` to dial it, if that is not the address under which it is seen.
+    /// The `host:port` at which to dial the node, if that differs from the address from which it connects.
     pub(crate) advertised: Option<String>,
     pub(crate) keys: Vec<KeyId>,
     /// See [`super::RestoreMarker`].

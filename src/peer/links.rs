@@ -23,23 +23,23 @@ pub struct LinkInfo {
     pub state: LinkState,
     /// The node that was last found there.
     pub remote: Option<Remote>,
-    /// When it entered this state.
+    /// When the link entered this state.
     pub since: Instant,
     rtt_us: Arc<AtomicU64>,
 }
 
-/// What dialling an address has led to.
+/// The result of dialling an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkState {
     /// The first attempt has not ended yet.
     Dialling,
     /// The control connection is open. The others are open or being made.
     Up,
-    /// It is this node's own address.
+    /// The address is this node's own.
     Myself,
     /// Another address of the same node is used.
     Duplicate,
-    /// Why the last attempt failed. Dialling goes on.
+    /// The last attempt failed for this reason. Dialling continues.
     Down(String),
 }
 
@@ -75,8 +75,8 @@ pub(crate) struct Link {
     /// Cancelled when the link goes down.
     pub(crate) down: CancellationToken,
     lanes: [watch::Sender<Option<Arc<Caller>>>; 3],
-    /// Held while a call waits for its connection and for room in the queue, so that no call overtakes
-    /// another. Waiting calls get it in order.
+    /// One lock per lane. A call holds it while waiting for the connection and for room in the queue, so that
+    /// no call overtakes another. Waiting calls acquire the lock in order.
     turns: [Turn; 3],
 }
 
@@ -198,7 +198,7 @@ impl Links {
         added
     }
 
-    /// Records what dialling has led to. Returns whether the state has changed.
+    /// Records the result of dialling an address. Returns whether the state has changed.
     pub(crate) fn set_state(&self, address: SocketAddr, state: LinkState) -> bool {
         let mut inner = self.inner.lock();
         let Some((_, info)) = inner.targets.get_mut(&address) else { return false };
@@ -211,8 +211,8 @@ impl Links {
         true
     }
 
-    /// Makes `link` the one to its node. Returns false if there already is a link to the same process. A link
-    /// to an earlier process is replaced.
+    /// Registers `link` as the link to its node. Returns false if there already is a link to the same
+    /// process. A link to an earlier process is replaced.
     pub(crate) fn claim(&self, address: SocketAddr, link: &Arc<Link>) -> bool {
         let mut inner = self.inner.lock();
         let node = link.remote.node_id;
@@ -243,7 +243,8 @@ impl Links {
         let node = link.remote.node_id;
         if inner.by_node.get(&node).is_some_and(|standing| Arc::ptr_eq(standing, link)) {
             inner.by_node.remove(&node);
-            // If its address is no longer dialled, nothing else tells that the node is out of reach.
+            // Notify the watchers: if the link's address is no longer dialled, nothing else tells them that
+            // the node is unreachable.
             self.show(&inner);
         }
     }

@@ -105,9 +105,9 @@ pub struct Remote {
     pub name: String,
     /// Rises with every start of the node.
     pub incarnation: u64,
-    /// Its cluster when the connection was made.
+    /// The node's cluster when the connection was made.
     pub cluster: Option<u128>,
-    /// Where to dial it: the advertised address, or the observed IP address with the port on which it
+    /// Where to dial the node: its advertised address, or its observed IP address with the port on which it
     /// listens.
     pub address: SocketAddr,
     /// The lowest and the highest protocol version that it speaks.
@@ -116,12 +116,12 @@ pub struct Remote {
     pub protocol: u16,
 }
 
-/// Shows whether a node has its latest data. A node writes a marker to its disk, and then tells it to its
-/// cluster. A node that comes under the same id later, with neither this marker nor a later one, runs on data
-/// from before that time. It does not know what the newer data promised to others: votes and entries.
+/// Shows whether a node has its latest data. A node writes a marker to its disk, and then reports the marker
+/// to its cluster. A node that later connects under the same ID, with neither this marker nor a later one,
+/// runs on older data. Such a node has forgotten votes that it granted and entries that it acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreMarker {
-    /// The number of the marker, above [`RestoreMarker::RANDOM_BITS`] random bits.
+    /// The marker's sequence number in the high bits, followed by [`RestoreMarker::RANDOM_BITS`] random bits.
     pub value: u64,
     /// The process that reported the marker to the cluster; see [`Peers::instance`].
     pub instance: u64,
@@ -149,10 +149,10 @@ pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, Rejected
 
 /// Serves the calls of a range of methods.
 ///
-/// Calls enter `call` in the order of arrival, and each future is polled once before the next call of that
-/// connection is looked at. So what it does up to its first wait is ordered, and must be short. It must not
-/// wait for a later call of the same connection. It runs to its end even if the connection breaks. If it
-/// panics, the caller learns immediately that the call is lost: a rejection would say that nothing was done.
+/// Calls enter `call` in the order of arrival, and each future is polled once before the connection's next
+/// call is handled. So a future's work up to its first wait is ordered, and must be short. A future must not
+/// wait for a later call of the same connection. It runs to completion even if the connection breaks. If it
+/// panics, the caller immediately gets a lost call, since a rejection would claim that nothing was done.
 pub trait Service: Send + Sync + 'static {
     fn call<'a>(&'a self, from: &'a Remote, method: u16, body: Bytes) -> ResponseFuture<'a>;
 }
@@ -162,9 +162,9 @@ pub trait Service: Send + Sync + 'static {
 #[error("{0}")]
 pub struct Rejected(pub String);
 
-/// The result of a call that runs in a task of its own, for services that must not run on the threads of the
-/// links. If the task panics, the service panics. If the task was cancelled, its runtime is ending, and the
-/// links with it: then this never returns.
+/// Awaits a call that runs in its own task, for services that must not run on the threads of the links. A
+/// panic of the task is propagated. If the task was cancelled, this never returns, because the runtime and
+/// the links are shutting down.
 pub async fn served_by(task: JoinHandle<Result<Bytes, Rejected>>) -> Result<Bytes, Rejected> {
     match task.await {
         Ok(outcome) => outcome,
@@ -178,14 +178,14 @@ pub async fn served_by(task: JoinHandle<Result<Bytes, Rejected>>) -> Result<Byte
 /// Why a call has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It certainly never reached the service of the other side.
+    /// The call certainly never reached the other side's service.
     #[error("not sent: {0}")]
     NotSent(String),
     /// The link broke, time ran out or the service failed after the call was sent: it may have been served.
     #[error("lost: {0}")]
     Lost(String),
-    /// The service rejected the call, or there is no service for it. What a rejection means is between caller
-    /// and service.
+    /// The service rejected the call, or no service handles the method. The caller and the service define
+    /// what a rejection means.
     #[error("rejected: {0}")]
     Rejected(String),
 }
@@ -221,7 +221,8 @@ pub fn body_bytes_max(config: &Config) -> u32 {
 }
 
 impl PeerSettings {
-    /// The first start of a node that belongs to no cluster and shares no secret with others.
+    /// The settings for the first start of a node that belongs to no cluster and shares no secret with
+    /// others.
     pub fn new(node_id: u128, name: &str) -> PeerSettings {
         PeerSettings {
             node_id,

@@ -16,7 +16,7 @@ use super::frame::{CHUNK_BYTES_MAX, Frame};
 /// What a queued message costs in addition to its body.
 const MESSAGE_BYTES: usize = 128;
 
-/// What a message is, and what only this kind has.
+/// The kind of a message, with the data that is specific to that kind.
 pub(crate) enum Kind {
     Request { method: u16, gate: Arc<Gate> },
     Response,
@@ -37,7 +37,8 @@ pub(crate) struct Outbox {
 
 #[derive(Default)]
 struct Queue {
-    /// The newest stamp of each. So a peer that pings faster than it reads gets only one pong.
+    /// The stamps of the newest unsent ping and pong. Only one of each is kept, so a peer that pings faster
+    /// than it reads gets only one pong.
     ping: Option<u64>,
     pong: Option<u64>,
     messages: VecDeque<Outgoing>,
@@ -64,7 +65,7 @@ impl Outbox {
         Outbox { queue: Mutex::default(), wake: Notify::new(), budget, bytes_max }
     }
 
-    /// Waits for room. Those who wait get it in order.
+    /// Waits for room in the outbox. Waiting callers are served in order.
     pub(crate) async fn room(&self, body_bytes: usize) -> Result<OutboxPermit, Closed> {
         let bytes = u32::try_from(body_bytes + MESSAGE_BYTES).unwrap_or(u32::MAX).min(self.bytes_max);
         self.budget.clone().acquire_many_owned(bytes).await.map(OutboxPermit).map_err(|_| Closed)
@@ -147,7 +148,7 @@ impl Outbox {
 }
 
 impl Outgoing {
-    /// `None` if the caller gave the request up before any of it was sent.
+    /// The message's next frame. `None` if the caller gave up the request before any of it was sent.
     fn next_frame(&mut self) -> Option<Frame> {
         let is_last = self.left <= CHUNK_BYTES_MAX;
         let is_first = self.left == self.total;
@@ -199,8 +200,8 @@ impl Outgoing {
     }
 }
 
-/// Decides whether a request reaches the other side's service. It does so only with its last chunk. Whichever
-/// comes first decides: the caller that gives up, or the writer that sends the last chunk.
+/// Decides whether a request reaches the other side's service, which happens only when its last chunk is
+/// sent. The caller that gives up races with the writer that sends the last chunk, and the first one wins.
 #[derive(Default)]
 pub(crate) struct Gate(AtomicU8);
 

@@ -34,7 +34,7 @@ const TARGETS_MAX: usize = 256;
 const INBOUND_MAX: usize = 1_024;
 /// A rejection is logged at most once in this time for each address and reason.
 const REJECTIONS_LOGGED_EVERY: Duration = Duration::from_secs(30);
-/// Most addresses and reasons that are remembered for that.
+/// Most pairs of address and reason that are remembered to limit the logging of rejections.
 const REJECTIONS_REMEMBERED_MAX: usize = 256;
 
 /// The links of this node. Clones share them. [`Peers::close`] ends them.
@@ -64,9 +64,9 @@ pub(crate) struct PeersState {
 }
 
 impl Peers {
-    /// Dials no node before [`Peers::set_targets`]. Connections of the log lane run on `work`, where their
-    /// calls are made and served: so a call passes between tasks of one thread. Everything else runs on
-    /// `runtime`, so that heartbeats are sent even while the node is busy.
+    /// Starts the links, but dials no node before [`Peers::set_targets`]. Connections of the log lane run on
+    /// `work`, where their calls are made and served, so that a call passes between tasks of one thread.
+    /// Everything else runs on `runtime`, so that heartbeats are sent even while the node is busy.
     pub fn start(settings: PeerSettings, runtime: Handle, work: Handle, metrics: Metrics) -> Peers {
         Peers::start_over(Arc::new(Tcp), settings, runtime, work, metrics)
     }
@@ -106,7 +106,7 @@ impl Peers {
         self.0.services.add(methods, service);
     }
 
-    /// The times of the connections' heartbeats, for other work that is as regular.
+    /// The schedule of the connections' heartbeats, which other periodic work can share.
     pub(crate) fn beats(&self) -> Beats {
         self.0.beats
     }
@@ -114,7 +114,7 @@ impl Peers {
     /// Calls a method of a node and waits up to `limit` for its response. The parts of the body are sent as
     /// one body.
     ///
-    /// Dropping the future gives the call up. If the call was not sent until then, it never is.
+    /// Dropping the future cancels the call. A call that has not been sent by then is never sent.
     pub async fn call(
         &self,
         to: u128,
@@ -125,8 +125,8 @@ impl Peers {
     ) -> Result<Bytes, CallError> {
         let link = self.0.links.to(to).ok_or_else(|| CallError::NotSent("no link to the node".to_owned()))?;
         let began = tokio::time::Instant::now();
-        // Without tokio's budget: it could make a task with many calls yield in the middle of one, and the
-        // calls would then resume in any order.
+        // Disable tokio's cooperative budget. It could make a task with many calls yield in the middle of a
+        // call, and the calls would then resume in any order.
         let result = tokio::task::unconstrained(link.call(lane, method, body, began + limit)).await;
         if result.is_ok() {
             let seconds = began.elapsed().as_secs_f64();
@@ -165,7 +165,8 @@ impl Peers {
         }
     }
 
-    /// From now on only nodes of this cluster or of none are admitted. Connections with others end.
+    /// From now on, admits only nodes of this cluster and nodes without a cluster. Connections with other
+    /// nodes end.
     pub fn set_cluster(&self, cluster: u128) {
         self.0.roster.lock().set_cluster(cluster);
     }
@@ -186,7 +187,8 @@ impl Peers {
         *self.0.markers.lock() = markers;
     }
 
-    /// From now on a node that does not know its marker is rejected. Connections with such nodes end.
+    /// From now on, rejects a node whose data is older than its restore marker in `markers`. Connections with
+    /// such nodes end.
     pub fn set_markers(&self, markers: BTreeMap<u128, RestoreMarker>) {
         self.0.roster.lock().set_markers(markers);
     }
@@ -286,7 +288,7 @@ impl PeersState {
         }
     }
 
-    /// Logs why a connection was rejected, unless the same was logged recently.
+    /// Logs why a connection was rejected, unless the same reason was logged recently for the same address.
     fn log_rejection(&self, error: &GreetError, from: SocketAddr) {
         self.count_rejection(error);
         let reason = match error.rejection() {

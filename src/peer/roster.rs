@@ -43,14 +43,16 @@ impl Roster {
         self.cluster
     }
 
-    /// From now on only nodes of this cluster or of none are admitted. Connections with others end.
+    /// From now on, admits only nodes of this cluster and nodes without a cluster. Connections with other
+    /// nodes end.
     pub(crate) fn set_cluster(&mut self, cluster: u128) {
         self.cluster = Some(cluster);
         let others = self.nodes.values().filter(|node| node.cluster.is_some_and(|other| other != cluster));
         others.for_each(|node| node.stop.cancel());
     }
 
-    /// From now on a node that does not know its marker is rejected. Connections with such nodes end.
+    /// From now on, rejects a node whose data is older than its restore marker in `markers`. Connections with
+    /// such nodes end.
     pub(crate) fn set_markers(&mut self, markers: BTreeMap<u128, RestoreMarker>) {
         self.markers = markers;
         let known = |id: &u128, node: &KnownNode| {

@@ -23,7 +23,7 @@ use super::{Lane, Rejected, Remote, Service};
 
 /// Bytes of requests of one connection that are served concurrently. A single larger request is served alone.
 const SERVED_BYTES_MAX: u32 = 64 << 20;
-/// What the caller learns of a panic.
+/// The error text that the caller receives if the service panics.
 const PANICKED: &str = "the node failed while it served the call";
 
 /// Which service has which methods.
@@ -101,8 +101,8 @@ impl Requests {
             respond(&outbox, id, outcome, response_bytes_max).await;
             drop(slot);
         });
-        // Without tokio's budget, which could end the first poll before the service has queued the call. The
-        // next call would then overtake it.
+        // Poll without tokio's cooperative budget, which could end the first poll before the service has
+        // queued the call. The next call would then overtake this call.
         let first = poll_fn(|cx| Poll::Ready(pin!(unconstrained(call.as_mut())).poll(cx))).await;
         if first.is_pending() {
             self.runtime.spawn(call);

@@ -44,12 +44,12 @@ pub(crate) fn forbid_new_privileges() -> io::Result<()> {
     Ok(rustix::thread::set_no_new_privs(true)?)
 }
 
-/// Turns on or off that reads of a file bypass the page cache. Such reads must be aligned.
+/// Turns direct IO for a file on or off. Direct reads bypass the page cache, and must be aligned.
 pub(crate) fn bypass_cache(file: impl AsFd, is_on: bool) -> io::Result<()> {
     Ok(fcntl_setfl(file, if is_on { OFlags::DIRECT } else { OFlags::empty() })?)
 }
 
-/// A limit of a process's open files besides its hard limit.
+/// The system's limit on a process's open files, if one applies in addition to the hard limit.
 pub(super) fn open_files_max() -> Option<u64> {
     None
 }
@@ -154,7 +154,7 @@ fn stat_field(stat: &str, number: usize) -> Option<f64> {
 fn parse_cpu(stat: &str) -> Option<Cpu> {
     let all = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
     let ticks: Vec<f64> = all.split_whitespace().filter_map(|field| field.parse().ok()).collect();
-    // Time of guests is part of the user's.
+    // The time of guests is already included in the user time.
     let &[user, nice, system, _idle, _waiting, interrupts, soft_interrupts, stolen, ..] = ticks.as_slice()
     else {
         return None;

@@ -37,13 +37,13 @@ pub(crate) fn forbid_new_privileges() -> io::Result<()> {
     Ok(())
 }
 
-/// `F_NOCACHE` would still serve the pages that are cached.
+/// Unsupported, because `F_NOCACHE` would still serve the pages that are cached.
 pub(crate) fn bypass_cache(_: impl AsFd, _: bool) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// The hard limit is usually infinite, which setrlimit(2) may reject as a soft limit. The kernel enforces
-/// this one.
+/// The limit that the kernel enforces. The hard limit is usually infinite, which setrlimit(2) may reject as a
+/// soft limit.
 pub(super) fn open_files_max() -> Option<u64> {
     number(c"kern.maxfilesperproc")
 }
@@ -95,7 +95,7 @@ fn text(name: &CStr) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// A number of 32 or 64 bits.
+/// Reads a sysctl value that is an integer of 32 or 64 bits.
 fn number(name: &CStr) -> Option<u64> {
     let bytes = sysctl(name)?;
     let short = bytes[..].try_into().map(|bytes| u32::from_ne_bytes(bytes).into());

@@ -72,7 +72,8 @@ pub(crate) fn raise_file_limit() -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, raised(getrlimit(Resource::Nofile), open_files_max()))?)
 }
 
-/// `None` is no limit.
+/// Returns `limit` with the soft limit raised to the lower of the hard limit and `system_max`. `None` means
+/// unlimited.
 fn raised(limit: Rlimit, system_max: Option<u64>) -> Rlimit {
     Rlimit { current: limit.maximum.into_iter().chain(system_max).min(), ..limit }
 }
@@ -80,7 +81,7 @@ fn raised(limit: Rlimit, system_max: Option<u64>) -> Rlimit {
 /// Reserves `len` bytes for an empty file, if its file system can. On macOS this is `F_PREALLOCATE`.
 pub(crate) fn allocate(file: &File, len: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::empty(), 0, len) {
-        // These are one error on Linux, and two on macOS.
+        // `OPNOTSUPP` and `NOTSUP` are the same error on Linux, but differ on macOS.
         Err(error) if [Errno::OPNOTSUPP, Errno::NOTSUP].contains(&error) => Ok(()),
         result => Ok(result?),
     }

@@ -16,18 +16,20 @@ pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// late on an overloaded machine, and elections would add to the load.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
-/// The groups that a node claims to lead, with their terms, and those with the [`HALTED`] or [`SILENT`] bit.
+/// The groups that a node claims to lead, with their terms. Also lists the node's halted and silent replicas,
+/// whose group numbers have the [`HALTED`] or [`SILENT`] bit.
 pub(crate) type Claims = BTreeMap<u16, u64>;
 /// In the group number of a claim: the node's replica of this group is halted. Older versions ignore the
 /// claim, since no group has such a number.
 pub(crate) const HALTED: u16 = 1 << 15;
-/// Like [`HALTED`], for a replica that heals and takes no part in its group yet.
+/// A flag in the group number of a claim: the node's replica is healing, and takes no part in its group yet.
 pub(crate) const SILENT: u16 = 1 << 14;
 
 /// What this node knows about the other nodes.
 #[derive(Default)]
 pub(crate) struct Liveness {
-    /// Each append and each heartbeat asks for nodes here, and a search among a few costs less than hashing.
+    /// A `BTreeMap`, because each append and heartbeat looks nodes up here, and searching a few costs less
+    /// than hashing.
     peers: Mutex<BTreeMap<u128, Peer>>,
     news: Notify,
     /// The nodes that should lead only if no other node can. This node may be among them.
@@ -37,9 +39,9 @@ pub(crate) struct Liveness {
 /// What a node says of itself in its heartbeats.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
-    /// It is about to stop or cannot lead, so it should not be asked to lead.
+    /// The node is about to stop or cannot lead, so it should not be asked to lead.
     pub(crate) leaving: bool,
-    /// Load balancers keep clients away from it, whether its disk has space or not.
+    /// Load balancers keep clients away from the node, whether its disk has space or not.
     pub(crate) unready: bool,
 }
 
@@ -82,7 +84,8 @@ impl Liveness {
     pub(crate) fn set_linked(&self, node: u128, linked: bool) {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_default();
-        // A response over the old link may be noted after that link broke. It says nothing of a new one.
+        // Forget the last response: it may have been recorded after the old link broke, and says nothing
+        // about a new link.
         peer.responded = None;
         if peer.linked && !linked {
             peer.claims.clear();
@@ -130,7 +133,7 @@ impl Liveness {
         *self.demoted.write() = nodes;
     }
 
-    /// Allocates nothing while no node is demoted.
+    /// The demoted nodes. Allocates nothing while there are none.
     pub(crate) fn demoted(&self) -> Vec<u128> {
         self.demoted.read().clone()
     }
@@ -185,7 +188,8 @@ impl Liveness {
             .is_some_and(|peer| peer.linked && peer.responded.is_none_or(|sent| sent.elapsed() < LOST_AFTER))
     }
 
-    /// Whether a node may be asked to lead: it responds, its heartbeats arrive, and it does not reject.
+    /// Whether a node may be asked to lead: it responds, its heartbeats arrive, and they do not have the flag
+    /// `leaving`.
     pub(crate) fn may_lead(&self, node: u128) -> bool {
         self.peers.lock().get(&node).is_some_and(Peer::may_lead)
     }

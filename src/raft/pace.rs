@@ -6,8 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How far callers may run ahead of the pace. A timer waits until its next millisecond at least, so a wait
-/// for each small portion would limit the portions per second, whatever the pace.
+/// How far callers may run ahead of the pace. A timer has a resolution of a millisecond, so waiting for each
+/// small portion would cap the portions per second, regardless of the pace.
 const AHEAD_MAX: Duration = Duration::from_millis(5);
 
 /// Lets through a limited number of bytes per second.

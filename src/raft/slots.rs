@@ -65,7 +65,7 @@ impl Slot {
         self.running.read().clone().filter(|_| !self.store.is_halted())
     }
 
-    /// Whether a replica is running that needs to ask no other one before it is read.
+    /// Whether a replica is running and can be read without asking another replica.
     pub(super) fn is_current(&self) -> bool {
         !self.store.is_halted() && self.running.read().as_ref().is_some_and(|group| group.is_current())
     }
@@ -74,7 +74,7 @@ impl Slot {
         *self.running.write() = Some(group);
     }
 
-    /// Takes out the replica, also a halted one.
+    /// Removes and returns the replica, even if it is halted.
     pub(super) fn take(&self) -> Option<Arc<Group>> {
         self.running.write().take()
     }

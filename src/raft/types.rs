@@ -40,12 +40,12 @@ pub(crate) type Membership = openraft::Membership<ReplicaId, Host>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type LeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
 
-/// A log id as the store has it, which does not know openraft.
+/// Converts a log id to the store's own type, since the store does not depend on openraft.
 pub(crate) fn applied(id: &LogId) -> Applied {
     Applied { term: id.leader_id.term, leader: id.leader_id.node_id, index: id.index }
 }
 
-/// The opposite of [`applied`].
+/// Converts the store's [`Applied`] back to a log id.
 pub(crate) fn log_id(at: Applied) -> LogId {
     LogId { leader_id: LeaderId { term: at.term, node_id: at.leader }, index: at.index }
 }
@@ -69,7 +69,7 @@ impl fmt::Display for Host {
     }
 }
 
-/// The same: errors of openraft contain it, and are logged.
+/// Formats the ID like `Display`, because openraft's errors contain the debug form, and are logged.
 impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")

@@ -1,6 +1,6 @@
-//! Sends spans to a collector. Spans are queued, and a thread of its own posts them in batches as OTLP JSON,
-//! so no request waits for it. Spans that do not fit in the queue, or that the collector rejects, are
-//! dropped; the log says how many.
+//! Sends spans to a collector. Spans are queued, and a dedicated thread posts them in batches as OTLP JSON,
+//! so no request waits for the collector. Spans that do not fit in the queue, or that the collector rejects,
+//! are dropped; the log says how many.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpStream, ToSocketAddrs};

@@ -107,7 +107,7 @@ pub(crate) fn within<F: Future>(span: Option<&Span>, work: F) -> Within<F> {
 }
 
 pin_project! {
-    /// See [`within`]. This is not an async function, because that would take twice the memory of `work`, and
+    /// The future that [`within`] returns. An async function would take twice the memory of `work`, and would
     /// move it.
     pub(crate) struct Within<F> {
         span: Option<Context>,

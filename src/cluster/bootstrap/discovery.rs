@@ -48,7 +48,7 @@ impl Discovery {
     }
 
     /// Updates the addresses to dial, from the seeds, the cluster state and the nodes that have dialled this
-    /// one. Returns whether a link is missing. Then names have to be resolved again after a while.
+    /// node. Returns whether a link is missing, in which case names must be resolved again later.
     pub(in crate::cluster) async fn refresh(&mut self, state: Option<&ClusterState>) -> bool {
         let lacks_links = self.lacks_links(state);
         let mut names: BTreeSet<String> = self.seeds.iter().cloned().collect();
@@ -89,7 +89,7 @@ impl Discovery {
                 *known = known.or(remote.cluster.map(ClusterId));
             }
         }
-        // The link may be older than the node's cluster, so ask.
+        // The node may have joined a cluster since the link's handshake, so ask for its current cluster.
         for (node, cluster) in nodes.iter_mut().filter(|(_, cluster)| cluster.is_none()) {
             if let Ok(NodeIdentity { cluster: now, .. }) =
                 calls::call(&self.peers, *node, calls::STATUS, &()).await
@@ -127,7 +127,8 @@ impl Discovery {
         self.resolved = resolved;
     }
 
-    /// Addresses of members that have dialled this node. They may have moved, so it dials them back there.
+    /// The addresses from which members have dialled this node. A member may have moved, so this node dials
+    /// it back at that address.
     fn inbound(&self, state: Option<&ClusterState>) -> Vec<SocketAddr> {
         let seen = self.peers.seen_inbound().borrow().clone();
         let member = |id: NodeId| {

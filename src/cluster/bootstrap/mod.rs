@@ -41,7 +41,7 @@ pub(super) struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// `durable` is what `file` remembers.
+    /// `durable` is the membership record that is stored in `file`.
     pub(super) fn new(
         settings: &ClusterSettings,
         parts: &NodeParts,
@@ -73,7 +73,7 @@ impl Bootstrap {
         *self.cluster.lock()
     }
 
-    /// Whether this node belongs to a cluster whose state says what it hosts.
+    /// Whether this node is a full member, for which the cluster state lists the replicas to host.
     pub(super) async fn is_member(&self) -> bool {
         matches!(self.protocol.lock().await.durable(), Durable::Member { .. })
     }

@@ -80,7 +80,8 @@ pub enum Event {
 pub enum Action {
     Persist(Durable),
     Send(NodeId, BootstrapMessage),
-    /// Ask this node to admit us to its cluster. Repeated at every tick until [`Event::Joined`].
+    /// Ask the node `through` to admit this node to its cluster. Repeated at every tick until
+    /// [`Event::Joined`].
     Join {
         through: NodeId,
         cluster: ClusterId,
@@ -213,8 +214,8 @@ impl BootstrapProtocol {
             return;
         }
         if let Some((through, cluster)) = self.cluster_in_sight() {
-            // If it is the cluster that this node promised, the node is a member already. If it is another
-            // one, an attempt by this node cannot succeed.
+            // If this node has promised the attempt that created the visible cluster, it is a member already.
+            // If the cluster is a different one, this node's own attempt cannot succeed.
             self.commit_if_promised(cluster);
             self.give_up();
             if self.durable.cluster().is_none() {

@@ -37,7 +37,7 @@ const PAGE_MAX: Duration = Duration::from_secs(30);
 const REST_FACTOR: u32 = 9;
 /// The longest rest while an operator waits. Only very long conversations would need more.
 const HURRIED_REST_MAX: Duration = Duration::from_secs(1);
-/// What a record counts for the pace of scrubs, in bytes.
+/// How many bytes one record counts as in the rate limit of scrubs.
 const RECORD_BYTES: usize = 512;
 
 /// The body of [`calls::DIGESTS`].
@@ -74,7 +74,7 @@ impl Comparisons {
         comparisons
     }
 
-    /// Compares all groups now. Returns immediately.
+    /// Starts a comparison of all groups now, without waiting for its result.
     pub(super) fn hurry(&self) {
         let pairs = self.pairs(0..=META_GROUP);
         let mut state = self.state.lock();
@@ -169,7 +169,8 @@ impl Comparisons {
         }
     }
 
-    /// Makes the groups due that a scrub or a snapshot has marked, and saves those that are new.
+    /// Schedules a comparison of the groups that a scrub or a snapshot has marked, and saves them for a
+    /// restart.
     async fn take_marks(&self) {
         let mut marked = BTreeSet::new();
         self.parts.node.shared.to_compare.send_if_modified(|groups| {
@@ -250,8 +251,9 @@ impl Comparisons {
     }
 }
 
-/// A learner is left out as the other replica: it compares itself once a snapshot has filled it. So is the
-/// replica of a removed node, which stays in the placement until it has moved.
+/// Pairs this node's replica of a group with each replica to compare it with. Learners are left out, because
+/// a learner starts its own comparison once a snapshot has filled it. Replicas of removed nodes, which stay
+/// in the placement until they have moved, are left out too.
 fn pairs_in(state: &ClusterState, group: u16, me: NodeId) -> Vec<Pair> {
     let replicas = state.groups.get(usize::from(group)).map_or(&[][..], |placement| &placement.replicas);
     let Some(own) = replicas.iter().find(|replica| replica.node == me) else { return Vec::new() };

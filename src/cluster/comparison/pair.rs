@@ -1,8 +1,9 @@
 //! Compares two replicas of a group, conversation by conversation, while both go on applying entries.
 //!
-//! Every read is linearizable, so reads that follow each other never go back in the log. If a conversation
-//! has not changed on this replica between two reads, a read of the other replica in between must therefore
-//! find the same. Only a contradiction to that counts as a difference, so lag and load never cause one.
+//! Every read is linearizable, so consecutive reads never go back in the log. If a conversation has not
+//! changed on this replica between two reads, a read of the other replica in between must therefore return
+//! the same digest. Only a violation of this rule counts as a difference, so lag and load never cause a false
+//! alarm.
 //!
 //! The records of erasures never change. They are compared for the entries that both replicas have applied,
 //! and that neither has forgotten.
@@ -19,16 +20,16 @@ use crate::shards::{DigestQuery, Digests};
 const ATTEMPTS_MAX: usize = 16;
 /// No further attempt begins once the reads have taken this long, as those of a long conversation do.
 const ATTEMPTS_WORK_MAX: Duration = Duration::from_millis(250);
-/// Most differing conversations that one comparison names. It ends there.
+/// The most differing conversations that one comparison lists. The comparison stops at this number.
 const NAMED_MAX: usize = 1_000;
 
 /// One replica of the group.
 pub(super) trait Side {
-    /// The error is for people.
+    /// Reads digests from the replica. The error is a message for operators.
     async fn digests(&self, query: DigestQuery) -> Result<Digests, String>;
 
-    /// Waits until the replica has had its rest from this read. It is no part of the read, since the reads of
-    /// changing conversations must follow each other closely.
+    /// Pauses after a read, to limit the load on the replica. The pause is separate from the read, because
+    /// the reads of changing conversations must follow each other closely.
     async fn rest(&self, _read: &Digests) {}
 }
 
@@ -45,7 +46,7 @@ pub(super) enum Difference {
     Conversation(ConversationId),
     /// The records of erasures, which have no IDs.
     Erasures,
-    /// Something that was found before this node restarted.
+    /// A difference that was found before this node restarted. Its details were not saved.
     BeforeRestart,
 }
 
@@ -58,7 +59,7 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// After an error, the findings so far remain.
+    /// Compares the two replicas. After an error, the findings so far remain.
     pub(super) async fn compare(
         &mut self,
         extent: &Extent,
@@ -77,7 +78,7 @@ impl Findings {
     async fn compare_conversations(&mut self, own: &impl Side, other: &impl Side) -> Result<(), String> {
         let mut after = None;
         loop {
-            // The other replica first, since nothing needs to be read if it is out of reach.
+            // Read the other replica first: if it is unreachable, the local read is unnecessary.
             let there = other.digests(DigestQuery::After(after.clone())).await?;
             let here = own.digests(DigestQuery::After(after)).await?;
             after = here.next.iter().chain(&there.next).min().cloned();
@@ -105,13 +106,13 @@ impl Findings {
             if suspects.is_empty() || work > ATTEMPTS_WORK_MAX {
                 break;
             }
-            // A digest is of the moment at which its read began. So reads that begin together can match
-            // although the conversation changes many times while it is read.
+            // A digest reflects the moment at which its read began. So reads that begin together can match
+            // even if the conversation changes many times while it is read.
             let query = DigestQuery::Ids(suspects.clone());
             let (before, mut there) = try_join(own.digests(query.clone()), other.digests(query)).await?;
             suspects.retain(|id| differ(&before, &there, id));
             work += before.work;
-            // But only reads that follow each other can prove a difference.
+            // Concurrent reads cannot prove a difference, so read the remaining suspects sequentially.
             if !suspects.is_empty() {
                 let query = DigestQuery::Ids(suspects.clone());
                 there = other.digests(query.clone()).await?;

@@ -1,7 +1,7 @@
 //! What a node knows of its comparisons: which are due, what they have found, and which have a gap. Pure.
 //!
-//! Only a comparison without a gap ends a known difference. Neither a restart does, nor the replacement of
-//! one of the two replicas, since the new one may be a copy of the odd one.
+//! A known difference is cleared only by a comparison without a gap. A restart does not clear it. Nor does
+//! the replacement of one of the two replicas, since the new replica may be a copy of the wrong one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -57,12 +57,13 @@ impl State {
         self.current = current;
     }
 
-    /// `None` ends the round.
+    /// Takes the next pair to compare. Returns `None`, and ends the round, if no pair is due.
     pub(super) fn next_pair(&mut self) -> Option<(Pair, Extent)> {
         let next = self.due.pop_first();
         if next.is_none() {
             self.is_asked_for = false;
-            // The findings of the group's new pairs take the place of those of a replaced one.
+            // Drop the findings of a replaced pair once its group's new pairs have been compared without a
+            // gap.
             let has_gap = |group| self.gaps.keys().any(|pair| pair.group == group);
             self.differing.retain(|pair, _| self.current.contains(pair) || has_gap(pair.group));
         }
@@ -88,7 +89,7 @@ impl State {
         if !differing.is_empty() {
             self.differing.insert(pair, differing);
         }
-        // A pair that has come into being during the round.
+        // The pair may have been created during the round.
         self.current.insert(pair);
         match compared {
             Err(why) => self.gaps.insert(pair, Gap::Failed(why)),

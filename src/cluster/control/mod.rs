@@ -24,7 +24,7 @@ use crate::clock::now_ms;
 use crate::conversation::PROTOCOL_20;
 use crate::shards::{ClusterControl, ClusterStatus, ControlError, NodeTask, Shards, TaskReport};
 
-/// How long to wait until this node sees a change. The change is made in any case.
+/// How long to wait until a change is visible on this node. The change takes effect even after a timeout.
 const SEEN_MAX: Duration = Duration::from_secs(1);
 
 const NOT_JOINED: &str = "the node has not joined a cluster yet";
@@ -144,7 +144,8 @@ impl Control {
         self.known.document().ok_or_else(|| ControlError::Unavailable(NOT_JOINED.into()))
     }
 
-    /// Waits until this node sees a change, so that an operator who asks it for the status next sees it, too.
+    /// Waits until a change is visible on this node, so that the operator's next status request shows the
+    /// change.
     async fn wait_until_seen(&self, is_seen: impl Fn(&ClusterState) -> bool) {
         let mut documents = self.known.subscribe();
         let seen = documents.wait_for(|document| document.as_ref().is_some_and(|d| is_seen(&d.state)));

@@ -138,8 +138,8 @@ impl StatusView {
         if is_draining { shards::NodeState::Draining } else { shards::NodeState::Active }
     }
 
-    /// Who leads each group: the reported leader with the highest term. For a leader that did not report,
-    /// what this node's replicas know.
+    /// The leader of each group: the reported leader with the highest term. If the leader sent no report, the
+    /// leader that this node's replica knows.
     fn leaders(&self, reports: &BTreeMap<NodeId, Report>) -> BTreeMap<u16, NodeId> {
         let mut claims: BTreeMap<u16, (u64, NodeId)> = BTreeMap::new();
         for (node, report) in reports {
@@ -160,7 +160,7 @@ impl StatusView {
     }
 }
 
-/// The upgrade to `protocol`, unless it is final.
+/// The status of the upgrade to `protocol`. `None` if the upgrade is final.
 fn upgrade(state: &ClusterState, reports: &BTreeMap<NodeId, Report>, protocol: u16) -> Option<UpgradeStatus> {
     if state.needs >= protocol {
         return None;
@@ -187,7 +187,7 @@ fn has_quorum(group: &GroupPlacement, is_up: &dyn Fn(NodeId) -> bool) -> bool {
     2 * voters().filter(|replica| is_up(replica.node)).count() > voters().count()
 }
 
-/// Learners do not count: they may still be empty.
+/// Whether any replica of the group is up. Learners do not count, because they may still be empty.
 fn has_replica(group: &GroupPlacement, is_up: &dyn Fn(NodeId) -> bool) -> bool {
     group.replicas.iter().any(|replica| replica.role != Role::Learner && is_up(replica.node))
 }

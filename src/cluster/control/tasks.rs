@@ -45,7 +45,7 @@ impl Tasks {
         Tasks { me, parts: parts.clone(), upgrade: upgrade.clone(), comparisons: comparisons.clone() }
     }
 
-    /// Has the members do a task.
+    /// Runs a task on the members, and returns their reports by node name.
     pub(super) async fn delegate(
         &self,
         state: &ClusterState,
@@ -112,13 +112,14 @@ impl Tasks {
         Ok(report)
     }
 
-    /// Offers the bodies in a command of a backup to its conversation. Returns how many it lacked.
+    /// Offers the message bodies in a command from a backup to the command's conversation. Returns how many
+    /// of them the replica was missing.
     async fn repair(&self, piece: Bytes) -> Result<u64, String> {
         let (command, locations) = Command::decode(piece.clone(), FrameLocation::default()).map_err(text)?;
         let body = |at: &Location| piece.slice(at.offset as usize..(at.offset + at.len) as usize);
         let bodies: Vec<Bytes> = locations.iter().map(body).collect();
         let taken = self.on_replica(&command.id, move |store, id| {
-            // For messages that were redacted after the backup.
+            // Also offer each body's placeholder, in case the message was redacted after the backup.
             let placeholders =
                 bodies.iter().filter_map(|body| Some(placeholder(str::from_utf8(body).ok()?)?.body));
             store.offer(id, &Vec::from_iter(placeholders.chain(bodies.iter().cloned())))
@@ -126,11 +127,11 @@ impl Tasks {
         Ok(taken.await?.unwrap_or(0) as u64)
     }
 
-    /// Replaces the events and summaries whose bodies no replica has. Every replica must have said so.
-    /// Changes nothing if other bodies would stay lost.
+    /// Replaces the events and summaries whose bodies no replica has with placeholders. Every replica must
+    /// have confirmed the loss. Changes nothing if other bodies would stay lost.
     async fn give_up(&self, id: &ConversationId) -> Result<TaskReport, String> {
         let found = self.on_replica(id, |store, id| {
-            // First, so that a later generation of the ID is not redacted.
+            // Read the version first, so that a later generation of the ID is not redacted.
             let version = store.read(id, |c, _| c.version())?;
             let assessment = store.assess_now(id)?;
             let summaries = store.read(id, |c, history| c.summary_messages(id, history))?.transpose()?;
@@ -152,7 +153,7 @@ impl Tasks {
         if report.others > 0 {
             return Ok(report);
         }
-        // First, since nothing may change if an older node keeps this command from being proposed.
+        // Replace summaries first: if an older node prevents this command, nothing may have changed yet.
         for (lost, meta) in summaries {
             let placeholder = placeholder_for_lost(&meta).ok_or("the summary has no placeholder")?;
             match self

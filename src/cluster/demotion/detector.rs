@@ -11,8 +11,8 @@
 //! - A node suspects a peer only while all its other peers have been on time for a whole window. So a node
 //!   that is slow or cut off itself suspects no one, and nothing happens while several nodes are in trouble.
 //! - A node that is starting or stopping is never slow, and keeps the others from being suspected.
-//! - A demotion needs the suspicion of most other nodes, and of at least two. It ends when half of them have
-//!   found the node healthy for long enough. These two conditions cannot hold together.
+//! - A demotion needs the suspicion of most other nodes, and of at least two. The demotion ends when half of
+//!   the other nodes have found the node healthy for long enough. These two conditions cannot hold together.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -36,8 +36,8 @@ pub(in crate::cluster) const OUTAGES_WITHIN: Duration = Duration::from_secs(300)
 /// How long a peer is flapping after its latest outage. This is less than the shortest demotion, so that the
 /// same outages never demote it twice.
 const FLAPPING_FOR: Duration = Duration::from_secs(30);
-/// How long one peer's outage keeps the others from counting as flapping. When a trouble of all nodes ends,
-/// the last one to recover would otherwise be blamed. So this is longer than [`FLAPPING_FOR`].
+/// How long one peer's outage keeps the others from counting as flapping. After an outage of all nodes, the
+/// last node to recover would otherwise be blamed. So this time is longer than [`FLAPPING_FOR`].
 const SHARED_WITHIN: Duration = Duration::from_secs(60);
 /// How long a peer's opinion counts, and the longest pause between two rounds after which this node still
 /// trusts what it has measured.
@@ -51,8 +51,9 @@ type Uptime = Duration;
 pub(in crate::cluster) enum Sample {
     OnTime,
     Late,
-    /// The peer's heartbeats have stopped too. Behind a link with a very long round trip they still arrive,
-    /// so such a peer is late. It loses its leaderships anyway, but only a demotion keeps reads away from it.
+    /// No response came in time, and the peer's heartbeats have stopped too. Over a link with a very long
+    /// round trip heartbeats still arrive, so such a peer is `Late`. It loses its leaderships anyway, but
+    /// only a demotion keeps reads away from it.
     Silent,
 }
 
@@ -60,7 +61,7 @@ pub(in crate::cluster) enum Sample {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(in crate::cluster) enum Phase {
-    /// It has not become ready yet, and may be busy catching up.
+    /// The node is not ready yet, and may be busy catching up.
     #[default]
     Starting,
     Steady,
@@ -100,7 +101,7 @@ pub(in crate::cluster) struct Detector {
 struct History {
     /// Whether each response was late, the oldest first. It is emptied when the peer is silent or not steady.
     window: VecDeque<bool>,
-    /// Whether it was not silent in the previous round.
+    /// Whether the peer was on time or late, rather than silent, in the previous round.
     was_heard: bool,
     /// When its recent outages began.
     outages: Vec<Uptime>,
@@ -119,7 +120,7 @@ impl Detector {
 
     /// Records a round, which has a sample of every other active node.
     pub(in crate::cluster) fn record(&mut self, samples: &BTreeMap<NodeId, Sample>, now: Uptime) {
-        // To a node that has stood still itself, healthy peers look silent for a moment.
+        // If this node was paused itself, healthy peers look silent for a moment. So discard the samples.
         if self.last_round.replace(now).is_some_and(|last| now.saturating_sub(last) > FRESH_FOR) {
             for history in self.peers.values_mut() {
                 history.window.clear();
@@ -212,8 +213,8 @@ impl History {
         self.window.iter().filter(|is_late| **is_late).count()
     }
 
-    /// Not one response may be late. Among nodes that are overloaded alike, chance would otherwise soon make
-    /// one look slow and the others on time.
+    /// Whether the window is full and has no late response at all. With any tolerance, chance would soon make
+    /// one of several equally overloaded nodes look slow and the others on time.
     fn is_on_time(&self) -> bool {
         self.window.len() == WINDOW && self.late() == 0
     }

@@ -8,8 +8,8 @@
 //!   could probably not take their work.
 //! - An automatic demotion ends once the node has been healthy for [`WAIT_MIN`]. A node without work looks
 //!   healthy, so each relapse doubles that time.
-//! - No node is demoted while a member speaks less than protocol 20, because that member would hand the
-//!   leaderships back. A demotion does not make an upgrade final: a rollback just ends it.
+//! - No node is demoted while a member's protocol is older than 20, because that member would hand the
+//!   leaderships back. A demotion does not make an upgrade final: a rollback just ends the demotion.
 
 pub(super) mod detector;
 pub(super) mod prober;
@@ -28,7 +28,8 @@ use crate::metrics::DEMOTIONS;
 
 /// How long a node must be healthy before its first automatic demotion ends.
 pub(super) const WAIT_MIN: Duration = Duration::from_secs(60);
-/// The longest such wait. A node that is demoted again within this time after its return has relapsed.
+/// The longest time that a node must be healthy before its demotion ends. A node that is demoted again within
+/// this time after its return has relapsed.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// The part of the cluster state that is about demotions.
@@ -128,8 +129,9 @@ impl ClusterState {
         self.demotions.nodes.contains_key(&node)
     }
 
-    /// The voter that should lead a conversation group: the preferred one, unless that is demoted and another
-    /// one is not. A hash chooses among those others, so that they share the demoted node's groups.
+    /// The voter that should lead a conversation group. This is the preferred leader, unless it is demoted
+    /// and another voter is not. A hash chooses among the other voters, so that they share the demoted node's
+    /// groups.
     pub fn leader_for(&self, group: u16) -> Option<Replica> {
         let placement = &self.groups[usize::from(group)];
         let preferred = placement.preferred()?;

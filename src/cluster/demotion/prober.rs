@@ -131,7 +131,8 @@ impl Prober {
         })
     }
 
-    /// Never forwards the change: another leader of the meta group comes to its own verdict.
+    /// Makes a change without forwarding it, because another leader of the meta group reaches its own
+    /// verdict.
     async fn make(self: Arc<Self>, change: StateChange) {
         let Err(error) = self.writer.change(change, 0).await else {
             self.changes.succeeded();

@@ -28,8 +28,8 @@ use crate::shards::Shards;
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two plans while replicas move.
 const BUSY_INTERVAL: Duration = Duration::from_millis(300);
-/// Time between two plans if nothing is left to do. They are still needed: a new leader of a group may have
-/// gone by an older state for a moment, and have changed the members.
+/// Time between two plans if nothing is left to do. Plans are still needed, because a group's new leader may
+/// have briefly followed an older state and changed the members.
 const FINAL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Plans while this node leads the meta group.
@@ -127,9 +127,9 @@ impl Leading {
         true
     }
 
-    /// Transfers the lead of the meta group to a node that reaches more members than this one has for some
-    /// time. Almost nothing can be planned without the reports of all group leaders. Returns true if a node
-    /// was asked to take over.
+    /// Transfers the leadership of the meta group to a node that reaches more members, if this node has been
+    /// unable to reach some for a while. Almost nothing can be planned without the reports of all group
+    /// leaders. Returns true if a node was asked to take over.
     ///
     /// Each new leader misses fewer nodes than the one before. It keeps the lead until it has missed more
     /// nodes than another for [`super::last_seen::DEAD_AFTER`]. So the lead settles, and links that come and

@@ -23,7 +23,7 @@ use crate::shards::{Shards, WriteError};
 const CONFLICTS_MAX: usize = 16;
 /// How long a node that is to be demoted waits for another one to lead the meta group.
 const STEP_ASIDE_MAX: Duration = Duration::from_secs(3);
-/// How often it checks for that.
+/// How often a node that is to be demoted checks whether another node leads the meta group.
 const STEP_ASIDE_POLL: Duration = Duration::from_millis(10);
 
 /// Why a change to the cluster state was not made, or why that is unknown.
@@ -31,7 +31,7 @@ const STEP_ASIDE_POLL: Duration = Duration::from_millis(10);
 pub(in crate::cluster) enum ChangeError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The node that was asked to make the change reported this.
+    /// The remote node that was asked to make the change reported this failure.
     #[error("{}", .0.why)]
     There(ChangeFailure),
     #[error("the meta group has no leader in reach; try again")]
@@ -87,7 +87,7 @@ impl StateWriter {
         }
     }
 
-    /// Waits until this node is making no other change. There is none while the guard is held.
+    /// Waits until this node is making no other change. No other change starts while the guard is held.
     pub(super) async fn turn(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().await
     }
@@ -120,8 +120,8 @@ impl StateWriter {
         }
     }
 
-    /// Hands over the lead of the meta group, if this node has it and another one can take it. A slow node
-    /// may be unable to write its own demotion, because its lease ends before it is renewed.
+    /// Hands over the leadership of the meta group, if this node has it and another node can take it. A slow
+    /// node may be unable to write its own demotion, because its lease ends before it is renewed.
     async fn step_aside(&self) {
         let led = self.node.group(META_GROUP).filter(|group| group.is_leader() && group.voters().len() > 1);
         let Some(group) = led else { return };

@@ -25,10 +25,11 @@ struct Saved {
     /// See [`super::markers`]. The newest is last.
     #[serde(default, rename = "marks")]
     markers: Vec<u64>,
-    /// Release 0.3.0 drops the field, so the time begins again after a rollback.
+    /// Release 0.3.0 drops this field, so the wait until an upgrade is final restarts after a rollback.
     #[serde(default)]
     upgrade: UpgradeNotes,
-    /// Release 0.5.0 and earlier ones drop the field at each start, which tells that they have run.
+    /// Release 0.5.0 and earlier ones drop this field at each start. A missing field therefore shows that
+    /// such a release has run.
     #[serde(default = "OpenChecks::after_upgrade")]
     open_checks: OpenChecks,
     /// Releases before 0.5.0 drop the field.
@@ -37,7 +38,8 @@ struct Saved {
 }
 
 impl Saved {
-    /// A wrong digit would still be JSON, and would name another cluster or an earlier start.
+    /// The checksum of the fields that identify the node's membership. A damaged digit would still be valid
+    /// JSON, but would name another cluster or an earlier start.
     fn checksum(&self) -> serde_json::Result<u32> {
         Ok(crc32c::crc32c(&serde_json::to_vec(&(self.incarnation, &self.membership, &self.markers))?))
     }
@@ -49,7 +51,7 @@ impl Saved {
 pub(in crate::cluster) struct UpgradeNotes {
     /// A version of the peer protocol, and since when all members have spoken it, in Unix milliseconds.
     pub(in crate::cluster) spoken: Option<(u16, u64)>,
-    /// The version at which an operator holds the cluster.
+    /// The protocol version at which an operator holds the cluster.
     pub(in crate::cluster) held_at: Option<u16>,
 }
 
@@ -72,7 +74,7 @@ pub(in crate::cluster) struct OpenChecks {
 pub(in crate::cluster) struct Pair {
     pub(in crate::cluster) group: u16,
     pub(in crate::cluster) other: NodeId,
-    /// Their IDs, which are never reused.
+    /// The IDs of the local and the other replica. Replica IDs are never reused.
     pub(in crate::cluster) replicas: (u64, u64),
 }
 
@@ -146,7 +148,7 @@ impl DurableFile {
         self.saved.lock().upgrade
     }
 
-    /// Returns the new notes.
+    /// Changes and saves the upgrade notes. Returns the new notes.
     pub(in crate::cluster) fn change_upgrade(
         &self,
         change: impl FnOnce(&mut UpgradeNotes),

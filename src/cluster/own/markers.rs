@@ -9,8 +9,8 @@
 //! copy that is newer than the marker, and any copy if the peer was away itself and its state is older than
 //! the copy.
 //!
-//! A node keeps two markers: the one in the state, and the next one, of which it may not know whether the
-//! state has it yet. It makes no third marker before it knows.
+//! A node keeps two markers: the marker in the cluster state, and the next marker, which may not have reached
+//! the state yet. The node makes no third marker until it has seen the second in the state.
 
 use std::collections::BTreeMap;
 use std::io;

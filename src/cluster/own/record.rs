@@ -17,7 +17,7 @@ use crate::peer::Peers;
 pub(in crate::cluster) struct OwnRecord {
     name: String,
     zone: Option<String>,
-    /// The configured address. If there is none, other nodes find it out.
+    /// The configured address. If there is none, the address that other nodes see is used.
     advertise: Option<String>,
     /// The address at which others see this node, once one has reported it.
     seen_at: Mutex<Option<String>>,

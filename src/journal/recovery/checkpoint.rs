@@ -12,7 +12,7 @@ use super::layout::Layout;
 use super::tail::Tail;
 use super::{corrupt, reject};
 
-/// A checkpoint frame, and the journal's own part of its content.
+/// A checkpoint frame, with its position and the `scan_from` that the journal stored in it.
 pub(super) struct FoundCheckpoint {
     pub(super) at: Checkpoint,
     pub(super) frame: Frame,
@@ -34,7 +34,8 @@ impl FoundCheckpoint {
     }
 }
 
-/// Splits a checkpoint's payload: the journal's own part is returned, and the frame keeps the rest.
+/// Splits a checkpoint's payload. Returns the `scan_from` that the journal prepended, and the frame with the
+/// rest of the payload.
 pub(super) fn open_checkpoint(mut frame: Frame) -> Result<(Position, Frame), OpenError> {
     let Some(&scan_from) = frame.payload.first_chunk::<8>() else {
         let Position { segment, offset } = frame.position;
@@ -45,7 +46,8 @@ pub(super) fn open_checkpoint(mut frame: Frame) -> Result<(Position, Frame), Ope
     Ok((Position::decode(&scan_from), frame))
 }
 
-/// The newest checkpoint. It is in the last segment, or where the header of the last segment says.
+/// Finds the newest checkpoint. It is in the last segment, or at the position that this segment's header
+/// names.
 pub(super) fn find_checkpoint(
     disk: &dyn Disk,
     layout: &Layout,

@@ -6,8 +6,9 @@
 //! next batch goes block by block: a batch's checksum covers its position, so no other bytes can pass for
 //! one.
 //!
-//! An inspection syncs the last batch, and changes no content. Its caller decides whether the node can do
-//! without what the gaps held. `journal/salvage.rs` also reads the intact frames of damaged batches.
+//! An inspection syncs the last batch, and changes no content. The caller decides whether the node can run
+//! without the frames that the gaps held. `journal/salvage.rs` also reads the intact frames of damaged
+//! batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,9 +29,10 @@ use super::{Recovered, Visit, reject};
 /// A part of the journal that was synced and cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Gap {
-    /// Where the damage shows.
+    /// Where the damage was detected.
     pub at: Position,
-    /// Where the journal is intact again. `None` if its end is lost, so that nobody knows what followed.
+    /// Where the journal is intact again. `None` if the journal's end is lost, so that it is unknown what
+    /// followed.
     pub until: Option<Position>,
     /// What is wrong.
     pub reason: String,
@@ -40,20 +42,21 @@ pub struct Gap {
 pub struct Inspection {
     /// The last gap.
     pub gap: Option<Gap>,
-    /// The segments with damage, also if it has cost no frame.
+    /// The segments with damage, even if no frame was lost.
     pub damaged: BTreeSet<u32>,
     /// Where the last intact batch ends.
     pub end: Position,
-    /// Where the frames end that were in removed segments.
+    /// Where the journal begins: the end of the frames that were in removed segments.
     begin: Position,
-    /// From the oldest to the last one in use, missing ones included.
+    /// All segments from the oldest to the last one in use, including missing ones.
     segments: Vec<SegmentStats>,
     files: BTreeMap<u32, SegmentFile>,
-    /// What the next batch must match. `None` until the oldest segment has shown that.
+    /// The checksum and epoch that the next batch must match. `None` until the oldest segment has provided
+    /// them.
     link: Option<Link>,
     last_batch: Option<Position>,
     checkpoint: Option<FoundCheckpoint>,
-    /// The first bytes since `end` that were no batch.
+    /// The position and damage of the first bytes after `end` that were not a valid batch.
     unreadable: Option<(Position, Damage)>,
 }
 
@@ -63,14 +66,14 @@ struct SegmentFile {
 }
 
 impl SegmentFile {
-    /// The length of its whole blocks.
+    /// The file's length, rounded down to whole blocks.
     fn readable(&self) -> u32 {
         self.len.min(u64::from(u32::MAX)) as u32 / BLOCK_BYTES * BLOCK_BYTES
     }
 }
 
 impl Inspection {
-    /// Reads the whole journal. Fails if the disk does, or if the journal is of another node or a later
+    /// Reads the whole journal. Fails on an IO error, or if the journal belongs to another node or a later
     /// release.
     pub fn of(options: &Options, disk: &dyn Disk) -> Result<Inspection, OpenError> {
         let mut files = BTreeMap::new();
@@ -105,7 +108,7 @@ impl Inspection {
         self.last_batch.is_none()
     }
 
-    /// From here on, no frame is missing. `None` if the journal's end is lost.
+    /// The position from which no frame is missing. `None` if the journal's end is lost.
     pub fn intact_from(&self) -> Option<Position> {
         self.gap.as_ref().map_or(Some(self.begin), |gap| gap.until)
     }
@@ -156,7 +159,8 @@ impl Inspection {
                     node_id: options.node_id,
                     segment_bytes: options.segment_bytes,
                     epoch: link.epoch + 1,
-                    // So every later inspection finds the lost end as a gap.
+                    // Record the end that was synced, so that every later inspection finds the lost end as a
+                    // gap.
                     previous_end: self.end.max(options.synced_to),
                     previous_chain: link.chain,
                     checkpoint: checkpoint.map_or(Position::ZERO, |at| at.batch),
@@ -191,7 +195,8 @@ impl Inspection {
     fn read_segment(&mut self, options: &Options, disk: &dyn Disk, number: u32) -> Result<(), OpenError> {
         let readable = self.files.get(&number).map_or(0, SegmentFile::readable);
         let file_bytes = self.read_start(number).unwrap_or(options.segment_bytes.max(readable));
-        // What lies after the end that the next header names was torn, and never counted.
+        // Ignore the bytes after the end that the next header names. They are a torn write that never
+        // counted.
         let said_end = self.header(number + 1).map(|next| next.previous_end);
         let offset_of = |end: Position| if end.segment == number { end.offset } else { BLOCK_BYTES };
         if let Some(mut batches) = self.batches(disk, number, said_end.map_or(u32::MAX, offset_of))? {
@@ -260,7 +265,7 @@ impl Inspection {
         Ok(())
     }
 
-    /// Tells a lost end from a torn write, and makes the last batch durable.
+    /// Distinguishes a lost end from a torn write, and makes the last batch durable.
     fn check_end(&mut self, options: &Options, disk: &dyn Disk) -> Result<(), OpenError> {
         let Some(&SegmentStats { segment: last, file_bytes, .. }) = self.segments.last() else {
             return Ok(());
@@ -286,7 +291,7 @@ impl Inspection {
         Ok(())
     }
 
-    /// Notes a gap after `end`. `otherwise` is its reason if all bytes since then were readable.
+    /// Records a gap after `end`. `otherwise` is the gap's reason if all bytes after `end` were readable.
     fn note_gap(&mut self, segment: u32, until: Option<Position>, otherwise: Damage) {
         let (at, damage) = self.unreadable.take().unwrap_or((self.end, otherwise));
         self.damaged.insert(segment);
@@ -306,14 +311,14 @@ impl Inspection {
         scanner.survey(offset, epoch).during(|| format!("reading {}", segment_file(number)))
     }
 
-    /// `None` if the file is missing.
+    /// The batches of a segment before the offset `until`. `None` if the file is missing.
     fn batches(&self, disk: &dyn Disk, number: u32, until: u32) -> Result<Option<Batches>, OpenError> {
         let next = Position::new(number, BLOCK_BYTES);
         Ok(self.scanner(disk, number)?.map(|(scanner, len)| Batches { scanner, next, until: until.min(len) }))
     }
 }
 
-/// A batch, or where and why a block begins none.
+/// A batch, or the position and damage of a block that does not begin a valid batch.
 type Read = Result<Scanned, (Position, Damage)>;
 
 /// The batches of one segment, and the blocks between them.

@@ -32,7 +32,7 @@ impl Layout {
                 numbers.push(number);
             }
         }
-        // A name may come from a rename that a killed process did not sync.
+        // Sync the directory first: a file name may come from a rename that a killed process did not sync.
         disk.sync_dir().during(|| "syncing the journal's directory".to_owned())?;
         numbers.sort_unstable();
 
@@ -46,8 +46,8 @@ impl Layout {
                     return Err(corrupt(number, 0, &Damage::FileLength { expected, found }));
                 }
                 (Ok(header), _) => {
-                    // A segment with a valid header follows. So the earlier one was in use, and its header is
-                    // damaged.
+                    // An invalid header before a valid one is damage, because the earlier segment must have
+                    // been in use.
                     if let Some((bad, damage)) = unused.first() {
                         return Err(corrupt(*bad, 0, damage));
                     }
@@ -222,7 +222,7 @@ fn check_successor(previous: Option<&SegmentHeader>, header: &SegmentHeader) -> 
         let damage = Damage::Epoch { before: previous.epoch, found: header.epoch };
         return Err(corrupt(header.number, 0, &damage));
     }
-    // If nothing was written to a segment, the next one repeats the end that it names.
+    // If nothing was written to a segment, the next segment's header repeats its `previous_end`.
     let within = header.previous_end.segment == previous.number
         && (BLOCK_BYTES..=previous.segment_bytes).contains(&header.previous_end.offset);
     if !within && header.previous_end != previous.previous_end {

@@ -6,9 +6,9 @@
 //! any batch header after it says that it had been synced. Otherwise it is the torn tail of a crash. The tail
 //! is overwritten with zeros and synced. New batches replace it, with a new recovery epoch.
 //!
-//! Damage to the very last batch before a crash looks like a torn write, so that batch is cut off too. That
-//! is why an idle journal writes one more batch, which proves the one before it. So does
-//! [`Options::synced_to`].
+//! Damage to the very last batch before a crash looks like a torn write, so that batch is cut off too. An
+//! idle journal therefore writes one more batch, which proves that the previous batch was synced.
+//! [`Options::synced_to`] serves as such a proof too.
 //!
 //! Opening fails at the first damage. An [`Inspection`] reads past it.
 
@@ -53,7 +53,7 @@ pub struct TornTail {
     pub offset: u32,
     /// How many bytes were overwritten with zeros.
     pub bytes: u32,
-    /// What was wrong with them.
+    /// What was wrong with the overwritten bytes.
     pub reason: String,
 }
 

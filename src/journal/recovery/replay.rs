@@ -34,7 +34,8 @@ impl Replay<'_> {
                 // The end of an empty journal is [`Position::ZERO`], so a checkpoint may begin there.
                 checkpoint.at.scan_from.max(Position::new(FIRST_SEGMENT, 0))
             }
-            // No segment is removed without a checkpoint.
+            // Segments are removed only after a checkpoint, so without a checkpoint the first segment must
+            // exist.
             None if from == ScanFrom::Checkpoint => Position::new(FIRST_SEGMENT, 0),
             None => Position::new(first, 0),
         };

@@ -104,8 +104,9 @@ impl Tail {
 }
 
 /// Writes and syncs the last batch again, or the segment header if there is no batch. From now on the journal
-/// relies on it, but no later batch proves that it is on disk. If its process was killed, it may only be in
-/// the page cache. If its fsync failed, the kernel treats it as clean and would not write it again.
+/// relies on these bytes, but no later batch proves that they are on disk. If the writing process was killed,
+/// they may only be in the page cache. If their fsync failed, the kernel treats the pages as clean and would
+/// not write them again.
 pub(super) fn secure(file: &dyn DiskFile, from: u32, to: u32) -> io::Result<()> {
     let mut bytes = vec![0; (to - from) as usize];
     file.read_at(&mut bytes, u64::from(from))?;

@@ -54,7 +54,7 @@ pub struct Draft {
     number: u32,
     /// Room for the header, and the finished blocks.
     bytes: Vec<u8>,
-    /// Of the finished blocks.
+    /// The size of the text in the finished blocks.
     text_bytes: u64,
     /// The text of the open block, and how many bodies it has.
     text: Vec<u8>,
@@ -101,7 +101,8 @@ impl Draft {
         Ok(position)
     }
 
-    /// Notes that the next body is of another conversation, so that a read decompresses little else.
+    /// Marks the end of a conversation. Ends the block unless it is small, so that reading one conversation
+    /// decompresses little of the others.
     pub fn end_conversation(&mut self) -> io::Result<()> {
         if self.text.len() >= BLOCK_TEXT_MIN { self.end_block() } else { Ok(()) }
     }

@@ -1,8 +1,8 @@
 //! Sealed files: small immutable files of compressed message bodies, in the directory of the segments.
 //!
-//! A file is written once and is durable before anything refers to it. It is never changed, only removed, so
-//! a power loss cannot tear what was there before. A file that a crash left unfinished is one that nothing
-//! refers to. As with segments, the journal's owner knows which files are still needed.
+//! A file is written once and is durable before any record refers to it. It is never changed, only removed,
+//! so a power loss cannot tear earlier data. No record refers to a file that a crash left unfinished. As with
+//! segments, the journal's owner knows which files are still needed.
 //!
 //! Sealed files are numbered from [`FIRST_SEALED`] on, so one [`Position`] can name a body in either kind of
 //! file. [`format`] has the bytes.
@@ -52,7 +52,8 @@ pub struct SealedFiles {
 }
 
 struct State {
-    /// `None` until a file's header was read, which a start does not wait for.
+    /// The size of each file. A value is `None` until the file's header was read, which a start does not wait
+    /// for.
     files: BTreeMap<u32, Option<SealedStats>>,
     /// See [`SealedFiles::hide`].
     hidden: BTreeSet<u32>,
@@ -70,7 +71,8 @@ impl SealedFiles {
         let is_marked = !files.is_empty() || names.contains(&segment_file(MARKER_SEGMENT));
         let next = match unless_damaged(read_marker(&*disk))?.flatten() {
             Some(unused) => unused.max(after_last),
-            // The newest files may be missing.
+            // Without a readable marker, skip a whole reservation of numbers, because the newest files may be
+            // missing.
             None if is_marked => after_last.saturating_add(RESERVED_NUMBERS),
             None => FIRST_SEALED,
         };
@@ -83,8 +85,8 @@ impl SealedFiles {
         self.state.lock().is_marked
     }
 
-    /// Notes that a record refers to this number. The marker may be older than the record, as in a copy of a
-    /// running node.
+    /// Prevents the reuse of a number that a record refers to. The marker may be older than the record, as in
+    /// a copy of a running node's data.
     pub fn never_reuse(&self, number: u32) {
         let mut state = self.state.lock();
         state.next = state.next.max(number.saturating_add(1));
@@ -106,7 +108,7 @@ impl SealedFiles {
         let number = draft.number();
         self.reserve(number)?;
         let (bytes, text_bytes) = draft.finish()?;
-        // Listed first, so that whatever a failure leaves of it is found and removed.
+        // List the file before writing it, so that a partial file is found and removed after a failure.
         self.state.lock().files.insert(number, None);
         if let Err(error) = self.create(&segment_file(number), &bytes) {
             let _ = self.remove([number]);
@@ -146,7 +148,7 @@ impl SealedFiles {
         self.state.lock().hidden.insert(number);
     }
 
-    /// Ends [`Self::hide`].
+    /// Reverses [`Self::hide`] for a file.
     pub fn reveal(&self, number: u32) {
         self.state.lock().hidden.remove(&number);
     }

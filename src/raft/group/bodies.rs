@@ -1,7 +1,8 @@
-//! Gets the bodies that are damaged here from the other replicas of the group, and serves theirs.
+//! Fetches message bodies that are damaged here from the group's other replicas, and serves their requests
+//! for bodies.
 //!
-//! Any replica may respond, leader or not: the asking one verifies each body against its own record. A node
-//! of release 0.3.0 rejects the call, which leaves it open whether it has the body.
+//! Any replica may respond, leader or not, because the asking replica verifies each body against its own
+//! record. A node of release 0.3.0 rejects the call, so it stays unknown whether that node has the body.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::store::{Found, OwnCopy, Replicas, by_block};
 
 /// About how many bytes one call asks for.
 const CALL_BYTES: usize = 1 << 20;
-/// How long a replica may take to read them.
+/// How long a replica may take to read the bodies of one call.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 /// How long the links to other nodes may take to come up after a start.
 const LINK_LIMIT: Duration = Duration::from_secs(15);
@@ -90,8 +91,8 @@ impl Group {
         found.is_transient |= is_transient;
     }
 
-    /// Serves another replica's request. [`OwnCopy::Unknown`] tells it that the body was removed since it
-    /// looked it up.
+    /// Serves another replica's request for bodies. [`OwnCopy::Unknown`] tells the caller that the body was
+    /// removed after the caller looked it up.
     pub(in crate::raft) async fn serve_bodies(&self, request: BodiesRequest) -> Result<Bytes, Rejected> {
         let store = self.store.clone();
         let is_behind = store.applied().is_none_or(|at| at.index < request.applied);
@@ -99,7 +100,8 @@ impl Group {
         let copies = read.map_err(|error| Rejected(error.to_string()))?;
         let mut copies = copies.map_err(|error| Rejected(error.to_string()))?;
         if is_behind {
-            // What this replica has not got yet, it cannot have whole.
+            // This replica is behind, so an unknown body may not have arrived yet. Report it as damaged, not
+            // as removed.
             copies
                 .iter_mut()
                 .filter(|copy| **copy == OwnCopy::Unknown)

@@ -2,8 +2,8 @@
 //!
 //! Every replica writes the same first entry, which lists the voters, before it takes part in the group. So
 //! any majority can elect a leader. With openraft's `initialize`, only one replica would have that entry. If
-//! that one stopped around its election, the others would know no members, or would assume that they had lost
-//! their logs (see [`Group::is_emptied`]).
+//! that replica stopped around its election, the others would know no members, or would assume that they had
+//! lost their logs (see [`Group::is_emptied`]).
 //!
 //! The voter with the lowest id is the *first candidate*. The entry's log id names it.
 

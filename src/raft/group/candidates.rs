@@ -5,7 +5,8 @@ use openraft::RaftMetrics;
 use super::leadership::leader_replica;
 use crate::raft::types::{ReplicaId, TypeConfig};
 
-/// 2^16 divided by the golden ratio. Its multiples are spread evenly, also if only every n-th one is taken.
+/// 2^16 divided by the golden ratio. Its multiples are spread evenly, even if only every n-th multiple is
+/// used.
 const GOLDEN_STEP: u16 = 40_503;
 
 /// All replicas that may vote. This includes voters that a change of members removes, until that change is

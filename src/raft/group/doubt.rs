@@ -1,8 +1,9 @@
-//! Protects elections from a replica that has just started. Its disk may have lost entries that it had
-//! acknowledged, and it cannot know that. So it asks the other voters where their logs end before it votes
-//! and before it calls an election. It does not vote for a candidate whose log is shorter than one of theirs,
-//! and calls no election if its own log is. The doubt ends when a leader has contacted the replica, or when
-//! all other voters have responded and none has a longer log. See [`crate::raft::replication::losses`].
+//! Protects elections from a replica that has just started. Such a replica is *in doubt*: its disk may have
+//! lost acknowledged entries without its knowledge. So it asks the other voters where their logs end, before
+//! it votes and before it calls an election. If another voter's log is longer than a candidate's, the replica
+//! does not vote for that candidate. If it is longer than the replica's own, the replica calls no election.
+//! The doubt ends when a leader has contacted the replica, or when all other voters have responded and none
+//! has a longer log. See [`crate::raft::replication::losses`].
 //!
 //! This takes one round trip, and only in the first elections after a start. If nothing was lost it changes
 //! nothing, because a majority rejects the shorter log anyway.
@@ -21,8 +22,8 @@ use crate::raft::types::{LogId, ReplicaId};
 const DOUBT_MAX: Duration = Duration::from_secs(10);
 
 impl Group {
-    /// A leader has found where its log and this replica's log agree. From now on the leader knows what this
-    /// replica lacks.
+    /// Ends the doubt, because a leader has found where its log and this replica's log agree. From now on the
+    /// leader knows what this replica lacks.
     pub(in crate::raft) fn leader_made_contact(&self) {
         if !self.doubt_ended.load(Ordering::Relaxed) {
             self.doubt_ended.store(true, Ordering::Relaxed);
@@ -64,7 +65,8 @@ impl Group {
         }
         if silent == 0 && last <= own {
             // All other voters have responded, and the candidate has reported where its log ends. None has a
-            // longer log than this replica. So it has lost nothing that is committed, or that can still be.
+            // longer log than this replica. So this replica has lost no entry that is committed or can still
+            // be committed.
             self.doubt_ended.store(true, Ordering::Relaxed);
         }
         false

@@ -1,15 +1,18 @@
 //! How a replica takes part again after its node may have lost entries or votes. Decision 031 has the
 //! alternatives.
 //!
-//! 1. The replica is *silent*: it serves no call of Raft, and calls no election. To its group it has crashed.
+//! 1. The replica is *silent*: it serves no Raft call, and calls no election. To its group, it appears to
+//!    have crashed.
 //! 2. Its node asks the leader to commit a *barrier*, a blank entry. That takes a majority without this
-//!    replica. From then on, no election can be won with a vote that the replica has forgotten. And all that
-//!    was committed with its help lies before the barrier.
+//!    replica. From then on, no election can be won with a vote that the replica has forgotten. Every entry
+//!    that was committed with the replica's help lies before the barrier.
 //! 3. The replica adopts that leader's vote, and *catches up*. It acknowledges entries as usual. But it is no
 //!    candidate, and votes for no candidate that lacks the barrier.
-//! 4. Once the barrier is on its disk, it is whole. A restart before all groups are whole begins at step 1.
+//! 4. Once the barrier is on the replica's disk, the replica is *whole*. A restart before all groups are
+//!    whole begins at step 1.
 //!
-//! If the node is no member at the barrier, nothing that it promised counts, and it skips steps 3 and 4.
+//! If the node is not a member at the barrier, its earlier votes and acknowledgements do not matter, and it
+//! skips steps 3 and 4.
 //!
 //! # Why that is safe
 //!
@@ -18,11 +21,11 @@
 //!
 //! - **Entries.** The leader has every committed entry, and all that the replica may have acknowledged to it
 //!   lies before the barrier. From step 3 on, the replica votes as if it had the leader's log up to there.
-//! - **Votes.** Suppose that it has forgotten a vote for a candidate that ranks above this leader. That
-//!   candidate needs a vote from the barrier's majority. A replica that gave that vote first would have
-//!   rejected the barrier. One that got the barrier first rejects the candidate, whose log is older. So the
-//!   candidate never wins, and the vote binds nobody. A vote for a candidate that ranks lower is implied by
-//!   the leader's.
+//! - **Votes.** Suppose that the replica has forgotten a vote for a candidate that ranks above this leader.
+//!   That candidate needs a vote from the barrier's majority. A voter that gave that vote first would have
+//!   rejected the barrier. A voter that received the barrier first rejects the candidate, whose log is older.
+//!   So the candidate never wins, and the forgotten vote has no effect. A vote for a lower-ranking candidate
+//!   is superseded by the vote for the leader.
 
 use std::time::Duration;
 
@@ -47,13 +50,13 @@ impl Group {
     /// On the leader: commits a barrier for a node that heals.
     pub(in crate::raft) async fn commit_barrier(&self, node: u128) -> Result<Barrier, Rejected> {
         let rejected = |why: &dyn ToString| Rejected(why.to_string());
-        // Otherwise each attempt would leave an entry in the log.
+        // Check for a majority first. Otherwise each failed attempt would leave an entry in the log.
         if !self.leads_majority() || !self.renew_lease().await {
             return Err(rejected(&"this replica does not lead a majority"));
         }
         let written = timeout(COMMIT_MAX, self.raft.write_blank()).await.map_err(|late| rejected(&late))?;
         let entry = written.map_err(|error| rejected(&error))?.log_id;
-        // The applied members, since a change that is not committed may be undone.
+        // Use the applied membership, since an uncommitted change may be undone.
         let members =
             codec::membership_of(&self.store.applied_state().1).map_err(|error| rejected(&error))?;
         let there = members.nodes().filter(|(_, host)| host.node_id == node);

@@ -96,7 +96,7 @@ impl Group {
     ///
     /// - It has lost its majority. The replicas that it still reaches must be free to elect a leader with the
     ///   others.
-    /// - It has asked another replica to take over. If that one does not, the replicas elect.
+    /// - It has asked another replica to take over. If that replica does not, the replicas hold an election.
     /// - Its disk hangs.
     pub(crate) fn claims_lead(&self) -> bool {
         let is_followed = || self.has_quorum(|node| !self.node.liveness.is_lost(node));
@@ -108,7 +108,7 @@ impl Group {
         self.log.disk_hangs() && !self.is_sole_voter()
     }
 
-    /// Whether this replica leads, but has asked another one to take over a moment ago.
+    /// Whether this replica leads, but has just asked another replica to take over.
     pub fn is_handing_over(&self) -> bool {
         self.is_leader() && self.handed_over_at().is_some_and(|at| at.elapsed() < TRANSFER_MAX)
     }
@@ -143,8 +143,8 @@ impl Group {
         let hand_over = || *self.handing_over.lock() = Some((vote.leader_id.term, Instant::now()));
         hand_over();
         self.log.send_delays.hand_over(vote);
-        // After the request below no write succeeds until the new leader has the whole log. So let it catch
-        // up first. If it does not catch up in time it is asked all the same, and may reject.
+        // After the transfer request below, no write succeeds until the new leader has the whole log. So let
+        // the target catch up first. A target that does not catch up in time is asked anyway, and may reject.
         let _ = timeout(HEIR_WAIT_MAX, self.has_nearly_all(to)).await;
         hand_over();
         // An error means that the group has stopped. That is reported elsewhere.
@@ -161,8 +161,8 @@ impl Group {
         }
     }
 
-    /// On the leader: sends every follower now what it lacks, because one of them will be read or will take
-    /// over the lead.
+    /// On the leader: immediately sends every follower the entries that it lacks, because a follower is about
+    /// to serve a read or to take over the lead.
     pub fn hasten(&self) {
         self.log.send_delays.end_all();
     }
@@ -175,9 +175,9 @@ impl Group {
         handed_over.is_some_and(|(_, at)| at.elapsed() < RESPONSES_MAX) || self.store.has_listeners()
     }
 
-    /// On the leader: whether commits can do without this follower, because enough other voters have all the
-    /// entries that it has. Only the last voter in the election order can be spare, so the first one always
-    /// gets entries immediately.
+    /// On the leader: whether this follower is *spare*, meaning that commits do not need it, because enough
+    /// other voters have all the entries that it has. Only the last voter in the election order can be spare,
+    /// so the first voter always receives entries immediately.
     pub(in crate::raft) fn is_spare(&self, replica: ReplicaId) -> bool {
         let metrics = self.metrics.borrow_watched();
         let (rank, rivals) = rank(&metrics, self.number(), replica, &self.node.liveness.demoted());
@@ -203,8 +203,8 @@ impl Group {
         // An error means that the group has stopped. That is reported elsewhere.
         let _ = self.raft.trigger().reset_backoff([]).await;
         let Some(view) = self.leader_view() else { return };
-        // Without an applied entry of this leadership there is no commit to tell. openraft sends the leader's
-        // first entry to all replicas in any case.
+        // Until an entry of this leadership is applied, there is no commit to report. openraft sends the
+        // leader's first entry to all replicas in any case.
         let Some(committed) = self.applied_in(&view) else { return };
         let others = view.members.membership().nodes().filter(|(replica, _)| **replica != self.replica);
         for (&replica, _) in others.filter(|(_, host)| host.node_id == node) {

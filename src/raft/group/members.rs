@@ -1,4 +1,4 @@
-//! The members of a group, how far each of them has come, and how the members change.
+//! The members of a group, their replication progress, and membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -17,7 +17,7 @@ const CAUGHT_UP_LAG_MAX: u64 = 256;
 /// if the change removes the leader itself and another leader takes over meanwhile.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 
-/// A change of a group's members failed. The membership shows whether it took effect all the same.
+/// A membership change failed. It may have taken effect anyway, which the group's membership shows.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct MembershipError(String);
@@ -56,7 +56,7 @@ impl Group {
     pub(super) fn is_sole_voter_in(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         let sets = metrics.membership_config.membership().get_joint_config();
         let is_alone = |voters: &BTreeSet<ReplicaId>| voters.len() == 1 && voters.contains(&self.replica);
-        // There is no set as long as the members are unknown.
+        // The list of voter sets is empty while the membership is unknown.
         !sets.is_empty() && sets.iter().all(is_alone)
     }
 

@@ -1,8 +1,9 @@
 //! Missing acknowledged entries: committed entries that a replica had acknowledged, but its log has lost. See
 //! [`crate::raft::replication::losses`].
 //!
-//! This is only kept in memory. After a restart the leader tells the replica again which are missing. If the
-//! only node with these entries is gone for good, a restart lets the group continue without them.
+//! The missing range is kept only in memory. After a restart the leader tells the replica again which entries
+//! are missing. If the only node with these entries is permanently gone, a restart lets the group continue
+//! without them.
 
 use tracing::warn;
 
@@ -12,8 +13,8 @@ use crate::raft::log::log_store::Healing;
 use crate::raft::types::LogId;
 
 impl Group {
-    /// The leader says that this replica had acknowledged everything up to this entry, and that the entry is
-    /// committed.
+    /// Handles the leader's report that this replica had acknowledged all entries up to `upto`, and that
+    /// `upto` is committed.
     pub(in crate::raft) fn had_acknowledged(&self, upto: LogId) {
         let last = self.log.with(GroupLog::last);
         // Entries that came as a snapshot are applied, but may not be in the log's state yet.

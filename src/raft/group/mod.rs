@@ -93,7 +93,7 @@ pub struct Group {
     pub(crate) raft: Raft<TypeConfig, StateMachine>,
     pub(crate) store: Arc<GroupStore>,
     pub(crate) log: LogStore,
-    /// For tasks that outlive the call that started them.
+    /// A reference to this group, for tasks that outlive the call that started them.
     this: Weak<Self>,
     replica: ReplicaId,
     node: Arc<NodeContext>,
@@ -103,7 +103,7 @@ pub struct Group {
     /// The latest metrics of openraft's core. Never borrow them twice at the same time: this deadlocks with
     /// the core, which writes them.
     metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
-    /// The version of the metrics with which [`Group::is_current`] last held.
+    /// The version of the metrics for which [`Group::is_current`] last returned true.
     current_with: AtomicU64,
     /// When this replica, as the leader, last asked another one to take over, and the term in which it did.
     handing_over: Mutex<Option<(u64, Instant)>>,
@@ -171,7 +171,7 @@ impl Group {
             group.raft.wait(None).metrics(known, "membership").await?;
         }
         if !group.is_healing() && (group.is_sole_voter() || group.calls_first_election()) {
-            // There is no other leader whose silence it would have to wait for.
+            // Elect at once: there is no earlier leader whose timeout this replica would have to wait for.
             group.raft.trigger().elect(false).await?;
         }
         Ok(group)
@@ -217,8 +217,8 @@ impl Group {
                     }
                     return outcome.ok_or_else(|| WriteFailure::Unknown("no outcome".into()));
                 }
-                // Only this error means that nothing was appended. `LogEntryDiscarded` also names a leader,
-                // but does not mean that.
+                // Only this error guarantees that nothing was appended. `LogEntryDiscarded` also names a
+                // leader, but gives no such guarantee.
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
                     // An idle leader must hear from a quorum before it may write. This is rare and its future
                     // is large, so it is boxed.
@@ -298,7 +298,7 @@ pub(crate) fn config() -> Arc<Config> {
         enable_elect: false,
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
-        // A follower that lost data is sent it again, see `losses`.
+        // Lets the leader resend entries that a follower has lost. See `losses`.
         allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
         // The checkpointer decides what is purged, by bytes and not by the number of entries.

@@ -23,7 +23,7 @@ pub(super) struct ReadBarrier(Mutex<Waiting>);
 
 #[derive(Default)]
 struct Waiting {
-    /// A round is in progress. It does not count for reads that arrived after it began.
+    /// Whether a round is in progress. That round cannot confirm reads that arrived after it began.
     running: bool,
     reads: Vec<oneshot::Sender<Result<u64, ReadFailure>>>,
 }

@@ -11,13 +11,13 @@
 //! what is applied here *and* every commit that a follower was told of. A reader waits until its replica has
 //! applied the log up to that index.
 //!
-//! A voter reports whether it has voted for a later leader. It writes its vote to disk before it grants it.
-//! So when a majority has reported that it has not, no other leader was elected before that.
+//! A voter reports whether it has voted for a later leader. It writes a vote to disk before granting it. So
+//! once a majority has reported no later vote, no other leader was elected before those reports.
 //!
-//! A listing reads all groups together. Then a node asks each other node at most once, for all groups that it
-//! leads, see [`read_indexes`]. For the groups that it follows, it sends its own votes to the leader, see
-//! [`read_indexes_from`]. It reads them after the listing has arrived, so they count as its reports. Among
-//! three voters, the leader then has a majority without asking another node.
+//! A listing reads all groups together. A node then asks each other node at most once, for all groups that it
+//! leads: see [`read_indexes`]. For the groups that it follows, the node sends its own votes to the leader:
+//! see [`read_indexes_from`]. The node reads these votes after the listing has arrived, so they count as its
+//! confirmations. Among three voters, the leader then has a majority without asking another node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,9 +39,10 @@ use crate::raft::types::{ReplicaId, Vote};
 
 /// How long a quorum may take to renew the lease.
 const LEASE_ROUND_MAX: Duration = Duration::from_secs(2);
-/// How long many groups wait for the voters together. Those that lack a response then ask separately.
+/// How long a combined round for many groups waits for the voters. Groups that are still unconfirmed then ask
+/// separately.
 const TOGETHER_MAX: Duration = Duration::from_millis(250);
-/// How long those groups wait before the last node is asked too, which a majority usually does not need.
+/// How long a combined round waits before it also asks the last node, which a majority usually does not need.
 const SPARE_NODE_DELAY: Duration = Duration::from_millis(25);
 
 /// A read index that voters are asked to confirm.
@@ -50,7 +51,7 @@ struct Round {
     view: LeaderView,
     /// The voters that have confirmed, including the leader.
     confirmed_by: Vec<ReplicaId>,
-    /// Whether they are a majority.
+    /// Whether `confirmed_by` is a majority.
     is_confirmed: bool,
 }
 
@@ -80,21 +81,22 @@ impl Round {
 }
 
 impl Group {
-    /// On the leader: a log index. A replica that has applied it reflects every write that was acknowledged
-    /// before this call, and everything that a client had seen on any replica.
+    /// On the leader: returns a log index for a linearizable read. A replica that has applied this index
+    /// reflects every write that was acknowledged before this call, and everything that a client had seen on
+    /// any replica.
     pub async fn read_index(&self) -> Result<u64, ReadFailure> {
         if !self.is_leader() {
             return Err(ReadFailure::NotLeader);
         }
         if let Some(applied) = self.applied_alone() {
-            // Learners may be ahead of it.
+            // Learners may have applied commits that this leader has not applied yet.
             return Ok(applied.max(self.log.send_delays.highest_told()));
         }
         self.reads.confirm(&self.this, Self::ask_voters).await
     }
 
-    /// On the leader: a read index for a follower that had this vote after its read arrived. `None` if the
-    /// two are not a majority, or if one of them has voted for a later leader.
+    /// On the leader: a read index for a follower that had this vote after its read arrived. `None` if leader
+    /// and follower together are not a majority, or if either has voted for a later leader.
     pub(in crate::raft) fn read_index_for(&self, follower: ReplicaId, vote: Vote) -> Option<u64> {
         let mut round = self.begin_round().filter(|round| vote <= round.view.vote)?;
         round.confirm(follower);
@@ -110,11 +112,11 @@ impl Group {
         Some((Address { group: self.number(), replica: self.replica() }, vote))
     }
 
-    /// Whether the state here includes all that a read index would stand for. Asks no other node, so it is
-    /// only true for the only voter of a group.
+    /// Whether the local state can serve a linearizable read without a read index. Asks no other node, so
+    /// this can be true only for a group's sole voter.
     ///
-    /// A listing asks this of all groups. So the result is cached until the metrics change, unless another
-    /// replica was told of a commit, since that one may be ahead.
+    /// A listing calls this for all groups, so the result is cached until the metrics change. The cache is
+    /// not used if another replica was told of a commit, since that replica may be ahead.
     pub(crate) fn is_current(&self) -> bool {
         let told = self.log.send_delays.highest_told();
         let version = self.metrics.version();
@@ -153,7 +155,7 @@ impl Group {
         }
     }
 
-    /// `None` if this replica does not lead.
+    /// Begins a round that confirms a read index. `None` if this replica does not lead.
     fn begin_round(&self) -> Option<Round> {
         let view = self.leader_view()?;
         // Once an entry of this leadership is applied here, so is everything that earlier leaders
@@ -208,7 +210,7 @@ impl Group {
 pub(in crate::raft) async fn read_indexes(groups: &[Option<Arc<Group>>]) -> Vec<Option<u64>> {
     let mut rounds: Vec<Option<Round>> =
         groups.iter().map(|group| group.as_ref().and_then(|group| group.begin_round())).collect();
-    // What was confirmed until then counts.
+    // After a timeout, the rounds that were confirmed so far still count.
     let _ = timeout(TOGETHER_MAX, ask_together(groups, &mut rounds)).await;
     let end = |(group, round): (&Option<Arc<Group>>, Option<Round>)| {
         let round = round.filter(|round| round.is_confirmed)?;

@@ -1,6 +1,7 @@
 //! Finds the cluster's time from the clocks of all nodes, which they report in their heartbeats.
 //!
-//! Only a majority of the members *confirms* a time. [`Time`] lists what a node goes by with and without one.
+//! Only a majority of the members *confirms* a time. [`Time`] lists which time a node uses with and without a
+//! majority.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -16,10 +17,10 @@ const FRESH: Duration = Duration::from_secs(3);
 /// A node that has just started or joined needs some heartbeats to hear from a majority.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// What a clock showed.
+/// One reading of a node's clock.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reading {
-    /// Whether it agrees with the confirmed time of its node.
+    /// Whether the reading agrees with the confirmed time on its node.
     pub(super) is_confirmed: bool,
     /// Milliseconds since 1970.
     pub(super) time_ms: u64,
@@ -31,17 +32,17 @@ impl Reading {
     }
 }
 
-/// What a node knows of the time. Anything ends because of its date only in the first two states.
+/// What a node knows of the time. Data expires only in the states `Alone` and `Agreed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Time {
-    /// This node is the only member, so its clock counts, also when it is set.
+    /// This node is the only member, so its clock counts, even if the clock jumps.
     Alone,
     /// A majority of the members has this time now.
     Agreed(u64),
-    /// The last confirmed time, carried forward. A node that has restarted takes it from another one.
+    /// The last confirmed time, carried forward. A node that has restarted takes this time from another node.
     Carried(u64),
     /// No time is confirmed. The node dates writes by its own clock. An expiry counts from the latest clock,
-    /// because ending too late destroys nothing.
+    /// because expiring too late destroys nothing.
     Unconfirmed { latest_ms: u64 },
     /// No other clock is known yet.
     Unknown,
@@ -65,13 +66,13 @@ pub(super) struct Clocks {
     other_members: Option<BTreeSet<u128>>,
     peers: HashMap<u128, Peer>,
     confirmed: Option<(Instant, Reading)>,
-    /// Since when the members are known, and the time is carried.
+    /// Since when the time has been [`Time::Carried`] while the members were known.
     carried_since: Option<Instant>,
 }
 
 struct Peer {
     seen: Instant,
-    /// When the last call was sent that it has responded to.
+    /// When the latest call that the node has responded to was sent.
     responded: Option<Instant>,
     reading: Option<(Instant, Reading)>,
 }
@@ -81,7 +82,7 @@ impl Clocks {
         self.other_members = Some(members);
     }
 
-    /// A node has responded to a call that was `sent` then.
+    /// Records that a node has responded to a call that was sent at `sent`.
     pub(super) fn responded(&mut self, node: u128, sent: Instant) {
         self.seen(node, sent).responded = Some(sent);
     }
@@ -100,7 +101,7 @@ impl Clocks {
         peer
     }
 
-    /// `own_ms` is the time of this node's clock.
+    /// Compares the known clocks to find the cluster's time. `own_ms` is the time of this node's clock.
     pub(super) fn compare(&mut self, own_ms: u64, now: Instant) -> Comparison {
         self.peers.retain(|_, peer| now.saturating_duration_since(peer.seen) < KEPT);
         let current = |(at, reading): (Instant, Reading)| reading.after(now.saturating_duration_since(at));
@@ -108,7 +109,7 @@ impl Clocks {
             |node: &u128| self.other_members.as_ref().is_none_or(|members| members.contains(node));
         let others = self.peers.iter().filter(|(node, _)| is_member(node));
         let others = others.filter_map(|(_, peer)| peer.reading.map(current));
-        // This node's own is first, so that it is chosen if it has a majority.
+        // This node's own reading is first, so that it is chosen if it has a majority.
         let all: Vec<Reading> =
             [Reading { is_confirmed: false, time_ms: own_ms }].into_iter().chain(others).collect();
         let support = |one: &Reading| all.iter().filter(|other| agree(one.time_ms, other.time_ms)).count();
@@ -116,7 +117,8 @@ impl Clocks {
         let majority = members.and_then(|members| all.iter().find(|reading| support(reading) * 2 > members));
         let confirmed = majority.copied().or(self.confirmed.map(current));
         let confirmed = confirmed.or_else(|| all.iter().find(|reading| reading.is_confirmed).copied());
-        // Otherwise the carried time would lose a fraction of a millisecond at each comparison.
+        // Keep the stored time while it is carried. Storing it again would lose a fraction of a millisecond
+        // at each comparison.
         if majority.is_some() || self.confirmed.is_none() {
             self.confirmed = confirmed.map(|confirmed| (now, confirmed));
         }

@@ -1,10 +1,10 @@
 //! Decides when a replica calls an election.
 //!
 //! Each heartbeat between two nodes lists the groups that its sender leads, with their terms. A replica
-//! *suspects* its leader if no heartbeat repeated that claim within the election timeout. It suspects it
-//! immediately if the link to the leader's node breaks, and after [`SETTLE`] if the node sends heartbeats
-//! without the claim, as it does after a restart. It then calls elections, at times that differ by rank, so
-//! that the replicas of a group do not compete. Safety does not depend on any of this.
+//! *suspects* its leader if no heartbeat repeated that claim within the election timeout. The suspicion is
+//! immediate if the link to the leader's node breaks. It begins after [`SETTLE`] if the node sends heartbeats
+//! without the claim, as it does after a restart. The replica then calls elections, at times that differ by
+//! rank, so that the replicas of a group do not compete. Safety does not depend on any of this.
 //!
 //! Votes are synced, so on a slow disk each wait for another replica's election is longer by [`SYNCS`].
 //! Otherwise replicas would end each other's elections, and no transfer of the lead would succeed.
@@ -24,14 +24,15 @@ const RETRY_DOUBLINGS_MAX: u32 = 3;
 /// For this long after suspecting the leader, the replica tries at every tick. The leader's lease ends within
 /// this time, and before that openraft does nothing.
 const EAGER: Duration = Duration::from_millis(LEASE_MS + 200);
-/// After a vote a group gets this long to have a leader. The time doubles with each vote that brings none, up
-/// to `SETTLE_DOUBLINGS_MAX` times, since the disks of other nodes may be slower than this one.
+/// After a vote, a group has this long to elect a leader. The time doubles with each vote that yields no
+/// leader, up to `SETTLE_DOUBLINGS_MAX` times, since other nodes' disks may be slower than this node's.
 const SETTLE: Duration = Duration::from_millis(300);
 const SETTLE_DOUBLINGS_MAX: u32 = 3;
 /// How many syncs may pass until a replica sees the next step of an election: one at the candidate and one
 /// here, each after a sync that was in progress.
 const SYNCS: u32 = 4;
-/// A disk that takes longer for a sync is unlikely to be like those of the other nodes.
+/// The longest sync time that election timeouts allow for. A slower disk is unlikely to be typical of the
+/// other nodes.
 const SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// What one replica knows of its group's leader.

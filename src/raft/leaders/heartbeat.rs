@@ -40,8 +40,8 @@ const UNREADY: u8 = 2;
 const CLOCK_CONFIRMED: u8 = 128 | 64;
 const HEADER_BYTES: usize = 2;
 const CLAIM_BYTES: usize = 10;
-/// No group has this number. As its term, a heartbeat has the time at the sender in ms since 1970. Versions
-/// that do not know this ignore it.
+/// A pseudo group number, whose term field carries the sender's time in milliseconds since 1970. Releases
+/// that do not know this number ignore it.
 const CLOCK: u16 = u16::MAX;
 
 /// Sends and receives heartbeats.
@@ -58,7 +58,8 @@ pub(crate) struct Heartbeats {
     leaving: AtomicBool,
     /// Whether load balancers would send clients here if the disk had space.
     ready: AtomicBool,
-    /// When Raft's runtime last ran something. It also serves requests. Heartbeats run on another one.
+    /// When Raft's runtime, which also serves requests, last ran a task. Heartbeats run on a different
+    /// runtime.
     ran: Mutex<Instant>,
 }
 
@@ -101,7 +102,7 @@ impl Heartbeats {
         self.knows_time.load(Ordering::Acquire)
     }
 
-    /// Also makes this process follow the cluster's time.
+    /// Compares the nodes' clocks, and makes this process follow the cluster's time.
     fn compare_clocks(&self) -> Comparison {
         let mut clocks = self.clocks.lock();
         let comparison = clocks.compare(clock::machine_ms(), Instant::now());
@@ -197,10 +198,10 @@ impl Heartbeats {
         });
     }
 
-    /// Contacts the replicas on a node whose groups are led here, and repeats that until each of them has
-    /// responded. This brings what was lost while the link was down, such as the last commit. Until a replica
-    /// has heard from its leader, it cannot take over the lead. The responses matter too: in a group without
-    /// writes, nothing else would show that a replica lost data while it was away.
+    /// Contacts a node's replicas of the groups that are led here, until each has responded. This delivers
+    /// what was lost while the link was down, such as the last commit. A replica also cannot take over the
+    /// lead until it has heard from its leader. The responses matter too: in a group without writes, nothing
+    /// else would show that a replica lost data while it was away.
     async fn contact(&self, node: u128) {
         let begun = Instant::now();
         let led = self.slots.running().filter(|group| group.is_leader());

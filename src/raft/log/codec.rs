@@ -137,12 +137,12 @@ pub(crate) fn decode_stored_membership(bytes: &[u8]) -> Result<StoredMembership,
     Ok(StoredMembership::new(log_id, reader.membership()?))
 }
 
-/// The payload of an install-begin frame. An empty payload means the defaults.
+/// The payload of an `ImportBegin` frame. An empty payload means the defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct ImportBegin {
     /// The blocks contain what changed after this log index. If `None`, they contain the whole state.
     pub(crate) base: Option<u64>,
-    /// How many import frames since the last install-begin stay valid, because this transfer continues an
+    /// How many `Import` frames since the last `ImportBegin` stay valid, because this transfer continues an
     /// interrupted one.
     pub(crate) kept: u32,
 }

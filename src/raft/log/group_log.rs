@@ -22,7 +22,7 @@
 //! - An entry at an existing index replaces that entry and all after it.
 //! - The vote never goes back.
 //!
-//! `committed` may lie past the end of the log. Who reads it takes the lower of the two.
+//! `committed` may lie past the end of the log. Readers must use the lower of the two.
 
 use std::collections::VecDeque;
 use std::io;
@@ -44,7 +44,7 @@ pub(crate) struct GroupLog {
     /// Whether a newer vote is being synced. openraft handles nothing else meanwhile, and shows the old term.
     pub(crate) is_saving_vote: bool,
     pub(crate) committed: Option<LogId>,
-    /// Whether `committed` has changed since the journal was last told.
+    /// Whether `committed` has changed since it was last written to the journal.
     pub(super) has_unnoted_commit: bool,
     /// The last entry that was removed from the log, because a checkpoint or a snapshot covers it.
     pub(crate) purged: Option<LogId>,
@@ -52,9 +52,9 @@ pub(crate) struct GroupLog {
     entries: VecDeque<Retained>,
     /// Lower bound of the frames being written. Their contents are not in this state yet.
     pub(super) writing_from: Option<Position>,
-    /// Where the frames begin of a snapshot that is being received.
+    /// The position of the first frame of a snapshot that is being received.
     pub(super) import_from: Option<Position>,
-    /// Where the frames begin of a snapshot that is installed, but not durable in the index yet.
+    /// The position of the first frame of a snapshot that is installed, but not yet durable in the index.
     pub(super) installed_from: Option<Position>,
     pub(in crate::raft) local_snapshot: LocalSnapshotState,
 }
@@ -127,7 +127,7 @@ impl GroupLog {
         entry.into_iter().chain(self.first_unsettled()).min()
     }
 
-    /// Where the frames begin whose effect this state may not have yet.
+    /// The position of the first frame that this state may not reflect yet.
     pub(crate) fn first_unsettled(&self) -> Option<Position> {
         [self.writing_from, self.import_from, self.installed_from].into_iter().flatten().min()
     }
@@ -196,7 +196,7 @@ impl GroupLog {
         while self.entries.front().is_some_and(|entry| entry.log_id.index <= upto.index) {
             self.entries.pop_front();
         }
-        // Otherwise each group would keep the memory of its largest burst.
+        // Shrink the buffer, or each group would keep the memory of its largest burst.
         self.entries.shrink_to(2 * self.entries.len());
         if self.purged.is_none_or(|purged| purged.index < upto.index) {
             self.purged = Some(upto);

@@ -1,8 +1,8 @@
 //! Decides how many bytes of the log are read for each request to a follower.
 //!
 //! While a follower cannot be reached, openraft reads the entries of the next request before each attempt.
-//! Applied entries have to be read from the journal, which is expensive. So a repeated request reads little,
-//! and the amount grows with each request that gets through.
+//! Applied entries have to be read from the journal, which is expensive. So a repeated request reads few
+//! bytes, and the limit grows with each request that succeeds.
 
 use std::fmt::Debug;
 use std::io;
@@ -15,9 +15,9 @@ use crate::raft::types::{Entry, TypeConfig, Vote};
 
 /// The entries of one request take about this many bytes at most, unless a single entry is larger.
 const BYTES_MAX: usize = 1 << 20;
-/// Like [`BYTES_MAX`], for a request that is repeated.
+/// The byte limit for a request that is repeated.
 const RETRY_BYTES_MAX: usize = 16 << 10;
-/// By how much the limit grows after each request that got through.
+/// The factor by which the limit grows after each successful request.
 const GROWTH: usize = 4;
 
 /// Reads the log for one follower.

@@ -5,8 +5,8 @@
 //! - Followers that commits depend on get each entry immediately. They hear of its commit with the next
 //!   entry, or after [`DELAY_MAX`].
 //! - One follower may be *spare*: commits do not need it while the others keep up. It gets entries in
-//!   batches, either when [`GATHERED_MAX`] of them are waiting or when it is its group's slot, once per
-//!   [`PERIOD`]. `Group::is_spare` says which one it is.
+//!   batches, either when [`GATHERED_MAX`] of them are waiting or in its group's time slot, once per
+//!   [`PERIOD`]. `Group::is_spare` identifies the spare follower.
 //! - Nothing is delayed for a follower whose node has clients that follow a conversation of the group.
 //! - All delays end early when some follower may be needed or read: when another follower cannot be reached,
 //!   when commits stall, when the members change, when a reader on another node needs the newest state, and
@@ -35,8 +35,8 @@ const SLOTS: u16 = 256;
 const GATHERED_MAX: u64 = 32;
 /// After a commit had to wait for a delayed follower, no follower is treated as spare for this long.
 const SPARE_PAUSE: Duration = Duration::from_secs(1);
-/// Another follower keeps up with the spare one if it responds within `KEEPS_UP_FACTOR` times the spare one's
-/// time, plus `KEEPS_UP_MARGIN`.
+/// Another follower keeps up with the spare follower if its latency is at most `KEEPS_UP_FACTOR` times the
+/// spare follower's, plus `KEEPS_UP_MARGIN`.
 const KEEPS_UP_FACTOR: u32 = 4;
 const KEEPS_UP_MARGIN: Duration = Duration::from_millis(5);
 
@@ -52,7 +52,7 @@ pub(crate) struct SendDelays {
     told: AtomicU64,
 }
 
-/// What [`SendDelays::begin`] was given, and when.
+/// The arguments of [`SendDelays::begin`], and the time of that call.
 struct Schedule {
     start: Instant,
     group: u16,
@@ -68,9 +68,10 @@ struct State {
     /// How long each follower takes to respond to a request: a moving average.
     latencies: Vec<(ReplicaId, Duration)>,
     delays: Vec<Delay>,
-    /// No follower is treated as spare until then: a commit recently had to wait for one.
+    /// Until this time no follower is treated as spare, because a commit recently had to wait for a delayed
+    /// follower.
     none_spare_until: Option<Instant>,
-    /// The leadership that is being handed over. Nothing is delayed in it any more.
+    /// The leadership that is being handed over. No more sends are delayed during this leadership.
     handed_over: Option<Vote>,
 }
 
@@ -83,7 +84,7 @@ struct Delay {
 }
 
 impl SendDelays {
-    /// Nothing is delayed before this call. Call it once.
+    /// Enables delays. Nothing is delayed before this call. Call it once.
     pub(in crate::raft) fn begin(&self, group: u16, is_spare: IsSpare) {
         let _ = self.schedule.set(Schedule { start: Instant::now(), group, is_spare });
     }
@@ -195,8 +196,9 @@ impl Schedule {
 }
 
 impl State {
-    /// Called after each [`DELAY_MAX`] of a delay. `last` was the last index when that time began. Returns
-    /// the last index now. If entry `last` is still not committed, ends all delays and returns `None`.
+    /// Checks for stalled commits after each [`DELAY_MAX`] of a delay. `last` was the log's last index when
+    /// that interval began. Returns the current last index. If entry `last` is still not committed, ends all
+    /// delays and returns `None`.
     fn check_commits(&mut self, last: u64, now: Instant) -> Option<u64> {
         if self.committed < last {
             self.pause_spare(now);
@@ -222,13 +224,13 @@ impl State {
         let others = self.latencies.iter().filter(|(known, _)| *known != replica);
         let limit = own * KEEPS_UP_FACTOR + KEEPS_UP_MARGIN;
         let keeping_up = others.clone().filter(|(_, latency)| *latency <= limit);
-        // With the leader, more than half of the others are a majority of all voters.
+        // A majority of all voters consists of the leader and more than half of the other followers.
         keeping_up.count() * 2 <= others.count()
     }
 
     fn end_delays(&mut self, is_over: impl Fn(&Delay) -> bool) {
         for delay in self.delays.extract_if(.., |delay| is_over(delay)) {
-            // Fails if the delay has already ended by time.
+            // Sending fails if the delay has already timed out.
             let _ = delay.wake.send(());
         }
     }

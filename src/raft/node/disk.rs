@@ -14,10 +14,10 @@ pub struct DiskStatus {
     pub scrub_percent: u32,
     /// When the last scrub ended, as a Unix time in milliseconds.
     pub scrubbed_ms: Option<u64>,
-    /// Whether a repair is running, or a scrub that an operator has asked for.
+    /// Whether a repair is running, or a scrub that an operator has requested.
     pub is_busy: bool,
     pub damaged_files: u64,
-    /// Since the node started.
+    /// How many files were repaired since the node started.
     pub repaired_files: u64,
     /// Conversations with a damaged message that no replica in reach has.
     pub lost_conversations: u64,
@@ -46,7 +46,8 @@ impl Node {
         let damage = &self.shared.damage;
         let metrics = &self.shared.metrics;
         DiskStatus {
-            // In this order, because a scrub ends by asking for a repair, whose results come below.
+            // Read the scrubber first, then the repair, then the results: a scrub ends by requesting a
+            // repair, and the repair produces the results.
             is_busy: self.scrubber.is_hurrying() || damage.is_repairing(),
             scrub_percent: self.scrubber.percent(),
             scrubbed_ms: self.scrubber.finished_ms(),

@@ -1,6 +1,7 @@
 //! Takes the replicas of a node through the steps of [healing](crate::raft::group::healing).
 //!
-//! That includes the groups without a replica here: the node may have forgotten that it had one.
+//! Healing includes the groups without a replica here, because the node may have forgotten that it had a
+//! replica.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -65,14 +66,14 @@ async fn step(slot: &Slot, node: &NodeContext) {
             let Some(leader) = node.liveness.claimant(number) else { return };
             let Some(barrier) = node.network.barrier(leader, number, node.node_id).await else { return };
             if barrier.replica.is_none() {
-                // What this node may have promised as a member no longer counts.
+                // This node is not a member, so its earlier votes and acknowledgements no longer matter.
                 slot.log.set_healing(Healing::Whole);
             } else if let Some(group) = slot.group() {
                 group.catch_up_to(barrier).await;
             }
         }
         Healing::CatchingUp { replica, barrier } => {
-            // A replica that was removed never returns.
+            // Healing also ends if the replica was removed, because a removed replica never returns.
             let is_done = slot.log.with(|log| log.replica != replica || log.last() >= Some(barrier));
             if is_done && slot.log.synced().await.is_ok() {
                 slot.log.set_healing(Healing::Whole);

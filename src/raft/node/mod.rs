@@ -36,13 +36,13 @@ use crate::store::{Failure, SharedStore, StoreError, WipeReport};
 
 /// How often the gauges are updated.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the journal is told how far the logs are committed. This is shorter than the time after which an
-/// idle journal writes what is queued, so that it takes no sync of its own.
+/// How often the logs' commit positions are written to the journal. This is shorter than the journal's idle
+/// delay, so that these frames need no sync of their own.
 const NOTE_COMMITS_EVERY: Duration = Duration::from_millis(100);
-/// That interval while nothing is written.
+/// How often the commit positions are written while the journal is idle.
 const NOTE_LAST_COMMITS_EVERY: Duration = Duration::from_secs(1);
 
-/// Stored alongside the index. See [`Scrubber`].
+/// The file with the scrub's progress, stored alongside the index. See [`Scrubber`].
 const SCRUBBED_FILE: &str = "scrubbed.json";
 
 /// The settings of a node.
@@ -54,7 +54,7 @@ pub struct NodeSettings {
     pub checkpoint_bytes: u64,
     /// A checkpoint is due after this time if anything has changed.
     pub checkpoint_interval: Duration,
-    /// Limits what the node sends of snapshots to all other nodes together. `None`: the rate adapts.
+    /// The total rate at which this node sends snapshots to other nodes. `None`: the rate adapts.
     pub snapshot_bytes_per_second: Option<u64>,
     pub reclaim: ReclaimSettings,
 }
@@ -106,14 +106,14 @@ pub struct Node {
 }
 
 impl Node {
-    /// Lets snapshots travel compressed, and seals them as they arrive. Call it once no node can be rolled
-    /// back to a release without that.
+    /// Lets this node send compressed snapshots, and seal received snapshots as they arrive. Call it once no
+    /// node can be rolled back to a release without these features.
     pub fn compress_snapshots(&self) {
         self.shared.compresses_snapshots.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Lets this node seal idle conversations, once it can no longer be rolled back to a release without
-    /// that.
+    /// Lets this node seal idle conversations. Call it once the node can no longer be rolled back to a
+    /// release without sealing.
     pub fn allow_sealing(&self) {
         self.reclaimer.allow_sealing();
     }
@@ -147,7 +147,8 @@ impl Node {
             node.slots.iter().for_each(|slot| slot.log.set_healing(Healing::Silent));
         }
         if was_damaged {
-            // Before the logs grow: no later start may join their new entries to those that were given up.
+            // Write a checkpoint before the logs grow, so that no later start joins their new entries to the
+            // entries that were discarded.
             node.checkpointer.demand();
             node.checkpoint().await;
         }
@@ -233,13 +234,13 @@ impl Node {
         self.context.node_id
     }
 
-    /// The times of the regular work on Raft's runtime, for other work that is as regular.
+    /// The schedule of periodic work on Raft's runtime, which other periodic work can share.
     pub(crate) fn beats(&self) -> Beats {
         self.beats
     }
 
-    /// Serves Raft's calls and exchanges heartbeats with other nodes. `runtime` is that of the links. The
-    /// heartbeats run on it, so that they are sent even while this node is busy.
+    /// Serves Raft's calls and exchanges heartbeats with other nodes. `runtime` is the runtime of the links.
+    /// The heartbeats run on it, so that they are sent even while this node is busy.
     pub fn meet_peers(&self, peers: &Peers, runtime: &Handle) {
         let running = Running { slots: self.slots.clone(), elections: self.elections.clone() };
         let service = Arc::new(RaftService::new(Arc::new(running)));
@@ -292,7 +293,8 @@ impl Node {
         group::read_indexes(&groups).await
     }
 
-    /// The read indexes of groups that another node leads, if its votes and those here confirm them all.
+    /// The read indexes of groups that another node leads. `None` unless the votes of the leader and of the
+    /// local replicas confirm all of these groups.
     pub async fn read_indexes_from(
         &self,
         leader: u128,
@@ -340,7 +342,7 @@ impl Node {
         if let Some(voters) = first_voters
             && slot.log.with(|log| log.last().is_none())
         {
-            // After a crash at this point, the node has started the replica with its empty log.
+            // The replica may already be running with an empty log, if the node crashed at this point before.
             if let Some(running) = slot.take() {
                 running.shutdown().await;
             }
@@ -359,7 +361,8 @@ impl Node {
     pub async fn unhost(&self, group: u16) -> Result<(), HostError> {
         let slot = self.slots.get(group).ok_or(HostError::NoSuchGroup(group))?;
         let _turn = slot.turn.lock().await;
-        // No later erasure reaches what the replica leaves in the journal. So this must be known first.
+        // Schedule the wipe first, because no later erasure reaches the data that the replica leaves in the
+        // journal.
         let shared = self.shared.clone();
         let noted = tokio::task::spawn_blocking(move || shared.wipes.schedule_removed([group])).await;
         noted
@@ -368,8 +371,8 @@ impl Node {
         if let Some(running) = slot.take() {
             running.shutdown().await;
         }
-        // The index must be emptied first: what it still contains when the frame is written would count for
-        // the next replica.
+        // Empty the index before the `Replica` frame is written. Any state that remained would be attributed
+        // to the next replica.
         let store = slot.store.clone();
         let forget = move || store.retire().and_then(|()| store.sync());
         tokio::task::spawn_blocking(forget)
@@ -388,8 +391,8 @@ impl Node {
         self.journal.can_spare_reserve()
     }
 
-    /// How many more bytes must be free on the disk before the journal can shrink. 0 if that is not what it
-    /// lacks.
+    /// How many more bytes must be free on the disk before the journal can shrink. 0 if reclaiming does not
+    /// lack room.
     pub fn missing_to_reclaim(&self) -> u64 {
         self.reclaimer.missing_bytes()
     }
@@ -405,7 +408,7 @@ impl Node {
         self.heartbeats.show_ready(ready);
     }
 
-    /// What [`Node::show_ready`] was last told.
+    /// The value that was last passed to [`Node::show_ready`].
     pub fn is_ready(&self) -> bool {
         self.heartbeats.is_ready()
     }
@@ -415,7 +418,8 @@ impl Node {
         self.context.liveness.is_heard(node)
     }
 
-    /// Sets the nodes whose replicas are the last to lead, and the first that a majority does without.
+    /// Sets the demoted nodes. Their replicas are the last choice as leader, and the first to be left out of
+    /// a majority.
     pub fn set_demoted(&self, nodes: Vec<u128>) {
         self.context.liveness.set_demoted(nodes);
     }
@@ -448,18 +452,18 @@ impl Node {
         }
     }
 
-    /// How far this node has removed from its files what was erased, for other nodes that ask.
+    /// Reports to other nodes how far this node has wiped erased data from its files.
     pub fn wipe_report(&self) -> WipeReport {
         let hosted = self.held().into_iter().map(|(group, _)| group);
         self.shared.wipes.report(hosted, self.erase_within)
     }
 
-    /// Changes each time that everything erased was removed from this node's files.
+    /// A receiver that is notified each time that all erased data was wiped from this node's files.
     pub fn wiped(&self) -> watch::Receiver<u64> {
         self.shared.wipes.finished()
     }
 
-    /// Removes now from the files of this node what was erased.
+    /// Wipes erased data from this node's files now.
     #[cfg(test)]
     pub(crate) async fn wipe(&self) -> Result<(), ReclaimError> {
         self.reclaimer.wipe(&mut None).await
@@ -581,7 +585,7 @@ fn complete_lists(slots: &Slots, shared: &SharedStore, stop: &CancellationToken)
     Ok(())
 }
 
-/// Tells the journal now and then how far the logs are committed. A frame for each commit would be half of
+/// Periodically writes the logs' commit positions to the journal. One frame per commit would make up half of
 /// all frames.
 async fn note_commits(slots: Arc<Slots>, journal: Journal, beats: Beats, stop: CancellationToken) {
     let mut end = journal.end();

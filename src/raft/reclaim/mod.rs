@@ -1,14 +1,15 @@
 //! Frees disk space: removes the oldest segments of the journal when their data is mostly dead or idle.
 //!
-//! A pass finds out how far reclaiming pays, and goes there in rounds, since each round needs room on the
-//! disk before it gains any (see [`plan`]). One [`round`]:
+//! A *pass* determines how many segments are worth reclaiming. It removes them in *rounds*, since each round
+//! needs room on the disk before it frees any (see [`plan`]). One [`round`]:
 //!
 //! 1. Survey in which files the live data lies. Choose a *floor*, the first segment to keep, and the
 //!    [`sealed`] files to remove.
-//! 2. For each group, move the idle bodies from those files into new sealed files. Then write a local
-//!    snapshot into the journal, with the other bodies. It needs none of the files that will be removed.
+//! 2. For each group, move the idle bodies from the files to be removed into new sealed files. Then write a
+//!    local snapshot with the other bodies into the journal. The local snapshot needs none of the files that
+//!    will be removed.
 //! 3. Write a checkpoint. It makes the local snapshots and the new locations of messages durable.
-//! 4. Wait until no reader is left that looked up a location before that.
+//! 4. Wait for all readers that looked up a location before the checkpoint.
 //! 5. Remove the sealed files, and then the segments before the floor, oldest first. A file is kept if it has
 //!    a body that no replica can read.
 //!
@@ -16,17 +17,17 @@
 //! can be rebuilt from the local snapshots of the round before. It may leave files that are not needed, and a
 //! later pass finds them.
 //!
-//! A survey reads the whole index, and mostly finds that nothing pays. So a pass first estimates that from a
-//! few groups, which are a fair sample: conversations are spread over them by a hash.
+//! A survey reads the whole index, and mostly finds nothing worth reclaiming. So a pass first estimates the
+//! result from a few groups. They are a fair sample, because a hash spreads conversations over the groups.
 //!
 //! Reading and writing are throttled, and passes are rare while nothing is appended. If there is no room for
 //! a single round, the log, a metric and the node's health say how much is missing.
 //!
-//! Nothing is reclaimed while the node heals, or while a group is halted: that has neither a local snapshot
-//! nor a checkpoint of its newest state.
+//! Nothing is reclaimed while the node heals, or while a group is halted. A halted group has neither a local
+//! snapshot nor a checkpoint of its newest state.
 //!
-//! A [`wipe`] goes further, whatever that gains: to where nothing is left that may hold erased data. A
-//! [`repair`] goes to where no damaged file is left, and a [`scrub`] looks for such files.
+//! A [`wipe`] reclaims regardless of the gain, until no file is left that may hold erased data. A [`repair`]
+//! reclaims until no damaged file is left, and a [`scrub`] looks for damaged files.
 
 mod plan;
 mod repair;
@@ -62,13 +63,13 @@ use plan::{Aim, Plan};
 pub(crate) use scrub::Scrubber;
 use sealed::{Obsolete, unused_bytes};
 
-/// Passes take at most about one part in `PAUSE_FACTOR` of the time, however large the index is. Only a disk
-/// that runs short may take more, as long as passes gain something.
+/// Passes take at most about `1 / PAUSE_FACTOR` of the time, however large the index is. They may take more
+/// only while the disk is short of space and the passes free some.
 const PAUSE_FACTOR: u32 = 10;
 /// The longest time between two passes while the disk runs short.
 const SHORT_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the reclaimer checks whether the disk is full, and its pause after it has gained space that was
-/// short.
+/// How often the reclaimer checks whether the disk is full. Also the pause after a pass that freed space on a
+/// disk that is still short of it.
 const SPACE_POLL: Duration = Duration::from_secs(1);
 /// How many bytes are read between two waits for the throttle.
 const STEP_BYTES: usize = 256 << 10;
@@ -76,7 +77,7 @@ const STEP_BYTES: usize = 256 << 10;
 const SAMPLE_BYTES: u64 = 4 << 20;
 /// While passes fail, the pause between them doubles up to this many times: from a minute to about 17 hours.
 const BACKOFF_DOUBLINGS_MAX: u32 = 10;
-/// While nothing is appended, there are this many passes in the time after which a conversation is idle.
+/// While nothing is appended, this many passes run within [`ReclaimSettings::seal_after`].
 const PASSES_UNTIL_IDLE: u32 = 8;
 
 /// What to do if there is no room for a round.
@@ -95,11 +96,12 @@ pub struct ReclaimSettings {
     pub interval: Duration,
     /// A conversation that has not changed for this long is sealed.
     pub seal_after: Duration,
-    /// Within this time, what was erased must be gone from all files.
+    /// The time within which erased data must be gone from all files.
     pub erase_within: Duration,
-    /// How long a scrub in the background takes. Zero turns those off.
+    /// How long a background scrub takes. Zero turns background scrubs off.
     pub scrub_interval: Duration,
-    /// The group that has a conversation. A wipe asks it whether the lists may still name the conversation.
+    /// Returns a conversation's group. A wipe asks that group whether the lists may still name the
+    /// conversation.
     pub group_of: fn(&ConversationId) -> u16,
 }
 
@@ -119,13 +121,13 @@ pub(crate) enum ReclaimError {
     Installing(u16),
     #[error("group {0} is halted")]
     Halted(u16),
-    /// Until then, its files may have the last good copy of something.
+    /// Until the node has healed, its files may hold the last good copy of some data.
     #[error("this node has not healed from a damaged journal yet")]
     Healing,
-    /// Nothing was written for it.
+    /// The disk has no room for the work, so nothing was written.
     #[error("{missing_bytes} more bytes must be free on the disk")]
     NoRoom { missing_bytes: u64 },
-    /// Only a wipe or a repair fails with this.
+    /// The work has to wait for the given reason. Only a wipe or a repair fails with this error.
     #[error("{0}")]
     HeldUp(String),
     #[error(transparent)]
@@ -148,11 +150,12 @@ pub(crate) struct Reclaimer {
     repairing: Mutex<()>,
     /// Whether no node of a release without sealing can join the cluster any more.
     may_seal: AtomicBool,
-    /// The floor of the last wipe that has begun. It is under way while there are segments before it.
+    /// The floor of the last wipe that has begun. That wipe is in progress while segments before the floor
+    /// exist.
     wipe_floor: AtomicU32,
     /// Whether the disk ran short at the last check.
     is_short: AtomicBool,
-    /// With this many free bytes there would have been room for the last pass. 0 if it did not lack any.
+    /// The number of free bytes that the last pass would have needed. 0 if that pass had enough room.
     wanted_bytes: AtomicU64,
     lacking: Retried,
     /// How many groups were surveyed so far. Each sample continues where the last one ended.
@@ -197,8 +200,8 @@ impl Reclaimer {
     /// Runs passes regularly.
     pub(crate) async fn serve(self: Arc<Self>) {
         if self.journal.sealed().were_written() {
-            // Missing files are found without waiting for a scrub. If this survey fails, so will that of a
-            // pass.
+            // Survey at once, to find missing files without waiting for a scrub. An error can be ignored,
+            // since the survey of the next pass will fail too.
             let _one_at_a_time = self.passing.lock().await;
             let _ = self.look().await;
         }
@@ -212,8 +215,9 @@ impl Reclaimer {
         while self.unless_stopped(self.rest(pause)).await.is_ok() {
             pause = self.interval();
             let end = self.journal.end();
-            // Data only becomes dead when something is appended. A pass that lacked room waits for that, too.
-            // But conversations become idle with time alone.
+            // Data only becomes dead when something is appended, so a pass normally waits for appends. It
+            // also runs when missing room has become free, and periodically, because conversations become
+            // idle with time alone.
             let is_time = begun.elapsed() >= self.settings.seal_after / PASSES_UNTIL_IDLE;
             let has_news = end != seen || self.has_room_again() || (is_time && self.can_seal());
             if !has_news || !self.has_candidates() {
@@ -240,10 +244,11 @@ impl Reclaimer {
                 Err(error) => {
                     self.report(&error);
                     if failures == 0 && !self.journal.has_space() {
-                        // Clients wait for space, and can no longer take the room of the next pass.
+                        // Retry soon: clients are waiting for space, and can no longer use up the room that
+                        // the next pass needs.
                         pause = self.settings.interval.min(SPACE_POLL);
                     } else {
-                        // A failed pass has written its data for nothing.
+                        // Back off, because a failed pass has written its data in vain.
                         let doublings = (failures + 1).min(BACKOFF_DOUBLINGS_MAX);
                         pause = pause.max(self.settings.interval * 2_u32.pow(doublings));
                     }
@@ -286,8 +291,8 @@ impl Reclaimer {
         }
     }
 
-    /// Stops the node if a scrub or a repair has found its index damaged. They hold no group's lock, so a
-    /// record that is merely missing may have left with its replica.
+    /// Stops the node if a scrub or a repair has found the index damaged. A missing record does not count:
+    /// scrubs and repairs hold no group's lock, so the record may have been removed with its replica.
     fn stop_if_index_is_damaged(&self, error: &ReclaimError) {
         if let ReclaimError::Store(error @ (StoreError::Index(_) | StoreError::Disagrees { .. })) = error
             && error.wants_rebuild()
@@ -307,7 +312,7 @@ impl Reclaimer {
         self.wanted_bytes.load(Ordering::Relaxed).saturating_sub(self.journal.stats().free_bytes)
     }
 
-    /// Whether the last pass lacked room that is there by now.
+    /// Whether the last pass lacked room that has become free since.
     fn has_room_again(&self) -> bool {
         self.wanted_bytes.load(Ordering::Relaxed) > 0 && self.missing_bytes() == 0
     }
@@ -346,8 +351,8 @@ impl Reclaimer {
         self.reclaim(Aim::Gain(must_gain), seen).await
     }
 
-    /// Goes as far as `aim` says. `seen` is the last check. `None` if nothing is worth reclaiming, or if
-    /// recovery needs a segment on the way.
+    /// Reclaims as far as `aim` specifies. `seen` is the latest survey. `None` if nothing is worth
+    /// reclaiming, or if recovery needs one of the segments.
     async fn reclaim(
         self: &Arc<Self>,
         aim: Aim,
@@ -367,8 +372,8 @@ impl Reclaimer {
         Ok(Some(reclaimed))
     }
 
-    /// Removes every segment before `goal`, whether it pays or not. Takes as many rounds as the room on the
-    /// disk asks for, and ends early if there is none for another. `seen` is the last check.
+    /// Removes every segment before `goal`, regardless of the gain. Takes as many rounds as the room on the
+    /// disk requires, and ends early if there is no room for another round. `seen` is the latest survey.
     async fn reclaim_before(
         self: &Arc<Self>,
         goal: u32,
@@ -390,7 +395,8 @@ impl Reclaimer {
         self.slots.healing().next().is_some()
     }
 
-    /// Fails unless every group can write a local snapshot of all that it should have.
+    /// Fails unless every group can write a complete local snapshot: the node must not be healing, and no
+    /// group may be halted.
     fn check_groups(&self) -> Result<(), ReclaimError> {
         if self.is_healing() {
             return Err(ReclaimError::Healing);
@@ -408,18 +414,19 @@ impl Reclaimer {
         self.look_at_sample(u64::MAX).await
     }
 
-    /// Like [`Self::look`], but only estimates if the index has more than about `sample_bytes`.
+    /// Surveys the index and the disk. If the index has more than about `sample_bytes`, the result is an
+    /// estimate from a sample.
     async fn look_at_sample(self: &Arc<Self>, sample_bytes: u64) -> Result<plan::Journal, ReclaimError> {
         self.check_groups()?;
         // Without a checkpoint, recovery needs all segments.
         let needed_from = self.journal.stats().checkpoint.map_or(0, |scan_from| scan_from.segment);
-        // This must be read before the survey. Frames that are appended later then lie in segments that are
-        // kept.
+        // List the segments before the survey, so that frames appended later lie in segments that are kept.
         let segments = self.journal.segments();
         let (mut files, survey) = self.survey_files(sample_bytes).await?;
         let is_wiping = self.is_wiping();
         let findings = self.shared.damage.findings();
-        // Moving the neighbours of a lost body would leave copies of them in a file that cannot be wiped.
+        // Leave a file with a lost body alone: moving its other bodies would leave copies of them in a file
+        // that cannot be wiped.
         files.retain(|number, file| {
             !findings.hopeless.contains(number)
                 || is_wiping && unused_bytes(file, survey.sealed.get(number)) > 0

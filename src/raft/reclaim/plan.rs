@@ -1,13 +1,15 @@
 //! Decides which segments to reclaim, in how many rounds, and whether it is worth it. This is pure code.
 //!
 //! Segments must follow each other without a gap, so only the oldest ones can be removed. Their live data
-//! must be written again, with a local snapshot of all records. That needs room before any is gained. So
-//! segments go in rounds: each one removes as many of the oldest as there is room for, and what it gains is
-//! room for the next. Each round writes a local snapshot of its own, so there are as few as possible.
+//! must be written again, with a local snapshot of all records. These writes need room before any space is
+//! freed. So segments are removed in rounds: each round removes as many of the oldest as there is room for,
+//! and the space that it frees is room for the next round. Each round writes its own local snapshot, so a
+//! plan has as few rounds as possible.
 //!
-//! All rounds together must gain a certain share of the space that they free, so what reclaiming writes is
-//! bounded by what it frees. A journal that is mostly dead shrinks wherever its dead bytes are, since
-//! reclaiming may go over all old segments. Only a wipe has to go up to a given segment, whatever that gains.
+//! All rounds together must gain a certain share of the space that they free, so the bytes that reclaiming
+//! writes are bounded by the bytes that it frees. A journal that is mostly dead shrinks wherever its dead
+//! bytes are, since reclaiming may cover all old segments. Only a wipe or a repair has to reach a given
+//! segment, regardless of the gain.
 //!
 //! Idle bodies count as gained, since they are sealed and then leave the segments for good. They still need
 //! room, at their full size: how well they compress is not known yet.
@@ -16,29 +18,29 @@ use super::sealed::Obsolete;
 use crate::journal::SegmentStats;
 use crate::store::Survey;
 
-/// How much more a record takes in a local snapshot, with its frame, than the record alone. An upper bound in
-/// percent.
+/// An upper bound, in percent, on how much larger a record is in a local snapshot, with its frame, than on
+/// its own.
 const LOCAL_SNAPSHOT_OVERHEAD_PERCENT: u64 = 15;
 
-/// The room is divided into this many parts, and one stays free. What will be written is only estimated, and
-/// others write at the same time, for hours if there is much to write. And a round that is cut short needs
-/// room to start over.
+/// The room is divided into this many parts, and one part stays free. The size of a round is only an
+/// estimate, and clients write at the same time, for hours if the round is large. An interrupted round also
+/// needs room to start over.
 const ROOM_KEPT_PARTS: u64 = 4;
 
-/// The disk runs short once there is room for fewer rounds than this, beyond the reserve. A round counts as
-/// an local snapshot and a segment.
+/// The disk counts as short of space once there is room for fewer rounds than this, beyond the reserve. A
+/// round is estimated as one local snapshot and one segment.
 const ROUNDS_AHEAD: u64 = 4;
-/// How much of their space, in percent, removing segments must gain on a disk that runs short. If it waited
-/// for more, there might be no room left for a round.
+/// The minimum gain, in percent of the removed segments' space, on a disk that is short of space. Waiting for
+/// a larger gain could leave no room for a round.
 const SHORT_DEAD_PERCENT: u64 = 20;
 
 /// How far reclaiming should go.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Aim {
-    /// To where the gain beyond this percentage of the freed space is largest. So no segment is included that
-    /// gains less than that.
+    /// Reclaim up to the segment at which the gain beyond this percentage of the freed space is largest. So
+    /// the range never ends with segments that gain less than this percentage.
     Gain(u64),
-    /// To this segment, whatever that gains.
+    /// Reclaim all segments before this one, regardless of the gain.
     Floor(u32),
 }
 
@@ -65,9 +67,9 @@ pub(super) struct Plan {
     /// All segments before this one are removed.
     pub(super) floor: u32,
     pub(super) rounds: u32,
-    /// How many bytes their files take.
+    /// The size of the removed segments' files, in bytes.
     pub(super) frees: u64,
-    /// About how many bytes must be written for that.
+    /// About how many bytes must be written to remove the segments.
     pub(super) writes: u64,
     /// The part of `writes` that is sealed.
     pub(super) seals: u64,
@@ -94,13 +96,14 @@ impl Journal {
         self.free_bytes < self.reserve_bytes.saturating_add(ROUNDS_AHEAD * round)
     }
 
-    /// How much of their space removing segments must gain, in percent, if `dead_percent` is asked for.
+    /// The minimum gain, in percent of the removed segments' space: `dead_percent`, or less if the disk is
+    /// short of space.
     pub(super) fn must_gain(&self, dead_percent: u64) -> u64 {
         if self.is_short() { dead_percent.min(SHORT_DEAD_PERCENT) } else { dead_percent }
     }
 
-    /// What it takes to go as far as `aim` says. `None` if nothing is worth it, or if there is no room for
-    /// all rounds.
+    /// The plan that achieves `aim`. `None` if nothing is worth reclaiming, or if there is no room for all
+    /// rounds.
     pub(super) fn goal(&self, aim: Aim) -> Option<Plan> {
         self.goal_with(self.free_bytes, aim)
     }
@@ -112,7 +115,7 @@ impl Journal {
         i128::from(frees) * may_write_percent - i128::from(plan.writes - plan.seals) * 100
     }
 
-    /// Whether there is a goal, or would be with more room.
+    /// Whether reclaiming is worthwhile, either now or with more room on the disk.
     pub(super) fn would_pay(&self, dead_percent: u64) -> bool {
         let aim = Aim::Gain(dead_percent);
         self.goal(aim).is_some() || self.missing_bytes(aim).is_some()
@@ -123,7 +126,8 @@ impl Journal {
         match aim {
             Aim::Gain(dead_percent) => {
                 let gainful = plans.filter(|plan| self.surplus(plan, dead_percent) > 0);
-                // The last of equal plans would be taken, and the shortest one writes least.
+                // `max_by_key` returns the last of equal plans. Reverse them to get the shortest plan, which
+                // writes least.
                 gainful.rev().max_by_key(|plan| self.surplus(plan, dead_percent))
             }
             Aim::Floor(floor) => plans.find(|plan| plan.floor == floor),
@@ -137,13 +141,13 @@ impl Journal {
         plans.take_while(|plan| plan.rounds == 1 && plan.floor <= goal).last()
     }
 
-    /// If there is no goal: how many more bytes must be free before there is one. `None` if there would be
-    /// none however much is free.
+    /// When [`Self::goal`] finds no plan: how many more bytes must be free before it does. `None` if no
+    /// amount of free space would help.
     pub(super) fn missing_bytes(&self, aim: Aim) -> Option<u64> {
         let segment = self.largest_segment().max(1);
         let suffice = |segments: u64| self.goal_with(self.free_bytes + segments * segment, aim).is_some();
-        // With six times the live data there is room for everything in one round, and for what a round
-        // leaves.
+        // Six times the live data is enough to reclaim everything in one round, including the room that a
+        // round leaves free.
         let mut too_few = 0;
         let mut enough = 6 * self.live_bytes() / segment + 2;
         if !suffice(enough) {
@@ -160,7 +164,7 @@ impl Journal {
         Some(enough * segment)
     }
 
-    /// What it takes to remove the oldest segment, the two oldest, and so on, as far as there is room.
+    /// The plans for removing the oldest segment, the two oldest, and so on, as far as there is room.
     fn plans(&self, free_bytes: u64) -> Vec<Plan> {
         let local_snapshot = self.local_snapshot_bytes();
         let mut room = self.room(free_bytes);
@@ -190,13 +194,15 @@ impl Journal {
         plans
     }
 
-    /// How much of the room one round may count on. Clients can take all but the reserve while it writes. So
-    /// it needs at most half of the reserve, and a round that is cut short leaves the other half to start
-    /// over. On a disk with plenty of room it may be larger, and is given up before it needs the reserve.
+    /// How much of the room one round may count on. Clients can fill all but the reserve while the round
+    /// writes. So a round uses at most half of the reserve, and an interrupted round leaves the other half to
+    /// start over. On a disk with plenty of room a round may be larger, and is abandoned before it needs the
+    /// reserve.
     fn room_of_round(&self, room: u64) -> u64 {
         let within = room.min(room_for(self.reserve_bytes / 2));
         let safe = within.max(room.saturating_sub(self.reserve_bytes.saturating_mul(2)));
-        // If the local snapshot is too large for that, a round that clients may foil is better than none.
+        // If the local snapshot exceeds the safe limit, use all the room. A round that clients' writes may
+        // abort is better than no round.
         let least = room_for(self.local_snapshot_bytes() + self.largest_segment());
         if safe < least { room } else { safe }
     }

@@ -4,14 +4,14 @@
 //! from another replica. So a repair writes nothing in place, and is as safe against crashes as any round:
 //!
 //! 1. Assess the damaged files: which bodies can be had elsewhere, and which are lost for now.
-//! 2. If that helps any file, reclaim the journal up to and including its last damaged segment, or just its
-//!    oldest segment. That also vacates the damaged sealed files.
+//! 2. If any file can be repaired, reclaim the journal up to and including its last damaged segment, or just
+//!    its oldest segment if no segment is damaged. The same round vacates the damaged sealed files.
 //!
-//! Damaged entries and votes are not skipped either. Their segment goes only once the entries are applied,
-//! and a checkpoint has the votes from memory.
+//! Damaged entries and votes are repaired too. Their segment is removed only once the entries are applied,
+//! and a checkpoint has saved the votes from memory.
 //!
-//! Lost bodies are looked for again and again, because a replica may return and a read error may pass. That
-//! writes nothing until one of them is found, erased or redacted.
+//! The search for lost bodies is repeated, because a replica may return and a read error may be transient.
+//! The search writes nothing until a lost body is found, erased or redacted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Reclaimer {
         let this = self.clone();
         let findings = self.blocking(move || this.assess()).await?;
         if findings.lost.len() > self.shared.damage.findings().lost.len() {
-            // Without their IDs: logs outlive what is erased.
+            // Do not log the conversations' IDs, because logs outlive erased data.
             error!(
                 event = "messages_lost",
                 conversations = findings.lost.len(),
@@ -102,7 +102,8 @@ impl Reclaimer {
         self.remove_before(floor).await
     }
 
-    /// A node with a full disk repairs without this.
+    /// Saves the list of damaged files. A failure is only logged, so that a node with a full disk can still
+    /// repair.
     async fn save_damage(&self) {
         let shared = self.shared.clone();
         if let Err(error) = self.blocking(move || Ok(shared.damage.save()?)).await {
@@ -110,8 +111,8 @@ impl Reclaimer {
         }
     }
 
-    /// Looks for the damaged bodies on the other replicas. Without new damage, it reads only the
-    /// conversations that are known to have lost some.
+    /// Looks for the damaged bodies on the other replicas. Without new damage, reads only the conversations
+    /// that are known to have lost bodies.
     fn assess(&self) -> Result<Findings, StoreError> {
         let files = self.shared.damage.files();
         let known = self.shared.damage.findings();

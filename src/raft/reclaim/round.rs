@@ -32,7 +32,7 @@ const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 #[derive(Debug, Default)]
 pub(super) struct Round {
     pub(super) vacated: Vacated,
-    /// What has not changed since this time is sealed. `None` if nothing is.
+    /// Conversations that have not changed since this time are sealed. `None` if the round seals nothing.
     pub(super) idle_before_ms: Option<u64>,
     /// The groups that have something to seal.
     pub(super) sealing: BTreeSet<u16>,
@@ -49,8 +49,8 @@ impl Reclaimer {
     ) -> Result<usize, ReclaimError> {
         let room = self.room();
         let reserve = self.journal.stats().reserve_bytes;
-        // Clients may take all but the reserve meanwhile. That is no reason to give up a round that fits
-        // there.
+        // A round that fits into the reserve counts only on the reserve. Clients may fill the rest meanwhile,
+        // which is no reason to abandon the round.
         let counts_on = if plan.writes <= reserve / 2 { room.min(reserve) } else { room };
         let obsolete = &seen.obsolete.files;
         let round = Arc::new(Round {
@@ -83,8 +83,8 @@ impl Reclaimer {
         Ok(segments)
     }
 
-    /// Writes a new local snapshot of every group, and removes nothing. Tries until that has succeeded, or
-    /// the node stops. Returns whether it has.
+    /// Writes a new local snapshot of every group, and removes nothing. Retries until it succeeds or the node
+    /// stops. Returns whether it succeeded.
     pub(crate) async fn renew_local_snapshots(self: Arc<Self>) -> bool {
         let mut pause = self.settings.interval;
         loop {
@@ -121,7 +121,7 @@ impl Reclaimer {
     async fn release(self: &Arc<Self>, mut sealed: BTreeSet<u32>, round: &Round) -> Result<(), ReclaimError> {
         for kept in round.vacated.kept() {
             sealed.remove(&kept);
-            // A wipe relies on this to learn what is left.
+            // Record the kept file as damaged, so that a wipe learns that the file is still there.
             self.shared.damage.note(kept, None);
         }
         let journal = self.journal.clone();
@@ -156,8 +156,8 @@ impl Reclaimer {
             return Ok(());
         }
         let guard = LocalSnapshotGuard::begin(&slot.log).ok_or(ReclaimError::Installing(group))?;
-        // This must be read after `LocalSnapshotGuard::begin`, which stops the log from being purged. So
-        // every entry after this one stays.
+        // Read the applied state after `LocalSnapshotGuard::begin`, which stops the log from being purged. So
+        // every entry after the applied one stays in the log.
         let (Some(at), membership) = slot.store.applied_state() else { return Ok(()) };
         let commit = snapshot::encode_commit(at, &codec::membership_of(&membership)?);
         guard.write(FrameKind::ImportBegin, &local_snapshot::encode_begin(round.vacated.floor)).await?;
@@ -204,7 +204,8 @@ impl Reclaimer {
     /// Waits until so many bytes may be moved. Fails if the round must be given up.
     fn keep_pace(&self, round: &Round, bytes: usize) -> Result<(), StoreError> {
         self.go_on()?;
-        // Without room the journal would block, and the round with it: then nothing would free any.
+        // Give up before the disk is full. The journal would block the round, and then nothing could free any
+        // space.
         if self.room() < round.least_room {
             return Err(disk_full());
         }

@@ -6,8 +6,8 @@
 //! there. `cluster/comparison/` then compares the group's replicas.
 //!
 //! In the background, the steps are spread evenly over the interval, and `scrubbed.json` lets them continue
-//! after a restart. A scrub that an operator has asked for takes them without a pause. Either reads no faster
-//! than reclaiming may.
+//! after a restart. A scrub that an operator has requested runs its steps without pauses. Both kinds of scrub
+//! keep to the rate limit of reclaiming.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ struct Progress {
 }
 
 impl Scrubber {
-    /// Without a readable `file`, the first scrub begins.
+    /// Resumes the progress that is saved in `file`. If the file cannot be read, the first scrub begins.
     pub(crate) fn new(reclaimer: Arc<Reclaimer>, file: PathBuf) -> Self {
         let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let scrubber = Self {
@@ -95,7 +95,7 @@ impl Scrubber {
     /// Takes each step when it is due.
     pub(crate) async fn serve(self: Arc<Self>) {
         let reclaimer = &self.reclaimer;
-        // A node that has just started has enough to do.
+        // Delay the first step, because a node that has just started is busy.
         let mut pause = self.until_due().max(reclaimer.settings.interval);
         while reclaimer.unless_stopped(timeout(pause, self.asked.notified())).await.is_ok() {
             let this = self.clone();
@@ -123,13 +123,14 @@ impl Scrubber {
         }
     }
 
-    /// Takes the next step. It counts even if it fails, so that no group keeps the others from their turn.
+    /// Takes the next step. A failed step still advances the scrub, so that one group cannot block the
+    /// others.
     fn step(&self) -> Result<(), StoreError> {
         let before = *self.progress.lock();
         let stepped_ms = now_ms();
         let verified = self.verify(before.step);
         self.reclaimer.go_on()?;
-        // An operator's scrub has asked for all comparisons at its beginning.
+        // A scrub that an operator has requested has already scheduled all comparisons at its start.
         if !before.is_asked_for {
             self.reclaimer.shared.ask_for_comparison(before.step as u16);
         }
@@ -141,7 +142,8 @@ impl Scrubber {
             after = Progress { stepped_ms, finished_ms: Some(now_ms()), ..Progress::default() };
         }
         self.change(|progress| {
-            // Otherwise an operator has asked for a new scrub meanwhile.
+            // If the progress has changed, an operator has requested a new scrub meanwhile. Keep that
+            // progress.
             if *progress == before {
                 *progress = after;
             }

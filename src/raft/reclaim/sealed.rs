@@ -14,17 +14,18 @@ const SMALL_FILE_BYTES: u64 = SEALED_FILE_BYTES as u64 / 4;
 /// The sealed files to remove.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Obsolete {
-    /// By the group that uses them. `None` for those that no group uses, or several.
+    /// The files' numbers, by the group that uses them. The key is `None` for files that no group uses, or
+    /// several groups.
     pub(super) files: BTreeMap<Option<u16>, BTreeSet<u32>>,
-    /// About how many bytes of the disk this gains.
+    /// About how many bytes of disk space the removal gains.
     pub(super) dead_bytes: u64,
-    /// How much text must be moved for it.
+    /// How many bytes of live text must be moved out of the files.
     pub(super) live_text_bytes: u64,
 }
 
 impl Obsolete {
-    /// Chooses the files of which more than `dead_percent` is unused. With 0, these are all files that may
-    /// have anything that was erased.
+    /// Chooses the files of which more than `dead_percent` is unused. With 0, chooses all files that may
+    /// contain erased data.
     pub(super) fn choose(files: &BTreeMap<u32, SealedStats>, survey: &Survey, dead_percent: u64) -> Self {
         let mut obsolete = Self::default();
         let mut small: BTreeMap<u16, Vec<(u32, u64)>> = BTreeMap::new();
@@ -68,10 +69,11 @@ impl Obsolete {
     }
 }
 
-/// How much of a file's text is not in use. With 0, it has nothing that was erased.
+/// How many bytes of a file's text are not in use. 0 proves that the file contains no erased data.
 pub(super) fn unused_bytes(file: &SealedStats, used: Option<&SealedUse>) -> u64 {
     let live = used.map_or(0, |used| used.text_bytes);
-    // Nothing is proven without the header, or if records also refer to a lost file with this number.
+    // Assume unused bytes if the header is unreadable, or if records also refer to a lost file with this
+    // number.
     let is_its_own = used.is_none_or(|used| used.group.is_some());
     file.text_bytes.filter(|_| is_its_own).and_then(|text| text.checked_sub(live)).unwrap_or(live + 1)
 }

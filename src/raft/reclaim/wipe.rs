@@ -1,17 +1,16 @@
-//! Wipes: make sure that what was erased is in no file below the data directory any more, whatever that
-//! costs.
+//! Wipes: remove erased data from every file below the data directory, regardless of the cost.
 //!
-//! A wipe begins when half of the promised time has passed since the oldest erasure, so that it covers all
-//! erasures of that half. [`crate::store::Wipes`] knows which wipes are pending. The steps, and what a crash
-//! leaves:
+//! A wipe begins when half of the promised time (`erase_within`) has passed since the oldest erasure, so that
+//! one wipe covers all erasures of that half. [`crate::store::Wipes`] knows which wipes are pending. The
+//! steps, and what a crash leaves:
 //!
-//! 1. Note how far each group is applied, and begin a new segment, the *floor*. All that has to go lies
-//!    before it. A crash leaves a segment that is not full.
-//! 2. Purge the logs before the floor, also what replicas that have fallen behind would need: they get a
-//!    snapshot. Only applied entries can be purged. So when recovery no longer needs a segment before the
-//!    floor, the groups' state has all that is live there. A crash changes nothing.
-//! 3. Reclaim all segments before the floor, in rounds as always, but whatever that gains. These rounds also
-//!    remove every sealed file that has an unused body. A crash leaves some of the files.
+//! 1. Record how far each group is applied, and begin a new segment, the *floor*. All data to be wiped lies
+//!    before the floor. A crash leaves a segment that is not full.
+//! 2. Purge the logs before the floor, including entries that lagging replicas would need: those replicas get
+//!    a snapshot. Only applied entries can be purged. So when recovery no longer needs a segment before the
+//!    floor, the groups' state covers all live data in that segment. A crash changes nothing.
+//! 3. Reclaim all segments before the floor, in the usual rounds, but regardless of the gain. These rounds
+//!    also remove every sealed file that has an unused body. A crash leaves some of the files.
 //! 4. Write the lists of conversations again without stale entries, and move the index to new files
 //!    (`store/index/engines.rs`). A crash leaves one whole index.
 //! 5. Empty the caches, and save what is wiped. A crash before that makes the next start wipe again.
@@ -19,10 +18,10 @@
 //! A file with a body that no replica can read is kept. If it may have erased data, the groups that use it do
 //! not count as wiped. They are wiped again once a [repair](super::repair) has removed the file.
 //!
-//! Wipes keep the pace of reclaiming, unless they would then take more than a quarter of the promised time. A
-//! pass under way, which a wipe has to wait for, goes faster, too. A wipe that is held up says by what, and
-//! is tried again after a pause. It writes nothing that it has no room to finish. Only the search for stale
-//! entries keeps no pace: it reads one record for each entry, on one thread.
+//! Wipes keep to the rate limit of reclaiming, unless they would then take more than a quarter of the
+//! promised time. A running pass, which a wipe has to wait for, then speeds up too. A blocked wipe reports
+//! the obstacle, and is retried after a pause. A wipe starts no write that it has no room to finish. Only the
+//! search for stale entries is not throttled: it reads one record for each entry, on one thread.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,7 +39,7 @@ use super::{ReclaimError, Reclaimer};
 use crate::journal::{FIRST_SEALED, Position};
 use crate::store::{Covered, IndexError, StoreError, file_name};
 
-/// How often it is checked whether a wipe is due, and whether what holds one up has ended.
+/// How often to check whether a wipe is due, and whether the obstacle of a blocked wipe is gone.
 const POLL: Duration = Duration::from_secs(1);
 /// A node that was away learns of old erasures while it catches up. An overdue wipe waits for at most this
 /// long, so that it covers all of them.
@@ -52,7 +51,7 @@ const ROLL_MAX: Duration = Duration::from_secs(10);
 /// Pauses between two attempts to purge the logs. The pause doubles.
 const PURGE_PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(30));
 /// After this many attempts, a wipe purges the whole logs. openraft forgets a purge if the replica stops
-/// leading before it is done, and then takes only orders that go further.
+/// leading before the purge is done, and then accepts only requests to purge further.
 const PATIENT_PURGES: u32 = 10;
 /// Pauses after a failed attempt. The pause doubles, up to a tenth of the promised time.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(3_600));
@@ -60,7 +59,7 @@ const RETRY_PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::fro
 /// A wipe under way. It can be continued after a failure.
 #[derive(Debug, Clone)]
 pub(in crate::raft) struct Wipe {
-    /// Everything that has to go lies in earlier segments.
+    /// The first segment to keep. All data to be wiped lies in earlier segments.
     floor: u32,
     /// The log index that each group had applied.
     wiped: BTreeMap<u16, u64>,
@@ -111,7 +110,8 @@ impl Reclaimer {
         self.slots.running().any(|group| group.leader().is_none() || group.unapplied() > UNAPPLIED_MAX)
     }
 
-    /// Begins a wipe, or continues one that has failed. If it fails again, it stays in `wipe`.
+    /// Begins a wipe, or continues the failed wipe in `wipe`. After a failure, `wipe` holds the state for the
+    /// next attempt.
     pub(in crate::raft) async fn wipe(self: &Arc<Self>, wipe: &mut Option<Wipe>) -> Result<(), ReclaimError> {
         self.check_groups()?;
         let started = Instant::now();
@@ -135,8 +135,8 @@ impl Reclaimer {
     }
 
     async fn begin_wipe(&self) -> Result<Wipe, ReclaimError> {
-        // Otherwise a local snapshot that is being written could copy to the new segment what was erased
-        // meanwhile.
+        // Wait for the running pass. Otherwise its local snapshot could copy newly erased data into the new
+        // segment.
         let _one_at_a_time = self.passing.lock().await;
         let covered = self.shared.wipes.begin();
         let mut wiped = BTreeMap::new();
@@ -182,7 +182,8 @@ impl Reclaimer {
         Ok(())
     }
 
-    /// What makes recovery need something before the floor, if a purge does not end that.
+    /// Describes why recovery needs frames before the floor that no purge can remove. `None` if there is no
+    /// such obstacle.
     fn obstacle_before(&self, floor: Position) -> Option<String> {
         self.slots.iter().find_map(|slot| {
             let group = slot.store.group();
@@ -230,7 +231,8 @@ impl Reclaimer {
         Ok(held)
     }
 
-    /// An entry that a crash has left in the lists would keep the id of an erased conversation.
+    /// Removes stale entries from the lists. An entry that a crash has left there would keep the ID of an
+    /// erased conversation.
     async fn forget_stale_list_entries(self: &Arc<Self>) -> Result<(), ReclaimError> {
         let this = self.clone();
         let forgotten = self.blocking(move || {
@@ -248,7 +250,8 @@ impl Reclaimer {
         })
     }
 
-    /// Does a step that waits for the pass under way, and has both keep the pace of a wipe.
+    /// Runs a step at the faster pace of a wipe. The running pass, which the step waits for, gets that pace
+    /// too.
     async fn in_a_hurry<T>(
         &self,
         step: impl Future<Output = Result<T, ReclaimError>>,
@@ -260,8 +263,8 @@ impl Reclaimer {
         done
     }
 
-    /// Sets a pace at which a quarter of the promised time is enough, even if all segments are live.
-    /// `sealed_bytes` must be sealed again.
+    /// Sets a pace at which the wipe takes at most a quarter of the promised time, even if all segments are
+    /// live. `sealed_bytes` is how much sealed text must be rewritten.
     fn hurry(&self, sealed_bytes: u64) {
         let journal: u64 = self.journal.segments().iter().map(|segment| u64::from(segment.file_bytes)).sum();
         // The index is surveyed, written to the journal as local snapshots, and copied.
@@ -286,8 +289,8 @@ impl Reclaimer {
         Ok(())
     }
 
-    /// Moves the index to new files. There must be room for both copies without the reserve, since appends
-    /// would be rejected.
+    /// Moves the index to new files. Both copies must fit outside the reserve, since appends would otherwise
+    /// be rejected.
     async fn renew_index(self: &Arc<Self>) -> Result<(), ReclaimError> {
         let disk = self.journal.stats();
         let needed_bytes = disk.reserve_bytes + plan::room_for(self.shared.index.disk_bytes());
@@ -297,13 +300,14 @@ impl Reclaimer {
         }
         let this = self.clone();
         self.blocking(move || {
-            // As after a checkpoint that fails, the changes that were being saved are no longer in memory.
+            // A failure stops the node, as a failed checkpoint does: the changes that were being saved are no
+            // longer in memory.
             let renewed = this.shared.lists.renew().map_err(StoreError::from);
             renewed.inspect_err(|error| this.failure.raise_store_error(error))?;
             let handle = Handle::current();
             let renewed = this.shared.index.renew(&mut |bytes| {
                 handle.block_on(this.pace.take(bytes));
-                // While the node stops, `blocking` says so.
+                // If the node is stopping, `blocking` replaces this error with `ReclaimError::Stopped`.
                 let goes_on = !this.is_stopping() && this.journal.has_space();
                 if goes_on { Ok(()) } else { Err(IndexError::Denied("the disk is full".into())) }
             });

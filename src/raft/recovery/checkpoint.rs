@@ -35,16 +35,16 @@ use crate::store::{Failure, GroupStore, SharedStore, StoreError};
 
 /// How often the service checks whether a checkpoint is due.
 const POLL: Duration = Duration::from_millis(250);
-/// Once nothing was written for this long, a checkpoint is due early. So a node is soon at rest after much
-/// was written, and its next start has little to replay.
+/// Once nothing was written for this long, a checkpoint is due early. So a node becomes idle soon after a
+/// burst of writes, and its next start has little to replay.
 const QUIET: Duration = Duration::from_secs(2);
-/// An early checkpoint needs only one part in this many of the usual bytes.
+/// An early checkpoint is due at `1 / EARLY_PARTS` of the usual bytes.
 const EARLY_PARTS: u64 = 16;
 /// The entries in this many bytes at the end of the journal are kept for replicas that have fallen behind. A
 /// replica that needs older ones gets a snapshot.
 const RETAINED_BYTES: u64 = 128 << 20;
-/// On a small disk, fewer are kept: they take at most an eighth of the space that the journal takes and the
-/// disk has free. Otherwise nothing there could be reclaimed.
+/// On a small disk, the retained entries take at most `1 / RETAINED_PARTS` of the journal's size plus the
+/// free space. Otherwise nothing could be reclaimed on such a disk.
 const RETAINED_PARTS: u64 = 8;
 /// How long openraft may take to name the checkpoint as its snapshot, which needs no IO. A group that takes
 /// longer is purged the next time.
@@ -139,9 +139,9 @@ impl Checkpointer {
         self.purge_before(Position::ZERO, failure).await;
     }
 
-    /// Like [`Self::checkpoint`], but also removes the log entries before `cutoff` that are applied, so that
-    /// replicas which have fallen behind need a snapshot. Raft may remove them a little later, and only the
-    /// next checkpoint says that recovery may start after them. So call this until it does.
+    /// Writes a checkpoint, and also purges the applied log entries before `cutoff`, so that lagging replicas
+    /// need a snapshot. Raft may purge the entries a little later, and only the next checkpoint lets recovery
+    /// start after them. So repeat this call until a checkpoint does.
     pub(crate) async fn purge_before(self: &Arc<Self>, cutoff: Position, failure: &Failure) {
         let _turn = self.turn.lock().await;
         if failure.is_raised() {
@@ -184,8 +184,8 @@ impl Checkpointer {
         self.is_demanded.store(true, Ordering::Relaxed);
     }
 
-    /// Replaces the witness. `is_final` if the journal is shut down. After a failure the last one stays,
-    /// which is still true. Blocks on the disk.
+    /// Replaces the witness. `is_final` means that the journal is shut down. After a failure the previous
+    /// witness stays, and is still valid. Blocks on the disk.
     pub(crate) fn write_witness(&self, is_final: bool) {
         // In this order: the logs then have the effect of all frames before `covers`, and of none after
         // `end`.
@@ -236,10 +236,10 @@ impl Checkpointer {
         Ok(is_written)
     }
 
-    /// Whether another checkpoint frame helps although nothing has changed. Without it, a node that gets no
-    /// writes could not remove segments. It helps if recovery can start in a later segment than the last
-    /// frame says. It also helps if recovery should start at `cutoff`, since there must be a frame after
-    /// that.
+    /// Whether a new checkpoint frame is useful although nothing has changed. Without such frames, a node
+    /// that receives no writes could not remove segments. A frame is useful if recovery can start in a later
+    /// segment than the last frame allows. It is also useful if recovery should start at `cutoff`, since a
+    /// checkpoint frame must follow that position.
     fn lets_start_later(&self, scan_from: Position, cutoff: Position) -> bool {
         let said = self.journal.stats().checkpoint.unwrap_or(Position::ZERO);
         said.segment < scan_from.segment || said < cutoff
@@ -247,7 +247,8 @@ impl Checkpointer {
 
     /// Where recovery must start reading, and the content of the checkpoint frame.
     fn describe(&self) -> (Position, Checkpoint) {
-        // This must be read before the state of the groups. Frames that are appended later then lie after it.
+        // Read the journal's end before the groups' state, so that frames appended in between lie after
+        // `end`.
         let end = self.journal.end();
         let mut scan_from = end;
         let groups = self.slots.iter().map(|slot| {
@@ -275,7 +276,7 @@ impl Checkpointer {
     }
 }
 
-/// Where the entries begin that are kept for other replicas: at the start of a segment.
+/// The position from which entries are kept for other replicas. It is always the start of a segment.
 fn retained_from(segments: &[SegmentStats], free_bytes: u64) -> Position {
     let held: u64 = segments.iter().map(|segment| u64::from(segment.file_bytes)).sum();
     let wanted = RETAINED_BYTES.min(held.saturating_add(free_bytes) / RETAINED_PARTS);

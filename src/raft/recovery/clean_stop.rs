@@ -1,11 +1,12 @@
-//! The note that a node has stopped with all of its index on disk.
+//! A marker file, the *note*, which records that a node has stopped with all of its index on disk.
 //!
-//! A power cut may take any write that the index has not synced, so after a reboot the index is verified
-//! before the node serves. A node that finds this note skips that, and verifies in the background as after
+//! A power cut may lose any write that the index has not synced, so after a reboot the index is verified
+//! before the node serves. A node that finds the note serves at once, and verifies in the background as after
 //! any other restart.
 //!
-//! The note is removed before the index is opened again. Older versions leave it there, so it also names the
-//! end of the journal, and counts only if no frame follows. A note that was cut off names an earlier end.
+//! The note is removed before the index is opened again. Older releases do not remove it, so the note also
+//! names the end of the journal, and counts only if no frame follows that end. A truncated note names an
+//! earlier end.
 
 use std::io;
 use std::path::{Path, PathBuf};

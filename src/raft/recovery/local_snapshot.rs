@@ -44,7 +44,8 @@ pub(crate) fn decode_begin(payload: &[u8]) -> Result<u32, RecordError> {
 pub(crate) struct LocalSnapshotGuard(LogStore);
 
 impl LocalSnapshotGuard {
-    /// `None` while another local snapshot is being written or a snapshot is being installed.
+    /// Begins a local snapshot. `None` while another local snapshot is being written or a snapshot is being
+    /// installed.
     pub(crate) fn begin(log: &LogStore) -> Option<Self> {
         let mut state = log.state.lock();
         if state.local_snapshot != LocalSnapshotState::Allowed {

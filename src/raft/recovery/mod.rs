@@ -1,8 +1,8 @@
 //! Restores the groups from a node's files: opens index and journal, and replays what the index lacks. If the
 //! index cannot be trusted, rebuilds it from the whole journal.
 //!
-//! The index is set aside only if the journal is whole, since it may be the only record of what damage has
-//! hit.
+//! The index is set aside only if the journal is intact, since the index may be the only record of the
+//! damaged data.
 //!
 //! [`self::replay`] describes how the journal's frames are read, and [`damaged`] how a damaged journal
 //! starts.
@@ -31,9 +31,9 @@ use crate::journal::{
 use crate::metrics::Metrics;
 use crate::store::{CacheSizes, GroupStore, IndexError, ListSettings, SharedStore, SledIndex, StoreError};
 
-/// Stored alongside the index. See [`crate::store::Wipes`].
+/// The file that tracks wipes, stored alongside the index. See [`crate::store::Wipes`].
 const WIPED_FILE: &str = "wiped.json";
-/// Stored alongside the index. See `store/damage.rs`.
+/// The file that lists damaged files, stored alongside the index. See `store/damage.rs`.
 const DAMAGED_FILE: &str = "damaged.json";
 
 /// Where a node's files are, and how much memory the store may use.
@@ -45,7 +45,8 @@ pub struct RecoverySettings {
     pub groups: u16,
     /// The kernel's current boot id. It changes when the machine restarts.
     pub boot_id: String,
-    /// Whether the node is configured for a cluster of several. Counts only if its files no longer tell.
+    /// Whether the node is configured for a cluster of several nodes. Used only if the index no longer shows
+    /// the groups' voters.
     pub expects_peers: bool,
 }
 
@@ -57,7 +58,8 @@ pub(crate) struct Recovered {
     pub(crate) groups: Vec<(Arc<GroupStore>, GroupLog)>,
     /// The reason, if the index was rebuilt.
     pub(crate) rebuilt: Option<String>,
-    /// Whether the journal is damaged, so that the logs begin later than it says.
+    /// Whether the journal is damaged, so that the recovered logs begin later than the journal's frames
+    /// indicate.
     pub(crate) was_damaged: bool,
 }
 
@@ -116,7 +118,7 @@ enum AttemptError {
 }
 
 impl AttemptError {
-    /// The error of the last attempt.
+    /// Converts the error of the last attempt, after which nothing else can be tried.
     fn into_fatal(self) -> RecoveryError {
         match self {
             Self::Rebuild(why) | Self::Damaged(why) => StoreError::Index(IndexError::Engine(why)).into(),
@@ -207,12 +209,14 @@ impl Files<'_> {
     fn rebuild(&self, why: String) -> Result<Recovered, RecoveryError> {
         warn!(event = "index_rebuild_started", reason = %why);
         let index_dir = &self.settings.index_dir;
-        // So that no later start goes on with half an index.
+        // Leave the marker first, so that no later start continues with a half-built index.
         request_rebuild(index_dir, &why);
-        // This must be durable, because the marker is deleted once there is a new index.
+        // Setting the old index aside must be durable, because the marker is deleted once there is a new
+        // index.
         SledIndex::set_aside(index_dir).map_err(|error| self.dir_error(error))?;
         let recovered = self.attempt(ScanFrom::Beginning).map_err(|error| {
-            // Otherwise the next start would set it aside, in place of the last whole index.
+            // Remove the partial index. Otherwise the next start would set it aside in place of the last
+            // complete index.
             let _ = files::remove_dir(index_dir);
             error.into_fatal()
         })?;
@@ -266,8 +270,8 @@ impl Files<'_> {
     }
 }
 
-/// Without `wiped.json`, the journal may still have data of replicas that were removed before anybody noted
-/// it.
+/// Schedules a wipe for each group without a replica here. Without `wiped.json`, the journal may still hold
+/// data of replicas whose removal was never recorded.
 fn schedule_absent(shared: &SharedStore, groups: &[(Arc<GroupStore>, GroupLog)]) -> Result<(), StoreError> {
     let absent = groups.iter().filter(|(_, log)| log.replica == 0);
     Ok(shared.wipes.schedule_removed(absent.map(|(store, _)| store.group()))?)

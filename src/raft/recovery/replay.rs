@@ -3,14 +3,14 @@
 //! A frame may repeat what a checkpoint has already recorded. So replaying never goes back: votes, committed
 //! and purged positions only rise, and an entry at an existing index replaces that entry and all after it.
 //!
-//! The scan begins where the first group needs it. So it also meets frames of replicas that were removed, and
-//! whose state is no longer in the index. What the index lacks of a replica counts only if no later frame
-//! says that the group's log began again.
+//! The scan begins at the earliest position that any group needs. So it also meets frames of removed
+//! replicas, whose state is no longer in the index. Missing state in the index is an error only if no later
+//! `Replica` frame restarts the group's log.
 //!
 //! If the journal's oldest segments were removed, a rebuild cannot begin with a group's first entry. The
 //! group then waits for a local snapshot (see [`super::local_snapshot`]) that needs none of the missing
-//! segments, and continues from there. It also installs each later one, because only the newest is sure to
-//! refer to no sealed file that was removed since.
+//! segments, and continues from there. The group also installs each later local snapshot, because older ones
+//! may refer to sealed files that were removed since.
 //!
 //! A group that halts on an entry applies nothing more, but its log is still restored. So the checkpoints of
 //! this run keep the entries for a version that can apply them.
@@ -70,7 +70,8 @@ pub(super) struct Replay {
     payloads: Payloads,
     boot_id: String,
     rebuilding: bool,
-    /// Frames before the first one are damaged. So the logs may lack entries that they once had.
+    /// Whether the frames before the first replayed frame are damaged, so that the logs may lack entries that
+    /// they once had.
     is_after_damage: bool,
     /// The journal's oldest segment.
     oldest: u32,
@@ -87,23 +88,24 @@ pub(super) struct Replay {
 struct GroupReplay {
     store: Arc<GroupStore>,
     log: GroupLog,
-    /// The snapshot whose install-begin was read last.
+    /// The snapshot whose `ImportBegin` frame was read last.
     import: Option<UncommittedSnapshot>,
-    /// The local snapshot whose begin was read last.
+    /// The local snapshot whose `ImportBegin` frame was read last.
     local_snapshot: Option<LocalSnapshot>,
-    /// The last committed entry according to the checkpoint. The checkpoint is read before the frames that it
-    /// covers, and these may contain entries that were replaced later. So this only counts at the end.
+    /// The last committed entry according to the checkpoint. It is applied only at the end of the replay: the
+    /// checkpoint is read before the frames that it covers, and those frames may contain entries that were
+    /// replaced later.
     claim: Option<LogId>,
     /// The newest entry that the log is known to have had, from a checkpoint or a snapshot.
     had: Option<LogId>,
-    /// Says what the index lacks of the checkpoint or of the frames that were read. This is only right if a
-    /// later frame says that the replica was removed.
+    /// Describes what the index lacks, compared with the checkpoint or the frames that were read. This causes
+    /// a rebuild, unless a later frame shows that the replica was removed.
     lack: Option<String>,
     /// The index had a state of this group before any frame of the current log was read.
     was_saved: bool,
     /// The group waits for its state: the oldest segments are missing, and no local snapshot was read yet.
     is_waiting: bool,
-    /// A frame was read with which the group's log began again, for another replica.
+    /// Whether a `Replica` frame was read, which restarts the group's log for another replica.
     is_begun: bool,
 }
 
@@ -133,7 +135,7 @@ impl GroupReplay {
         self.store.applied().map(|at| at.index)
     }
 
-    /// Reads an install-begin: decides which frames of an interrupted snapshot stay valid.
+    /// Handles an `ImportBegin` frame: decides which frames of an interrupted snapshot stay valid.
     fn begin_import(&mut self, begin: &ImportBegin) {
         let kept = begin.kept as usize;
         let mut frames = match self.import.take() {
@@ -155,9 +157,9 @@ impl GroupReplay {
         self.log.replay_entry(frame.position, &frame.payload, applied)
     }
 
-    /// The group's log begins again for another replica. The index was emptied before this frame was written.
-    /// So a state that was found in the index is newer than the frame and stays, except in a rebuild. One
-    /// that was replayed since is that of the replica before.
+    /// Restarts the group's log for another replica. The index was emptied before this frame was written. So
+    /// a state that was found in the index is newer than the frame and is kept, except in a rebuild. A state
+    /// that came from the replay belongs to the previous replica, and is reset.
     fn adopt(&mut self, replica: ReplicaId, rebuilding: bool) -> Result<(), StoreError> {
         if rebuilding || !self.was_saved || self.store.is_halted() {
             self.store.reset()?;
@@ -173,8 +175,9 @@ impl GroupReplay {
         let here = self.applied();
         if here < Some(at.index) && !self.store.is_halted() {
             let Some(UncommittedSnapshot { base, frames }) = import else { return Ok(()) };
-            // An index that lacks something will be emptied, by a later frame or a rebuild. A waiting group
-            // cannot use changes alone, but a local snapshot with the whole state will follow.
+            // Skip the snapshot if the index is incomplete, since a later frame or a rebuild will empty the
+            // index. A waiting group skips an incremental snapshot too, since a local snapshot with the whole
+            // state will follow.
             if self.lack.is_some() || base.is_some() && self.is_waiting {
                 return Ok(());
             }
@@ -235,8 +238,8 @@ impl GroupReplay {
             let why = format!(
                 "group {group}: the index has applied entry {applied}, and the journal ends at {last}"
             );
-            // The journal is synced before the index, so no crash leads here. But an old index may have the
-            // state of a replica that was removed since.
+            // The journal is synced before the index, so a crash cannot cause this. But an old index may have
+            // the state of a replica that was removed since.
             return Err(if self.log.replica == 0 {
                 ReplayError::Rebuild(why)
             } else {
@@ -290,7 +293,8 @@ impl Replay {
         let mut replay =
             Self { is_after_damage: true, ..Self::new(settings, payloads, FIRST_SEGMENT, stores, false) };
         for said in &logs.groups {
-            // Not what the index has by now, since that would hide an index that is ahead of the journal.
+            // Use the applied position from `logs`. The index's current position would hide an index that is
+            // ahead of the journal.
             if let (Some(group), Some(applied)) =
                 (replay.groups.get_mut(usize::from(said.group)), said.applied)
             {
@@ -388,7 +392,7 @@ impl Replay {
                     group.local_snapshot.take().filter(|local_snapshot| local_snapshot.floor >= self.oldest)
                 {
                     group.install_local_snapshot(local_snapshot, applied, membership, &self.payloads)?;
-                    // Entries after it may have been committed while it was written.
+                    // Apply the entries that were committed while the local snapshot was being written.
                     self.commit(at, None)?;
                 }
             }
@@ -397,7 +401,8 @@ impl Replay {
         Ok(())
     }
 
-    /// The log is known to be committed up to `committed`. Applies what the index lacks of that.
+    /// Records that the log is committed up to `committed`, and applies the committed entries that the index
+    /// lacks.
     fn commit(&mut self, at: usize, committed: Option<LogId>) -> Result<(), ReplayError> {
         let group = &mut self.groups[at];
         group.log.committed = group.log.committed.max(committed);
@@ -420,13 +425,14 @@ impl Replay {
             next = match group.apply_some(next, &self.payloads) {
                 Ok(Some(rest)) => rest,
                 Ok(None) => return Ok(()),
-                // If a record was wrong in the index, a rebuild may get further.
+                // A halted group does not stop the replay, unless a wrong record in the index is the cause:
+                // then a rebuild may get further.
                 Err(error) if group.store.is_halted() && (self.rebuilding || !error.wants_rebuild()) => {
                     return Ok(());
                 }
                 Err(error) => return Err(error.into()),
             };
-            // There is more only after a full portion.
+            // Entries remain only after a full portion, so count a full portion's bytes.
             self.flush_if_due(COMMIT_BYTES)?;
         }
     }
@@ -440,7 +446,8 @@ impl Replay {
         let at = usize::from(said.group);
         let Some(group) = self.groups.get_mut(at) else { return Ok(()) };
         if group.is_begun && group.log.replica != said.replica {
-            // The checkpoint was written while the log began again. It describes the previous replica.
+            // The checkpoint was written while the log was being reassigned, and describes the previous
+            // replica.
             return Ok(());
         }
         group.log.replica = said.replica;
@@ -498,8 +505,8 @@ impl Replay {
         let is_rebooted = self.checkpoint_boot.as_ref().is_some_and(|boot| *boot != self.boot_id);
         let is_synced = stopped_at.is_some_and(|end| self.newest < end);
         if self.rebuilding {
-            // Raft uses the state in the index as its snapshot. This must cover everything that was purged
-            // from the log.
+            // Flush, because Raft uses the state in the index as its snapshot, which must cover every entry
+            // that was purged from the log.
             self.flush()?;
             if let Some(any) = self.groups.first() {
                 any.store.sync()?;

@@ -1,9 +1,9 @@
 //! The witness: a file outside the journal that says how far the journal has reached, and what the groups'
 //! logs were at that point.
 //!
-//! It is written after each index checkpoint and at a clean stop, once the journal is synced that far. So
-//! what it says stays true, also if it is not the newest one. The only exception is `is_final`, which a start
-//! clears before it writes to the journal. Without the file, a node can prove less.
+//! The witness is written after each index checkpoint and at a clean stop, once the journal is synced that
+//! far. So even an outdated witness stays true. The only exception is `is_final`, which a start clears before
+//! it writes to the journal. Without the file, a node can less often prove that damage has lost nothing.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub(in crate::raft) struct Witness {
 }
 
 impl Witness {
-    /// `None` if there is none, or if it is damaged or of another node.
+    /// Reads the witness. `None` if it is missing, damaged or from another node.
     pub(in crate::raft) fn read(index_dir: &Path, node_id: u128) -> Option<Self> {
         Self::of_any_node(index_dir).filter(|witness| witness.node_id == node_id)
     }
@@ -48,17 +48,17 @@ impl Witness {
         }
     }
 
-    /// Durable on return.
+    /// Replaces the witness file. Durable on return.
     pub(super) fn write(&self, index_dir: &Path) -> io::Result<()> {
         files::replace(&path(index_dir), &self.encode())
     }
 
-    /// Call this before the journal is written to. Durable on return.
+    /// Clears `is_final` in the file. Call this before the journal is written to. Durable on return.
     pub(super) fn clear_final(self, index_dir: &Path) -> io::Result<()> {
         if !self.is_final {
             return Ok(());
         }
-        // A node with a full disk must start too.
+        // If the write fails, remove the file instead, because a node with a full disk must start too.
         Self { is_final: false, ..self }.write(index_dir).or_else(|_| files::remove(&path(index_dir)))
     }
 

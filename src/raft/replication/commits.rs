@@ -1,9 +1,9 @@
 //! Tells followers what is committed. One call carries the commits of all groups that a pair of nodes shares.
 //!
-//! openraft sends a request without entries for every advance of a commit. Once a follower has acknowledged
-//! entries on a stream, such a request contains nothing but the commit. It is then taken out of the stream,
-//! and the commit is recorded here. The first commit for a node is sent immediately. While a call is in
-//! flight, and for [`GATHER`] after it, further commits gather for the next call.
+//! openraft sends a request without entries each time that the commit position advances. Once a follower has
+//! acknowledged entries on a stream, such a request contains nothing but the commit. The request is then
+//! taken out of the stream, and the commit is recorded here. The first commit for a node is sent immediately.
+//! While a call is in flight, and for [`GATHER`] after it, further commits are collected for the next call.
 //!
 //! A follower is told only of commits up to the last entry that it has acknowledged, so it has those entries
 //! on its disk. If a call is lost, its commits are sent again up to [`RETRIES_MAX`] times. After that the
@@ -57,7 +57,7 @@ impl Commits {
     /// Sends a commit to a replica on another node, soon. Must be called within a tokio runtime.
     pub(crate) fn tell(&self, node: u128, to: Address, commit: Commit) {
         match self.nodes.lock().entry(node) {
-            // The task that is sending to this node will take it.
+            // A task is already sending to this node, and will pick up the commit.
             Occupied(mut gathered) => {
                 let newest = gathered.get_mut().entry(to).or_insert(commit);
                 if newest.upto <= commit.upto {
@@ -83,7 +83,8 @@ impl Commits {
                     self.put_back(node, commits);
                     RETRY
                 }
-                // A node that is starting rejects them. It is contacted once it responds to heartbeats.
+                // A node that is starting rejects commits. It is contacted again once it responds to
+                // heartbeats.
                 Err(CallError::Rejected(reason)) => {
                     info!(event = "commits_refused", node = %Host { node_id: node }, reason);
                     RETRY
@@ -128,7 +129,8 @@ pub(super) struct Told {
 }
 
 impl Told {
-    /// `Ok` if the request must be sent. Otherwise the commit that the follower has to be told of, if any.
+    /// Examines a request. Returns `Ok` if it must be sent. Otherwise `Err` has the commit that the follower
+    /// must be told of instead, if any.
     pub(in crate::raft) fn asks(
         &mut self,
         rpc: &AppendEntriesRequest<TypeConfig>,

@@ -1,4 +1,5 @@
-//! Remembers where the logs of the voters ended when they voted. A new leader then need not search for that.
+//! Remembers where each voter's log ended when it voted, so that a new leader need not search for that
+//! position.
 //!
 //! openraft looks for the last entry that a follower shares with a new leader by binary search, with one
 //! request for each step. Only then does it send new entries. In a long log the search takes ten round trips,
@@ -6,9 +7,9 @@
 //! the leader has that entry too, both logs are equal up to there, and the responses to most of the search
 //! requests are known.
 //!
-//! This is safe. These responses are only about entries from before the leadership, and such entries alone
-//! commit nothing: a commit needs an entry of the leader's own that was sent to a majority, and that the
-//! majority has.
+//! Answering these requests locally is safe. They concern only entries from before the leadership, and such
+//! entries alone commit nothing: a commit needs one of the leader's own entries to be sent to a majority and
+//! acknowledged.
 
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
@@ -74,7 +75,7 @@ impl LogEnds {
         None
     }
 
-    /// The follower is sent something other than entries, which changes its log.
+    /// Forgets where a follower's log ended, because a snapshot or a loss has changed that log.
     pub(in crate::raft) fn forget(&self, follower: ReplicaId, term: u64) {
         if let Some(ends) = self.0.lock().in_term(term) {
             ends.retain(|(replica, _)| *replica != follower);

@@ -98,11 +98,11 @@ impl RaftTransport for Peers {
 
 /// A replica's response when it is asked whether a leader still leads.
 pub(crate) enum Confirmation {
-    /// It has voted for no later leader.
+    /// The replica has not voted for a later leader.
     Confirmed,
-    /// It has voted for a later leader.
+    /// The replica has voted for a later leader.
     Denied,
-    /// It did not respond, or does not run there.
+    /// The replica did not respond, or does not run on that node.
     Missed,
 }
 
@@ -116,7 +116,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// `snapshot_bytes_per_second` limits what the node sends of snapshots to all other nodes together.
+    /// `snapshot_bytes_per_second` limits the total rate at which this node sends snapshots to other nodes.
     pub(crate) fn new(
         transport: Arc<dyn RaftTransport>,
         snapshot_bytes_per_second: Option<u64>,
@@ -138,9 +138,9 @@ impl Network {
         }
     }
 
-    /// Sends the same request to several replicas on another node in one call. Returns whether each of them
-    /// has confirmed. Fewer responses if the node did not respond, or is of a version that does not know this
-    /// call.
+    /// Asks several replicas on another node, in one call, whether they have voted for a later leader.
+    /// Returns whether each replica has confirmed its leader. The result is empty if the node did not
+    /// respond, or runs a release that does not know this call.
     pub(crate) async fn confirm_all(&self, node: u128, requests: &[(Address, Vote)]) -> Vec<bool> {
         let body = vec![rpc::encode_votes(requests)];
         let response = self.transport.call(node, Lane::Log, method::CONFIRM_ALL, body, CONFIRM_LIMIT).await;
@@ -167,8 +167,8 @@ impl Network {
 
     /// Asks a replica on another node where its log ends. `None` if it does not respond.
     pub(crate) async fn end_of(&self, node: u128, to: Address, vote: Vote) -> Option<LogId> {
-        // A vote request that cannot succeed, since its candidate has no log. The response still says where
-        // the log ends.
+        // Send a pre-vote request that cannot succeed, since its candidate has no log. The response still
+        // reports where the replica's log ends.
         let body = vec![rpc::encode_vote(to, &VoteRequest::new(vote, None))];
         let response = self.transport.call(node, Lane::Control, method::PRE_VOTE, body, END_LIMIT).await;
         rpc::decode_vote_response(&response.ok()?).ok()?.last_log_id
@@ -319,7 +319,8 @@ impl Client {
                 self.log.send_delays.responded(self.to.replica, asked.elapsed());
                 let had_listeners = self.has_listeners.swap(has_listeners, Ordering::Relaxed);
                 if has_listeners && !had_listeners {
-                    // The delay after this request may have begun before the response came.
+                    // End the delays, since the delay after this request may have begun before the response
+                    // reported the listeners.
                     self.log.send_delays.end_all();
                 }
                 if let (AppendResponse::Conflict, Some(lacking)) = (&response, rpc.prev_log_id) {
@@ -345,7 +346,7 @@ impl Client {
         }
     }
 
-    /// Notes what a response acknowledges. One that is stale becomes an error, so that openraft asks again.
+    /// Records what a response acknowledges. A stale response becomes an error, so that openraft asks again.
     fn acknowledged(&self, leader: Vote, response: AppendResult<TypeConfig>, asked: Instant) -> StreamItem {
         if let Ok(Some(upto)) = response {
             let noted = self.acknowledged.has(leader, self.to.replica, upto, asked);
@@ -361,7 +362,7 @@ impl Client {
         if let Some(upto) = self.acknowledged.lost(rpc.vote, replica, lacking) {
             let from = next.unwrap_or(lacking.index).min(lacking.index);
             let entries = upto.index + 1 - from;
-            // A node that heals has given up these entries itself, and has logged why.
+            // Report no loss for a healing node: it has discarded these entries itself, and has logged why.
             if self.log.barriers.lock().get(&replica).is_none_or(|barrier| upto.index > *barrier) {
                 self.network.metrics.lost_entries_total.inc_by(entries);
                 let node = Host { node_id: self.node };
@@ -395,7 +396,8 @@ impl Client {
         rpc::decode_vote_response(&response).map_err(undecodable)
     }
 
-    /// Whether a request of a stream must be sent. If not, the follower is told of its commit in another way.
+    /// Whether a request of a stream must be sent. If not, its commit reaches the follower through
+    /// [`Commits`].
     fn sends(&self, rpc: &AppendEntriesRequest<TypeConfig>, told: &Mutex<Told>) -> bool {
         let said = told.lock().asks(rpc);
         if let Err(Some(commit)) = said {
@@ -480,7 +482,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             async move {
                 let (told, flight) = &*shared;
                 let lane = lane_of(&rpc);
-                // Unconstrained, since a request that yielded here could be overtaken.
+                // Disable tokio's cooperative budget, since a request that yielded here could be overtaken.
                 let _turn = match lane {
                     Lane::Bulk => Either::Left(unconstrained(flight.write()).await),
                     _ => Either::Right(unconstrained(flight.read()).await),
@@ -502,7 +504,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // openraft counts a vote that comes after its own limit, if the election is still running.
+        // Wait longer than openraft's own limit: openraft still counts a late vote while the election is
+        // running.
         let response = self.ask_for_vote(method::VOTE, &rpc, WRITE_LIMIT).await?;
         if let Some(last) = response.last_log_id.filter(|_| response.vote_granted)
             && self.log.with(|log| log.has(&last))

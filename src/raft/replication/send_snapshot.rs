@@ -71,8 +71,8 @@ async fn compressed(request: Vec<Bytes>) -> Result<Bytes, Failed> {
     Ok(compressed.map_err(Unreachable::from_string)?.map_err(Unreachable::from_string)?)
 }
 
-/// This node cannot read the group's state. openraft tries again with backoff. After damage that no other
-/// replica could make up for, the node hands the group to another leader.
+/// Logs that this node cannot read the group's state, and returns an error that openraft retries with
+/// backoff. After damage that no other replica could repair, the node hands the group to another leader.
 fn unreadable(group: u16, error: StoreError) -> Failed {
     warn!(event = "snapshot_unreadable", group, %error);
     Unreachable::from_string(error).into()

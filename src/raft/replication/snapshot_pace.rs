@@ -18,20 +18,20 @@ const WINDOW: Duration = Duration::from_millis(250);
 const WINDOWS_PER_BASELINE: u32 = 10;
 /// The weight of the newest measurement in the baseline.
 const BASELINE_WEIGHT: f64 = 0.5;
-/// How much slower than the baseline writes may be. The rate oscillates around this limit, so it is well
-/// below the 1.5 that the 99th percentile should stay within.
+/// The factor by which writes may be slower than the baseline. The rate oscillates around this limit, so the
+/// limit is well below the factor of 1.5 that the 99th percentile should stay within.
 const SLOWDOWN_MAX: f64 = 1.3;
 const INCREASE: f64 = 1.25;
 const DECREASE: f64 = 0.7;
-/// The rate rises only if this share of it was used. Far above what the link carries, a decrease would have
-/// no effect.
+/// The rate rises only if this share of it was used. If the rate rose far above the link's capacity, a
+/// decrease would have no effect.
 const USED_MIN: f64 = 0.3;
 /// Most writes that are measured in one window.
 const SAMPLES_MAX: usize = 1 << 14;
 /// When nothing was sent for this long, writes are no longer measured, and the next transfer starts afresh.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// Limits what the node sends of snapshots to all other nodes together.
+/// Limits the total rate at which this node sends snapshots to other nodes.
 pub(crate) struct SnapshotPace {
     pace: Pace,
     is_adaptive: bool,
@@ -86,15 +86,15 @@ impl SnapshotPace {
 
 /// Finds the rate during one series of transfers.
 struct Controller {
-    /// In bytes per second, outside the windows that measure the baseline.
+    /// The rate in bytes per second, outside the windows that measure the baseline.
     rate: f64,
     /// The [`tail`] latency at the lowest rate. `None` until a write was seen there.
     baseline: Option<f64>,
     window: u32,
     window_begun: Instant,
-    /// Of the writes in this window, in seconds.
+    /// The latencies of the writes in this window, in seconds.
     latencies: Vec<f32>,
-    /// Sent in this window.
+    /// The bytes that were sent in this window.
     bytes: usize,
 }
 

@@ -1,9 +1,9 @@
 //! The channels between openraft's tasks: the core of a group, its callers, its log and its state machine.
 //!
 //! Each group has several of these channels. They mostly contain one message or none, and each append sends
-//! about fifteen messages over the channels of its three replicas. So an empty channel puts the next message
-//! where the last one was, which is probably still in the CPU's cache. Channels made for throughput use the
-//! next place instead. `docs/decisions/012-an-append-touches-little-memory.md` has the savings.
+//! about fifteen messages over the channels of its three replicas. So an empty channel reuses the slot of the
+//! last message, which is probably still in the CPU's cache. Channels made for throughput use the next slot
+//! instead. `docs/decisions/012-an-append-touches-little-memory.md` has the savings.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -21,14 +21,14 @@ use tokio::sync::Notify;
 use tokio::task::coop::poll_proceed;
 use tokio::task::yield_now;
 
-/// The capacity of the channel from a group's core to its state machine. No other channel has this capacity,
-/// and openraft does not say otherwise which one it creates.
+/// The capacity of the channel from a group's core to its state machine. This unique capacity identifies the
+/// channel, because openraft does not otherwise reveal which channel it is creating.
 ///
-/// After sending a command there, the core lets the state machine run, which usually responds immediately. So
-/// the core finds the response in the same step, and needs no further one for it.
+/// After sending a command on this channel, the core yields to the state machine, which usually responds
+/// immediately. So the core finds the response in the same step, and saves a further step.
 pub(in crate::raft) const TO_STATE_MACHINE: usize = 1_000;
 
-/// An empty channel keeps at most this many places. Memory of a longer queue is freed once the queue is
+/// An empty channel keeps at most this many slots. The memory of a longer queue is freed once the queue is
 /// empty.
 const KEPT: usize = 16;
 
@@ -61,11 +61,11 @@ impl Mpsc for MpscChannel {
 
 struct Shared<T> {
     queue: Mutex<Queue<T>>,
-    /// The sender that holds this is the next to add a message, among those that found the channel full.
+    /// Orders the senders that found the channel full. The holder is the next to add a message.
     turn: tokio::sync::Mutex<()>,
     /// Wakes the sender that holds `turn`.
     room: Notify,
-    /// Whether a sender lets the receiver run first, if that was waiting.
+    /// Whether a sender yields to the receiver, if the receiver was waiting.
     gives_way: bool,
 }
 
@@ -87,7 +87,7 @@ enum Rejected<T> {
 }
 
 impl<T> Shared<T> {
-    /// Returns whether the receiver was waiting.
+    /// Adds a message without waiting. Returns whether the receiver was waiting.
     fn push(&self, message: T, has_turn: bool) -> Result<bool, Rejected<T>> {
         let mut queue = self.queue.lock();
         if queue.is_closed {
@@ -109,7 +109,7 @@ impl<T> Shared<T> {
         let _turn = self.turn.lock().await;
         let mut message = message;
         loop {
-            // Created before the attempt, so that a place that becomes free in between is not missed.
+            // Created before the attempt, so that a slot that becomes free in between is not missed.
             let room = self.room.notified();
             match self.push(message, true) {
                 Ok(_) => return Ok(()),
@@ -121,7 +121,7 @@ impl<T> Shared<T> {
     }
 }
 
-/// Counts a sender as waiting for a free place until it is dropped.
+/// Counts a sender as waiting for a free slot until this value is dropped.
 struct Blocked<'a, T>(&'a Shared<T>);
 
 impl<'a, T> Blocked<'a, T> {
@@ -137,17 +137,17 @@ impl<T> Drop for Blocked<'_, T> {
     }
 }
 
-/// Adds a message. The future of an async function would be larger, with room for several copies of the
-/// message, and openraft moves it several times in each of its steps.
+/// The future that adds a message. It is handwritten because an async function's future would have room for
+/// several copies of the message, and openraft moves the future several times in each of its steps.
 struct Sending<'a, T> {
     shared: &'a Shared<T>,
     /// Taken at the first poll.
     message: Option<T>,
-    /// What has to be waited for after that, which is seldom anything.
+    /// The work that remains after the first poll, which is rare: a yield, or a wait for room.
     rest: Option<BoxFuture<'a, Result<(), SendError<T>>>>,
 }
 
-/// The message is moved out, never polled.
+/// `Unpin` is sound because the message is only moved out, never polled.
 impl<T> Unpin for Sending<'_, T> {}
 
 impl<T: OptionalSend> Future for Sending<'_, T> {
@@ -159,8 +159,8 @@ impl<T: OptionalSend> Future for Sending<'_, T> {
         if let Some(message) = this.message.take() {
             match shared.push(message, false) {
                 Ok(was_waiting) if was_waiting && shared.gives_way => {
-                    // The receiver runs next on this thread. A task that wakes itself instead would also wake
-                    // an idle thread, which takes it over.
+                    // Yield, so that the receiver runs next on this thread. A task that woke itself instead
+                    // would also wake an idle thread, which would steal it.
                     this.rest = Some(Box::pin(yield_now().map(Ok)));
                 }
                 Ok(_) => {}
@@ -192,7 +192,7 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T: OptionalSend> MpscSender<MpscChannel, T> for Sender<T> {
-    /// Senders that wait for a free place get it in the order in which they were first polled.
+    /// Senders that wait for a free slot get one in the order in which they were first polled.
     fn send(&self, message: T) -> impl Future<Output = Result<(), SendError<T>>> + OptionalSend {
         Sending { shared: &self.0, message: Some(message), rest: None }
     }
@@ -243,7 +243,7 @@ impl<T> Receiver<T> {
             return Err(TryRecvError::Empty);
         };
         if queue.messages.is_empty() {
-            // Start again at the first place.
+            // Reset the queue, so that the next message uses the first slot.
             if queue.messages.capacity() <= KEPT {
                 queue.messages.clear();
             } else {

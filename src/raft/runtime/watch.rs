@@ -1,10 +1,10 @@
 //! The watch channel for openraft. openraft publishes each change of a log, a commit and its metrics through
 //! watch channels, several times at each step of every group.
 //!
-//! Usually no task waits for the change. Or one or two do, which wait for other channels at the same time. So
-//! publishing a change that no task waits for costs one atomic load. A waiting task stays on the list
-//! until there is a change: if another channel wakes it first and it waits again, the list does not change.
-//! See `docs/decisions/009-batches-wait-for-those-about-to-join.md`.
+//! Usually no task waits for the change, or only one or two that also wait for other channels. So publishing
+//! a change that no task waits for costs one atomic load. A waiting task stays on the list until there is a
+//! change: if another channel wakes the task first and it waits again, the list does not change. See
+//! `docs/decisions/009-batches-wait-for-those-about-to-join.md`.
 
 use std::any::type_name;
 use std::mem;
@@ -82,8 +82,8 @@ impl Waiting {
 }
 
 impl<T> Shared<T> {
-    /// Call this after changing the state. Then either the waiting task sees the change, or this function
-    /// sees the task.
+    /// Wakes the waiting tasks. Call this after changing the state: then either a waiting task sees the
+    /// change, or this function sees the task.
     fn wake(&self) {
         if !self.is_awaited.load(Ordering::SeqCst) {
             return;
@@ -183,7 +183,7 @@ impl<T> Receiver<T> {
         Self { shared: shared.clone(), seen }
     }
 
-    /// Changes with the value. If it is the same as before, so is the value.
+    /// A counter that changes with the value. An unchanged version means an unchanged value.
     pub(crate) fn version(&self) -> u64 {
         self.shared.version.load(Ordering::SeqCst)
     }
@@ -216,7 +216,7 @@ impl<T> Future for Changed<'_, T> {
         if self.receiver.shared.wait(cx.waker()) {
             self.listed = Some(cx.waker().clone());
         }
-        // A change that came before the task was on the list did not wake it.
+        // Check again, because a change that came before the task was on the list did not wake the task.
         self.receiver.news().map_or(Poll::Pending, Poll::Ready)
     }
 }

@@ -1,8 +1,8 @@
 //! Rebuilds what is left of each group from a data directory that cannot start. Changes nothing there.
 //!
-//! A group begins with the newest state that proves itself: a copy of an index, or a snapshot in the journal.
-//! [`plan`] finds that state and the entries after it, and [`replay`] applies them. Unlike recovery, both go
-//! on after damage, and note what may be missing.
+//! A group begins with the newest state that can be verified: a copy of an index, or a snapshot in the
+//! journal. [`plan`] finds that state and the entries after it, and [`replay`] applies them. Unlike recovery,
+//! both continue after damage, and record what may be missing.
 
 mod plan;
 mod replay;
@@ -27,9 +27,9 @@ const CACHE_BYTES: usize = 32 << 20;
 
 /// What is left in a data directory.
 pub struct Salvage {
-    /// In the order of their numbers. An error says why nothing is left of a group.
+    /// The groups in the order of their numbers. An error says why nothing is left of a group.
     pub groups: Vec<Result<SalvagedGroup, String>>,
-    /// The names of the segments with damage, each with the offset of its first.
+    /// The names of the damaged segments, each with the offset of its first damage.
     pub damage: BTreeMap<String, u32>,
 }
 
@@ -84,7 +84,7 @@ pub fn salvage(
 struct Indexed {
     /// The newest state whose records are all as they were written.
     newest: Option<Arc<GroupStore>>,
-    /// Even a damaged state may have the only record of an erasure.
+    /// The group's state in every index, even if damaged, because it may have the only record of an erasure.
     all: Vec<Arc<GroupStore>>,
 }
 
@@ -104,7 +104,8 @@ impl Indexed {
     }
 }
 
-/// Fails if the machine lacks memory or disk space. That must not pass for damage.
+/// Returns the outer error if the machine lacks memory or disk space, so that this is not mistaken for
+/// damage.
 fn unless_denied<T>(result: Result<T, StoreError>) -> Result<Result<T, StoreError>, StoreError> {
     match result {
         Err(error @ StoreError::Index(IndexError::Denied(_))) => Err(error),

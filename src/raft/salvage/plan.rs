@@ -1,8 +1,8 @@
 //! Sorts the intact frames of a damaged journal into the steps that rebuild each group.
 //!
-//! A lost entry usually shows as a jump in the indexes of its group's log. The newest entry of a group shows
-//! only in a later checkpoint or commit position. So after a gap, a group's end is in doubt until one of its
-//! entries or a checkpoint follows, or the witness covers the gap.
+//! A lost entry usually appears as a jump in the indexes of its group's log. The loss of a group's newest
+//! entry is revealed only by a later checkpoint or commit position. So after a gap, a group's end is in doubt
+//! until one of its entries or a checkpoint follows, or the witness covers the gap.
 
 use std::collections::BTreeMap;
 
@@ -30,15 +30,16 @@ pub(super) struct Snapshot {
     pub(super) kind: SnapshotKind,
     pub(super) applied: Applied,
     pub(super) membership: Bytes,
-    /// `None` where blocks may be missing. Only a local snapshot is used then.
+    /// The snapshot's blocks, with `None` where blocks may be missing. An incomplete snapshot is used only if
+    /// it is local.
     pub(super) blocks: Vec<Option<Place>>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum SnapshotKind {
-    /// It refers to no segment before `floor`.
+    /// A local snapshot, which refers to no segment before `floor`.
     Local { floor: u32 },
-    /// With `base`, it has only what changed after that log index.
+    /// A received snapshot. With `base`, it has only the changes after that log index.
     Received { base: Option<u64> },
 }
 
@@ -60,13 +61,13 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// The highest log index that is known to have existed.
     pub(super) last: Option<u64>,
-    /// Where the newest damage ends that may have taken entries after `last`.
+    /// The end of the newest damage that may have destroyed entries after `last`.
     pub(super) doubt_until: Option<Position>,
     /// The node no longer hosts the group, so what is left of it may have been erased since.
     pub(super) is_removed: bool,
     /// The last log index that the index has.
     indexed: Option<u64>,
-    /// The same for the index and the snapshots among the steps.
+    /// The last log index that the index or a snapshot among the steps covers.
     covered: Option<u64>,
     local: Begun,
     received: Begun,
@@ -135,13 +136,15 @@ impl Plans {
         Ok(())
     }
 
-    /// `end` is where the last frame ends. Also returns the damaged files.
+    /// Returns the plans, and the damaged files with the offsets of their first damage. `end` is where the
+    /// last frame ends.
     pub(super) fn finish(
         mut self,
         end: Position,
         witness: Option<Witness>,
     ) -> (Vec<Plan>, BTreeMap<String, u32>) {
-        // The journal is synced before the index and the witness are written.
+        // The journal is synced before the index and the witness are written. If either is ahead, the
+        // journal's end is lost.
         let is_index_ahead = self.groups.iter().any(|plan| plan.indexed > plan.last && !plan.is_removed);
         if is_index_ahead || witness.as_ref().is_some_and(|witness| witness.end > end) {
             self.take(Remains::Gap { from: end, to: None });
@@ -221,7 +224,7 @@ impl Plan {
             }
             FrameKind::Import => {
                 if is_local {
-                    // Its beginning is lost.
+                    // If no local snapshot has begun, its `ImportBegin` frame was lost.
                     self.local.get_or_insert_with(|| (SnapshotKind::Local { floor: 0 }, vec![None]));
                 }
                 if let Some((_, blocks)) = self.begun(frame.group) {
@@ -254,7 +257,7 @@ impl Plan {
             SnapshotKind::Local { floor } if is_whole => {
                 Some(upto) >= self.covered && (!has_index || floor >= oldest_segment)
             }
-            // A part is better only if the segments that it replaces are gone.
+            // An incomplete local snapshot is better only if the segments that it replaces are gone.
             SnapshotKind::Local { floor } => {
                 !has_index && floor <= oldest_segment && oldest_segment > FIRST_SEGMENT
             }

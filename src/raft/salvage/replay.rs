@@ -1,9 +1,10 @@
-//! Applies the steps of one group, also those after a lost entry.
+//! Applies the steps of one group, including the steps after a lost entry.
 //!
-//! Nothing says which conversation a lost entry named. Stopping there would lose the later writes of all
-//! others, so the replay goes on, and all of the group's conversations are in doubt. In the one that lacks a
-//! write, a later erasure may be rejected, and a later redaction may hit the wrong event. A conversation is
-//! left out unless these had the same effect as at first.
+//! It is unknown which conversation a lost entry belonged to. Stopping there would lose the later writes of
+//! all other conversations, so the replay continues, and all of the group's conversations are in doubt. In
+//! the conversation that lacks a write, a later erasure may be rejected, and a later redaction may hit the
+//! wrong event. So a conversation is left out unless its erasures and redactions had the same effect as
+//! originally.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,7 +50,8 @@ pub struct SalvagedGroup {
     pub erasures: Vec<ErasureRecord>,
 }
 
-/// `None` if the directory has no replica of the group. `indexed` are its states in all indexes.
+/// Rebuilds one group. `None` if the directory has no replica of the group. `indexed` are the group's states
+/// in all indexes.
 pub(super) fn run(
     store: Arc<GroupStore>,
     plan: Plan,
@@ -106,7 +108,7 @@ struct Replay<'a> {
     /// The first log index whose effect may be missing.
     lost_from: Option<u64>,
     left_out: BTreeMap<ConversationId, &'static str>,
-    /// The conversations that a write has not found after a loss.
+    /// The conversations that a write referred to after a loss, but that did not exist.
     named: BTreeSet<ConversationId>,
 }
 
@@ -130,7 +132,7 @@ impl Replay<'_> {
     fn install(&mut self, snapshot: Snapshot) -> Result<(), StoreError> {
         let Snapshot { kind, applied, membership, blocks } = snapshot;
         if kind.base().is_some_and(|base| base >= self.next()) {
-            // The entries after it show the loss.
+            // Skip a snapshot whose base is missing. The jump to the entries after it records the loss.
             return Ok(());
         }
         let places = self.whole_conversations(blocks)?;
@@ -142,7 +144,7 @@ impl Replay<'_> {
         }
     }
 
-    /// The blocks without those of the conversations that may have lost one.
+    /// Returns the blocks, except for those of conversations that may have lost a block.
     fn whole_conversations(&mut self, blocks: Vec<Option<Place>>) -> Result<Vec<Place>, StoreError> {
         if !blocks.contains(&None) {
             return Ok(blocks.into_iter().flatten().collect());
@@ -201,7 +203,8 @@ impl Replay<'_> {
     fn judge(&mut self, command: Command, version: Option<u64>, outcome: &Outcome) -> Result<(), StoreError> {
         match (&command.action, outcome) {
             (Action::Erase | Action::Expire, _) => self.expect_erased(&command.id)?,
-            // With a lost write, it would have a lower version than the one at which the event was read.
+            // The redaction hit the right event if the versions match. After a lost write, the conversation
+            // would have a lower version than `at_version`.
             (Action::Redact { at_version, .. }, Outcome::Redacted { .. }) if *at_version == version => {}
             (Action::Redact { .. }, _) if version.is_some() => {
                 self.left_out.insert(command.id, MAY_BE_REDACTED);

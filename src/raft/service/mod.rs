@@ -72,7 +72,7 @@ impl From<RecordError> for Rejected {
 }
 
 impl RaftService {
-    /// The methods that it serves.
+    /// The methods that this service serves.
     pub const METHODS: RangeInclusive<u16> = 1..=14;
 
     pub(crate) fn new(hosted: Arc<dyn Hosted>) -> Self {
@@ -82,7 +82,8 @@ impl RaftService {
     /// Serves one call. The future must be polled to its end.
     pub(crate) fn handle(&self, method: u16, body: Bytes) -> ResponseFuture<'_> {
         match method {
-            // Most calls are one of these two. The other ones need larger futures.
+            // Most calls are `APPEND` or `COMMITS`. They are boxed separately, because the other methods need
+            // larger futures.
             method::APPEND => Box::pin(self.append(body)),
             method::COMMITS => Box::pin(async move { self.commits(&body) }),
             method::CONFIRM_ALL => Box::pin(async move { self.confirm_all(&body) }),
@@ -113,7 +114,8 @@ impl RaftService {
         self.serve(method::SNAPSHOT_BLOCKS, request).await
     }
 
-    /// Also a silent replica serves its bodies: they promise nothing, and may be the last good copies.
+    /// Serves a request for bodies, even on a silent replica: the response is no Raft promise, and the bodies
+    /// may be the last good copies.
     async fn bodies(&self, body: Bytes) -> Result<Bytes, Rejected> {
         let (to, reader) = Address::split("raft request", &body)?;
         let group = self.running(to).ok_or_else(|| not_here(to))?;
@@ -216,8 +218,9 @@ impl RaftService {
             group.raft.pre_vote(request).await.map_err(rejected)?
         } else {
             if group.is_leader() {
-                // The replica may have lost an election in a later term. An idle leader sends it nothing, so
-                // it would never know a leader again. An error means that the group has stopped.
+                // Send a heartbeat, because the candidate may have lost an election in a later term. An idle
+                // leader sends it nothing, so it would never learn of a leader again. An error means that the
+                // group has stopped.
                 let _ = group.raft.trigger().heartbeat().await;
             }
             denied(group)?

@@ -26,7 +26,8 @@ use crate::store::CONVERSATION_GROUPS;
 
 /// How many snapshots may be received at the same time. Other senders are rejected and try again.
 const IMPORTS_MAX: usize = 2;
-/// A transfer that has been silent for this long no longer counts as active. What it brought is kept.
+/// A transfer that has been silent for this long no longer counts as active. The blocks that it delivered are
+/// kept.
 pub(in crate::raft) const IMPORT_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 const LACKS_ROOM: &str = "the receiving node has no disk space for a snapshot, and waits: make the disk of FASTPACA_DATA_DIR larger";
@@ -93,7 +94,8 @@ impl Imports {
         };
         let base = import.base();
         let resume = import.told();
-        // Without the conversation up to which it is here already: logs outlive what is erased.
+        // Do not log the ID of the conversation at which the transfer resumes, because logs outlive erased
+        // data.
         let resumed = resume.is_some();
         info!(event = "snapshot_begins", group = to.group, index = at.index, base, resumed);
         let wanted = Wanted::Changes { session: import.session, base, resume };
@@ -128,7 +130,7 @@ impl Imports {
         let incoming = self.of(to)?;
         let Transfer { vote, meta, import } = {
             let mut transfer = incoming.transfer.lock().await;
-            // An error during the installation would stop the node.
+            // Flush first, because an error during the installation would stop the node.
             current(&mut transfer, session, requests)?.import.flush().await.map_err(rejected)?;
             *incoming.activity.lock() = Activity::Installing;
             transfer.take().expect("it is the current one")
@@ -148,8 +150,9 @@ impl Imports {
         self.incoming.lock().retain(|to, incoming| incoming.is_busy() || may_go_on(*to, incoming));
     }
 
-    /// A new replica stays out of the disk's reserve. One that has fallen behind may use part of it, as its
-    /// entries would have. The cluster state is small, and a node needs it to be drained.
+    /// Fails if the disk has no room for a snapshot. A new replica may not use the disk's reserve. A lagging
+    /// replica may use part of the reserve, as its entries would have. The meta group is exempt, because its
+    /// state is small and a node needs that state to be drained.
     fn check_room(&self, to: Address, group: &Group) -> Result<(), Rejected> {
         if to.group >= CONVERSATION_GROUPS {
             return Ok(());

@@ -5,9 +5,9 @@
 //! continues after them, whichever leader sends it. Conversations can change while a transfer runs. So those
 //! that have changed since the first transfer began are sent again at the end.
 //!
-//! The next sender may have applied less than the last one. It would then send a conversation that is older
-//! than an erasure of its ID that has arrived, which apply cannot handle. So nothing is kept from the first
-//! such erasure on.
+//! The next sender may have applied fewer entries than the previous sender. It could then send a conversation
+//! that is older than an already received erasure of the same ID, which apply cannot handle. So a resumed
+//! transfer discards everything from the first such erasure on.
 
 use std::io;
 use std::sync::Arc;
@@ -40,8 +40,8 @@ pub(crate) struct Import {
     whole: usize,
     /// The progress before each block with erasures.
     before_erasures: Vec<Progress>,
-    /// What was already here when this transfer began, as its sender was told. `None` if it began from
-    /// scratch.
+    /// The progress that was reported to the sender when this transfer began. `None` if the transfer began
+    /// from scratch.
     told: Option<Resume>,
     /// What has arrived so far.
     here: Resume,
@@ -170,7 +170,8 @@ impl Import {
         Ok(output)
     }
 
-    /// Takes out what hides the sealed files from reclaiming. Nothing more can be written afterwards.
+    /// Takes the [`Arrivals`], which hide the import's sealed files from reclaiming. Nothing more can be
+    /// written afterwards.
     pub(crate) fn take_arrivals(&mut self) -> Option<Box<Arrivals>> {
         match std::mem::replace(&mut self.sealing, Sealing::Failed) {
             Sealing::On(arrivals) => Some(arrivals),
@@ -188,7 +189,7 @@ impl Import {
         }
     }
 
-    /// Called once the install-commit frame is written. Returns the base and the frames for the installation.
+    /// Called once the `ImportCommit` frame is written. Returns the base and the frames for the installation.
     pub(crate) fn committed(mut self) -> (Option<u64>, Vec<(Position, u32)>) {
         self.taken = true;
         (self.base, std::mem::take(&mut self.frames))
@@ -198,7 +199,7 @@ impl Import {
 impl Drop for Import {
     fn drop(&mut self) {
         if !self.taken {
-            // A wipe that waits for this import must see its files.
+            // Reveal the sealed files first, because a wipe that waits for this import must see them.
             drop(self.take_arrivals());
             self.log.abandon_import(self.from);
         }

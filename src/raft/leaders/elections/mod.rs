@@ -1,9 +1,9 @@
-//! The node's one timer for elections. It checks every replica at each tick and calls the elections that are
+//! The node's single election timer. It checks every replica at each tick and calls the elections that are
 //! due.
 //!
-//! Asking hundreds of replicas who leads them would be most of what an idle node does. So while the leader
-//! that a replica knows keeps claiming the lead, the replica is asked only at some ticks. While no election
-//! is near in any group, the node rests between these ticks. A broken link or a changed claim ends the rest.
+//! Polling hundreds of replicas for their leader would be most of an idle node's work. So while a replica's
+//! known leader keeps claiming the lead, the replica is polled only at some ticks. While no election is near
+//! in any group, the node sleeps between these ticks. A broken link or a changed claim wakes it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,8 +22,8 @@ use crate::store::Failure;
 
 /// Time between two checks.
 const TICK: Duration = Duration::from_millis(100);
-/// While its leader claims the lead, a replica is asked at one of this many ticks whether it knows another
-/// one, and whether it has failed.
+/// While its leader claims the lead, a replica is polled only at every n-th tick, for a new leader or a
+/// failure.
 const ASKED_EVERY: u32 = 5;
 /// Time between two checks while no election is near in any group. Then every replica is asked.
 const REST: Duration = TICK.saturating_mul(ASKED_EVERY);
@@ -51,8 +51,8 @@ impl Elections {
         Self { slots, liveness, suspicious, failure }
     }
 
-    /// Whether this node may support a candidate. It does not while the group's leader is alive, nor while it
-    /// leads the group itself and has a quorum in reach, nor while it votes in another election.
+    /// Whether this node may grant a pre-vote. It may not while the group's leader is alive, while this node
+    /// leads the group and reaches a quorum, or while it is saving its vote in another election.
     pub(crate) fn may_grant_pre_vote(&self, group: u16) -> bool {
         let Some(replica) = self.slots.get(group).and_then(|slot| slot.group()) else { return false };
         if replica.log.with(|log| log.is_saving_vote) {
@@ -96,7 +96,7 @@ impl Elections {
                 let election = self.check(&group, timer, now);
                 are_steady &= election == Election::Far;
                 if election == Election::Due {
-                    // In a task of its own, because it may ask other nodes first.
+                    // Spawn a task, because the replica may ask other nodes before it calls the election.
                     tokio::spawn(async move { group.call_election().await });
                 }
             }
@@ -106,7 +106,8 @@ impl Elections {
     /// Checks whether a replica's leader is alive, and notes whether it is suspected.
     fn check(&self, group: &Group, timer: &mut ElectionTimer, now: Instant) -> Election {
         let number = group.number();
-        // An election that is called now would begin after that vote, and end the election that it is for.
+        // Call no election while a vote is being saved. It would begin after that vote, and would disrupt the
+        // election that the vote belongs to.
         if group.log.with(|log| log.is_saving_vote) {
             self.suspicious[usize::from(number)].store(false, Ordering::Relaxed);
             return Election::Near;

@@ -1,7 +1,7 @@
 //! The Raft log of one group, stored in the node's shared journal.
 //!
 //! The journal has the bytes, and [`GroupLog`] knows where they are. A completion means that the write and
-//! everything before it in the journal is on disk. openraft asks for less.
+//! everything before it in the journal is on disk, which is more than openraft requires.
 //!
 //! There is one exception. On a follower, openraft is told that new entries are on disk before they are. This
 //! saves a step of its core. **So a response that tells a leader of entries must wait for
@@ -11,8 +11,8 @@
 //!   it in the journal. So no vote and no new leader relies on entries that a power loss could take.
 //! - Committed entries are applied without waiting for the disk in any case. A checkpoint syncs the journal
 //!   before it writes the index.
-//! - Conflicting entries are removed by a frame after theirs, which is synced before they are forgotten
-//!   here.
+//! - Conflicting entries are removed by a later frame, which is synced before the entries are dropped from
+//!   memory.
 //!
 //! A leader's own entries are reported when they are on disk, because commits count them.
 
@@ -59,7 +59,8 @@ pub(crate) struct LogStore {
     journal: Journal,
     pub(in crate::raft) state: Arc<Mutex<GroupLog>>,
     pub(in crate::raft) send_delays: Arc<SendDelays>,
-    /// Not in `state`, since it also holds for a replica that the log is assigned to later.
+    /// The healing state is separate from `state`, since it also applies to a replica that the log is
+    /// assigned to later.
     healing: Arc<Mutex<Healing>>,
     /// On the leader: the log index of the newest barrier that it has committed for each healing replica.
     pub(in crate::raft) barriers: Arc<Mutex<HashMap<ReplicaId, u64>>>,
@@ -86,7 +87,8 @@ impl LogStore {
         *self.healing.lock() = healing;
     }
 
-    /// Whether the replica must take no part in its group, because it may have forgotten a promise.
+    /// Whether the replica must take no part in its group, because it may have forgotten a vote or an
+    /// acknowledged entry.
     pub(crate) fn is_silent(&self) -> bool {
         self.healing() == Healing::Silent
     }
@@ -127,14 +129,14 @@ impl LogStore {
         self.synced().await
     }
 
-    /// Guard. Hold it while writing a frame and updating the state, so that a concurrent checkpoint does not
-    /// make recovery start after the frame. There can be only one for each group. That is enough, because
-    /// openraft makes one call at a time.
+    /// Returns a guard to hold while writing a frame and updating the state, so that a concurrent checkpoint
+    /// does not make recovery start after the frame. A group can have only one such guard at a time, which is
+    /// enough because openraft makes one call at a time.
     fn writing(&self) -> Writing<'_> {
         let mut state = self.state.lock();
-        // Both steps happen under the lock. A checkpoint that reads the state after this sees `writing_from`,
-        // and one that has read it before makes recovery start before this frame. An earlier position will
-        // not do: recovery may already start after it, and then its segment may be gone.
+        // Read the journal's end and set `writing_from` under the same lock. A checkpoint that reads the
+        // state later sees `writing_from`, and an earlier checkpoint makes recovery start before this frame.
+        // An older position would be wrong: recovery may already start after it, and its segment may be gone.
         state.writing_from = Some(self.journal.end());
         Writing(self)
     }
@@ -143,8 +145,8 @@ impl LogStore {
     /// Recovery reads all of them until [`LogStore::import_durable`] is called. Returns where they begin.
     pub(crate) async fn begin_import(&self, begin: &ImportBegin) -> io::Result<Position> {
         let from = {
-            // This must be set before the frame is written. Otherwise a concurrent checkpoint could make
-            // recovery start after it.
+            // Set `import_from` before the frame is written. Otherwise a concurrent checkpoint could make
+            // recovery start after the frame.
             let mut state = self.state.lock();
             let kept = state.import_from.filter(|_| begin.kept > 0);
             *state.import_from.insert(kept.unwrap_or(self.journal.end()))
@@ -156,7 +158,7 @@ impl LogStore {
     /// Appends blocks of a snapshot.
     pub(crate) async fn write_import(&self, blocks: &[Bytes]) -> io::Result<Vec<Position>> {
         let mut positions = Vec::with_capacity(blocks.len());
-        // One append for each, since they may not fit into one segment together.
+        // Use one append per block, since the blocks may not fit into one segment together.
         for block in blocks {
             let draft = NewFrame { kind: FrameKind::Import, group: self.group, payload: &[block] };
             positions.extend(self.journal.append(&[draft], None).await.map_err(io::Error::other)?);
@@ -178,7 +180,7 @@ impl LogStore {
         state.installed_from = state.installed_from.or(from);
     }
 
-    /// Where the frames begin of a snapshot that is being received.
+    /// The position of the first frame of a snapshot that is being received.
     pub(crate) fn import_from(&self) -> Option<Position> {
         self.state.lock().import_from
     }
@@ -193,11 +195,11 @@ impl LogStore {
         self.state.lock().installed_from = None;
     }
 
-    /// Tells the journal how far the log is committed, unless it knows. The frame waits for the next batch.
-    /// If it is lost in a crash, only the end of the log has to be committed again.
+    /// Writes the commit position to the journal, if it has changed. The frame waits for the next batch. If a
+    /// crash loses the frame, only the end of the log has to be committed again.
     pub(in crate::raft) fn note_commit(&self) {
-        // The lock is held until the frame is queued. So the frame cannot come after one with which the log
-        // begins again for another replica.
+        // Hold the lock until the frame is queued, so that it cannot follow a `Replica` frame, which restarts
+        // the log for another replica.
         let mut state = self.state.lock();
         if !state.has_unnoted_commit || state.writing_from.is_some() {
             return;
@@ -258,7 +260,7 @@ impl LogStore {
         }
     }
 
-    /// Whether the entry comes from a leader on another node. The first entry of a group comes from none.
+    /// Whether the entry comes from a leader on another node. The first entry of a group has no leader.
     fn is_replicated(&self, entry: &Entry) -> bool {
         let leader = entry.log_id.leader_id.node_id;
         leader != 0 && leader != self.with(|log| log.replica)
@@ -330,7 +332,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// The journal is told later, see [`LogStore::note_commit`].
+    /// Updates only the state in memory. [`LogStore::note_commit`] writes the journal frame later.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         {
             let mut state = self.state.lock();
@@ -360,10 +362,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if !last.last().is_some_and(|newest| self.is_replicated(&newest.entry)) {
             return self.append_batch(last, Some(Box::new(|result| callback.io_completed(result)))).await;
         }
-        // The completion does nothing, but frames with one are written immediately.
+        // Pass an empty completion, because frames with a completion are written immediately.
         self.append_batch(last, Some(Box::new(|_| {}))).await?;
         callback.io_completed(Ok(()));
-        // Another task of openraft passes this on. Once it has, the core goes on with it in the same step.
+        // Yield to the openraft task that forwards the completion, so that the core handles the completion in
+        // the same step.
         yield_now().await;
         Ok(())
     }

@@ -5,7 +5,8 @@
 //!    The logs then begin after what the index has applied.
 //! 2. Otherwise the node may have lost entries or votes. In a cluster it keeps what the index has, and all
 //!    its replicas [heal](crate::raft::group::healing).
-//! 3. A single node does not start. Nothing was changed, so the next start finds the same.
+//! 3. A single node with uncovered damage does not start. Nothing was changed, so the next start finds the
+//!    same damage.
 //!
 //! In the first two cases the damaged segments are noted, and a repair removes them once it has written local
 //! snapshots. Until then, each start goes through these steps again, so a crash may interrupt them anywhere.
@@ -34,7 +35,7 @@ struct Described {
     /// `logs` has the effect of every frame before this position.
     covers: Position,
     scan_from: Position,
-    /// No frame was written after it.
+    /// Whether the node stopped cleanly, and wrote no frame after this description.
     is_final: bool,
 }
 
@@ -48,14 +49,14 @@ impl Described {
             logs: witness.logs.clone(),
             covers: witness.covers,
             scan_from: witness.scan_from,
-            // An older release does not clear the flag.
+            // Check the journal's end too, because an older release does not clear the flag when it starts.
             is_final: witness.is_final && inspection.end <= witness.end,
         });
         of_checkpoint.into_iter().chain(of_witness).max_by_key(|described| described.covers)
     }
 }
 
-/// `found` says how the damage has shown.
+/// Recovers a node whose journal is damaged. `found` describes how the damage was detected.
 pub(super) fn recover(
     files: &Files<'_>,
     mut inspection: Inspection,
@@ -73,7 +74,8 @@ pub(super) fn recover(
         Ok(covered) => {
             warn!(event = "journal_damaged", reason = found, "the index covers the damage");
             if inspection.damaged.is_empty() {
-                // The oldest segments are missing. Only a repair makes the index disposable again.
+                // The oldest segments are missing, so the index cannot be rebuilt. Mark a segment as damaged,
+                // so that a repair writes local snapshots.
                 inspection.damaged.insert(oldest);
             }
             covered
@@ -90,7 +92,8 @@ pub(super) fn recover(
         }
     };
     files.attach_damage(&shared);
-    // Saved first: once a checkpoint lies after the damage, a start no longer comes across it.
+    // Save the damage before the journal resumes: once a checkpoint lies after the damage, a start no longer
+    // detects it.
     inspection.damaged.iter().for_each(|segment| shared.damage.note(*segment, None));
     shared.damage.save().map_err(StoreError::from)?;
     let journal = Journal::resume(files.options.clone(), files.disk.clone(), inspection)?;
@@ -98,7 +101,8 @@ pub(super) fn recover(
     Ok(Recovered { journal, shared, groups, rebuilt: None, was_damaged: true })
 }
 
-/// Restores the groups from the index and the frames after the damage. Fails unless that is all they had.
+/// Restores the groups from the index and the frames after the damage. Fails if any entry or vote may be
+/// lost.
 fn replay_covered(
     files: &Files<'_>,
     inspection: &Inspection,
@@ -138,7 +142,8 @@ fn what_is_missing(inspection: &Inspection, described: Option<&Described>) -> St
     }
 }
 
-/// Gives up the logs, and keeps of the index what is known to belong to this journal. Fails on a single node.
+/// Discards the logs, and keeps only the parts of the index that are known to belong to this journal. Fails
+/// on a single node.
 fn begin_healing(
     files: &Files<'_>,
     described: Option<Described>,
@@ -167,7 +172,8 @@ fn begin_healing(
             files.open_index().map_err(AttemptError::into_fatal)?
         }
     };
-    // The lost frames may be of any group, and of replicas that nothing here remembers.
+    // Schedule a wipe for all groups: the lost frames may belong to any group, and to replicas that this node
+    // no longer knows of.
     shared.wipes.schedule_removed(0..files.settings.groups).map_err(StoreError::from)?;
     let said = described.map_or(Vec::new(), |described| described.logs.groups);
     let mut groups = Vec::new();
@@ -175,7 +181,8 @@ fn begin_healing(
         let said = said.iter().find(|said| said.group == store.group());
         let mut log = GroupLog::of(said.map_or(0, |said| said.replica));
         log.vote = said.and_then(|said| said.vote);
-        // A newer state may refer to lost segments whose numbers will be used again.
+        // Keep a group's state only if it matches the description. A newer state may refer to lost segments
+        // whose numbers will be used again.
         let applied = store.applied().map(types::log_id);
         match applied.filter(|_| log.replica != 0 && said.is_some_and(|said| said.applied == applied)) {
             Some(applied) => log.begin_after(applied),
@@ -196,11 +203,11 @@ fn has_other_voters(stores: &[Arc<GroupStore>]) -> Option<bool> {
 
 /// Whether the replicas of this node have to heal. This outlasts restarts until [`end_healing`].
 pub(crate) fn is_healing(index_dir: &Path) -> bool {
-    // In doubt, they do.
+    // If the marker cannot be checked, assume that the replicas have to heal.
     healing_marker(index_dir).try_exists().unwrap_or(true)
 }
 
-/// Durable on return.
+/// Removes the marker that makes the replicas heal. Durable on return.
 pub(crate) fn end_healing(index_dir: &Path) -> io::Result<()> {
     files::remove(&healing_marker(index_dir))
 }

@@ -9,15 +9,15 @@
 //!   leader, it has lost it. The leader searches again for where the logs agree, and continues from there or
 //!   sends a snapshot (openraft's `allow_log_reversion`). It logs and counts the loss.
 //! - **The follower knows that entries are missing.** The leader tells the follower up to which entry its
-//!   acknowledged log is committed: when it notices the loss, and whenever the link to the follower's node is
-//!   established. Until the follower's log is that long again, the follower is no candidate and votes for no
-//!   candidate with a shorter log (`group/missing.rs`).
-//! - **A replica that has just started asks.** It does not know whether it lost something. So it asks the
-//!   other voters in reach where their logs end. It does not vote for a candidate with a shorter log than one
-//!   of them, and is no candidate if its own log is shorter. It stops asking when a leader has contacted it,
-//!   when all other voters have responded and none has a longer log, or after some seconds, since the voter
-//!   with the longest log may be unable to lead. If it has only its vote left, it neither votes nor is a
-//!   candidate (`group/doubt.rs`).
+//!   acknowledged log is committed. It does so when it notices the loss, and whenever the link to the
+//!   follower's node is established. Until the follower's log is that long again, the follower does not stand
+//!   for election, and votes for no candidate with a shorter log (`group/missing.rs`).
+//! - **A replica that has just started asks the other voters.** It does not know whether it lost entries, so
+//!   it asks the reachable voters where their logs end. It does not vote for a candidate whose log is shorter
+//!   than any of theirs, and does not stand for election if its own log is shorter. It stops asking when a
+//!   leader has contacted it, or when all other voters have responded and none has a longer log. It also
+//!   stops after some seconds, since the voter with the longest log may be unable to lead. A replica that has
+//!   lost everything but its vote neither votes nor stands for election (`group/doubt.rs`).
 //! - **An acknowledgement counts once.** The leader knows how far each voter has come. When it finds a loss,
 //!   it resets that progress. Entries that the voter acknowledges again count for that voter only. A response
 //!   to a request from before the loss was found does not count, or the lost entries would be taken for
@@ -33,8 +33,9 @@
 //! 4. If all other voters have responded to `v`, and none has a longer log, `v` did not lose the entry: the
 //!    others that acknowledged it would have it, and what `v` has left of its log ends before it.
 //! 5. A commit may also rely on an acknowledgement whose entry was lost since. The leader has that entry and
-//!    tells the follower of the commit, so the follower knows that it is missing. Only this leader can count
-//!    the acknowledgement, and while it leads, its own log is longer. So `v` does not stop asking by rule 4.
+//!    tells the follower of the commit, so the follower knows that the entry is missing. Only this leader can
+//!    count the acknowledgement, and while it leads, its own log is longer than the follower's. So `v` does
+//!    not stop asking by rule 4.
 //!
 //! One case is left: no voter in reach has the entry, and `v` was not told that it exists. Then the entry
 //! can be lost for good, as if a majority of the disks had lost it. `docs/cluster.md` says so.
@@ -97,8 +98,8 @@ impl Acknowledged {
         Ok(())
     }
 
-    /// A follower lacks an entry. If it had acknowledged that entry, returns the last entry that it had
-    /// acknowledged. Each loss is reported once.
+    /// Records that a follower lacks an entry. If the follower had acknowledged that entry, returns the last
+    /// entry that it had acknowledged. Each loss is reported once.
     pub(in crate::raft) fn lost(&self, leader: Vote, follower: ReplicaId, lacking: LogId) -> Option<LogId> {
         let mut state = self.0.lock();
         let all = state.of(leader);

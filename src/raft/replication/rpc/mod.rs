@@ -47,8 +47,8 @@ pub(crate) mod method {
     pub(crate) const READ_INDEXES: u16 = 14;
 }
 
-/// Commands up to this size are copied into the buffer of their header. A part of its own would cost more
-/// than the copy.
+/// Commands up to this size are copied into the buffer of their header. A separate part would cost more than
+/// the copy.
 const INLINE_BYTES: usize = 256;
 /// The most entries or blocks in one request. Decoding rejects more.
 const ITEMS_MAX: u32 = 1 << 20;
@@ -135,7 +135,7 @@ pub(crate) fn decode_append(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AppendResponse {
     Success,
-    /// It lacks the entry before those of the request.
+    /// The follower lacks the entry that precedes the request's entries.
     Conflict,
     HigherVote(Vote),
 }
@@ -149,7 +149,8 @@ impl AppendResponse {
         }
     }
 
-    /// What it means for the leader that sent `rpc`. `None` for a conflict with no entry.
+    /// Converts the response to openraft's result for the request `rpc`. `None` for a conflict if `rpc` names
+    /// no previous entry.
     pub(crate) fn result(self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<AppendResult<TypeConfig>> {
         Some(match self {
             Self::Success => Ok(rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id)),
@@ -165,7 +166,8 @@ pub(crate) struct Appended {
     pub(crate) response: AppendResponse,
     /// Whether a client follows a conversation of the group on the follower's node.
     pub(crate) has_listeners: bool,
-    /// The index after the last entry of its log. Only sent with a conflict, and not by older versions.
+    /// The index after the last entry of the follower's log. Only sent with a conflict, and not by older
+    /// releases.
     pub(crate) next: Option<u64>,
 }
 
@@ -195,7 +197,7 @@ pub(crate) fn decode_append_response(body: &[u8]) -> Result<Appended, RecordErro
         3 => AppendResponse::HigherVote(reader.vote()?),
         _ => return Err(reader.error("unknown response")),
     };
-    // Nodes of older versions send neither of these fields. They may have clients that follow a conversation.
+    // Older releases send neither field. Assume that such a node has clients that follow a conversation.
     let has_listeners = reader.u8() != Ok(0);
     Ok(Appended { response, has_listeners, next: reader.u64().ok() })
 }
@@ -296,7 +298,8 @@ pub(crate) fn encode_vote(to: Address, rpc: &VoteRequest<TypeConfig>) -> Bytes {
     out.into()
 }
 
-/// After a transfer, older versions do not say which leader asked for it. Then it is the `followed` one.
+/// Decodes a vote request. After a leadership transfer, older releases omit the leader that requested it, so
+/// `followed` is used instead.
 pub(crate) fn decode_vote(
     mut reader: Reader<'_>,
     followed: Option<Vote>,
@@ -394,10 +397,10 @@ pub(crate) fn decode_begin(mut reader: Reader<'_>) -> Result<(Vote, SnapshotMeta
 /// The receiver's response to the announcement of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// It lacks nothing. Contains its vote.
+    /// The receiver needs no snapshot. Contains the receiver's vote.
     Nothing(Option<Vote>),
-    /// It lacks the conversations that changed after `base`, except for those that an interrupted transfer
-    /// has brought.
+    /// The receiver lacks the conversations that changed after `base`, except for those that an interrupted
+    /// transfer has delivered.
     Changes { session: u64, base: Option<u64>, resume: Option<Resume> },
 }
 
@@ -538,7 +541,7 @@ fn count(reader: &mut Reader<'_>) -> Result<u32, RecordError> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Barrier {
     pub(crate) entry: LogId,
-    /// The member of the group on that node, if it has one.
+    /// The group's replica on the healing node, if that node is a member.
     pub(crate) replica: Option<ReplicaId>,
 }
 
@@ -550,7 +553,7 @@ impl Barrier {
         out.into()
     }
 
-    /// The group and the node that asks.
+    /// Decodes a request into the group and the healing node's ID.
     pub(crate) fn decode_request(body: &[u8]) -> Result<(u16, u128), RecordError> {
         let (to, mut reader) = Address::split("barrier request", body)?;
         Ok((to.group, u128::from_le_bytes(reader.array()?)))

@@ -1,9 +1,9 @@
 //! Snapshots: naming the durable checkpoint as a snapshot, and installing a snapshot that was received.
 //!
-//! Building a snapshot copies nothing. When one is received, the sender's blocks lie in this node's own
-//! journal after an install-begin frame. Installing it writes an install-commit frame, and only then changes
-//! the group's state. After a crash before the commit, the group has its old state. After a later crash,
-//! recovery installs the snapshot from the journal.
+//! Building a snapshot copies nothing. The blocks of a received snapshot lie in this node's own journal,
+//! after an `ImportBegin` frame. Installing the snapshot writes an `ImportCommit` frame, and only then
+//! changes the group's state. After a crash before the commit, the group has its old state. After a later
+//! crash, recovery installs the snapshot from the journal.
 
 use std::sync::Arc;
 use std::{io, mem};
@@ -76,14 +76,14 @@ impl Installed {
     }
 }
 
-/// Encodes the payload of an install-commit frame.
+/// Encodes the payload of an `ImportCommit` frame.
 pub(crate) fn encode_commit(at: Applied, membership: &StoredMembership) -> Vec<u8> {
     let mut out = codec::encode_log_id(Some(&types::log_id(at)));
     out.extend_from_slice(&codec::encode_stored_membership(membership));
     out
 }
 
-/// Decodes an install-commit frame into the log id and the encoded membership.
+/// Decodes an `ImportCommit` frame into the log id and the encoded membership.
 pub(crate) fn decode_commit(payload: &Bytes) -> Result<(Applied, Bytes), codec::RecordError> {
     let incomplete = codec::RecordError { what: "install commit", reason: "no log id" };
     let at = codec::decode_log_id(payload)?.ok_or(incomplete)?;
