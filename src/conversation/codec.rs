@@ -249,7 +249,7 @@ impl Reader {
         ConversationId::parse(self.text()?).map_err(|_| CodecError::Invalid("conversation id"))
     }
 
-    /// An id, or `None` for an empty text: then the conversation is known by something else.
+    /// An id, or `None` for an empty text, which means that the conversation is identified in another way.
     pub(crate) fn id_unless_empty(&mut self) -> Result<Option<ConversationId>, CodecError> {
         if self.input.get(self.position) == Some(&0) {
             self.position += 1;

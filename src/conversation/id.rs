@@ -1,7 +1,7 @@
 //! Conversation ids. Clients choose them, so they are checked once where they enter and trusted everywhere
 //! else.
 //!
-//! Any text may be an id. `new_id` says what a new conversation must not be called.
+//! Almost any text may be an id. `new_id` has further restrictions for new conversations.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -62,7 +62,7 @@ impl ConversationId {
         &self.0
     }
 
-    /// Whether version 0.1.0 accepts this id. A node of that version stops at a log entry with any other.
+    /// Whether release 0.1.0 accepts this id. A node of that release stops at a log entry with any other id.
     pub(super) fn is_plain(&self) -> bool {
         let is_accepted = |c: char| !c.is_ascii() || c.is_ascii_alphanumeric() || "._:~@-".contains(c);
         self.0.len() <= PLAIN_BYTES_MAX && self.0.chars().all(is_accepted)
@@ -98,7 +98,8 @@ impl ConversationId {
         digest
     }
 
-    /// Names the conversation in errors and logs, which outlive what is erased.
+    /// A short digest that identifies the conversation in errors and logs. They outlive erasures, so they
+    /// must not contain the id.
     pub fn alias(&self) -> String {
         let [a, b, c, d, e, f, g, h, ..] = self.digest();
         format!("{:016x}", u64::from_be_bytes([a, b, c, d, e, f, g, h]))

@@ -3,7 +3,7 @@
 //! It is pure: no clock, no randomness, no environment, no IO, no iteration over hash maps. So the same
 //! commands give the same state, outcomes and windows on every replica.
 //!
-//! A module uses only those in lower lines:
+//! A module may use only the modules that are listed below it:
 //!
 //! ```text
 //! commands

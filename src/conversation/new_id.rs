@@ -1,7 +1,8 @@
-//! What a new conversation must not be called: names that people, browsers or proxies take for others.
+//! Restrictions on the ids of new conversations: no id that people, browsers or proxies could confuse with
+//! another.
 //!
-//! This only counts for a creation. Ids that exist go on working, whatever they look like. Letters of two
-//! scripts that look alike are not compared.
+//! They apply only when a conversation is created, so existing ids keep working. Similar-looking letters of
+//! different scripts (homoglyphs) are not detected.
 
 use unicode_normalization::is_nfc;
 use unicode_properties::UnicodeEmoji;
@@ -10,21 +11,21 @@ use super::ConversationId;
 
 const NON_JOINER: char = '\u{200c}';
 const JOINER: char = '\u{200d}';
-/// Ask for the plain and for the coloured form of the character before them.
+/// Variation selectors, which request the text form and the emoji form of the preceding character.
 const SELECTORS: [char; 2] = ['\u{fe0e}', '\u{fe0f}'];
 /// Puts a frame around a digit, as in the emoji for a key.
 const KEYCAP: char = '\u{20e3}';
-/// Begins the flags below.
+/// The first character of each of the [`FLAGS`].
 const BLACK_FLAG: &str = "\u{1f3f4}";
-/// The flags of England, Scotland and Wales. The letters that make the difference cannot be seen.
+/// The flags of England, Scotland and Wales. They differ only in invisible tag characters.
 const FLAGS: [&str; 3] = [
     "\u{1f3f4}\u{e0067}\u{e0062}\u{e0065}\u{e006e}\u{e0067}\u{e007f}",
     "\u{1f3f4}\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}",
     "\u{1f3f4}\u{e0067}\u{e0062}\u{e0077}\u{e006c}\u{e0073}\u{e007f}",
 ];
 
-/// Why no new conversation may have an id. The text follows "a conversation id". Characters are given by
-/// their numbers, because they cannot be seen.
+/// Why an id is not allowed for a new conversation. The text follows "a conversation id". Characters are
+/// given as code points, because they are invisible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NewIdFault {
     #[error("must not be `.` or `..`, which browsers and proxies remove from paths")]
@@ -82,12 +83,12 @@ fn fault(before: &str, c: char, after: &str) -> Option<NewIdFault> {
     (!may_stand).then_some(NewIdFault::Invisible(number))
 }
 
-/// U+2800 is the pattern of Braille without a dot.
+/// Also counts U+2800, the blank Braille pattern.
 fn is_whitespace(c: char) -> bool {
     c.is_whitespace() || c == '\u{2800}'
 }
 
-/// Digits count as emoji too, but only with a [`KEYCAP`].
+/// Excludes ASCII. Unicode lists digits as emoji, but they are emoji only with a [`KEYCAP`].
 fn is_emoji(c: char) -> bool {
     !c.is_ascii() && c.is_emoji_char()
 }

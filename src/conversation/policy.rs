@@ -16,7 +16,7 @@ pub const DEFAULT_LIMIT: u64 = 400;
 /// Longest policy in bytes of JSON. Every change of settings is kept, so that past windows can be planned.
 pub const MAX_POLICY_BYTES: usize = 4 * 1024;
 
-/// The `cut_to` of the `auto` policy. `docs/benchmarks.md` has the costs that it was chosen by.
+/// The default `cut_to` of the `auto` policy. `docs/benchmarks.md` has the costs by which it was chosen.
 const AUTO_CUT_TO: f64 = 0.3;
 
 const DEFAULT_SKIP_KINDS: [&str; 2] = ["tool", "reasoning"];
@@ -63,9 +63,9 @@ impl Settings {
 pub enum Strategy {
     /// The summaries and the newest messages.
     LastN(Bounds),
-    /// Like `LastN`, without parts of the given kinds.
+    /// The summaries and the newest messages, without parts of the given kinds.
     SkipParts { kinds: Vec<String>, bounds: Bounds },
-    /// Like `LastN`, without tool results. Calls become text markers.
+    /// The summaries and the newest messages, without tool results. Calls become text markers.
     StripToolResults(Bounds),
     /// Everything since the last compaction. If that exceeds the budget, the newest part that fits.
     Manual,
@@ -76,7 +76,7 @@ pub enum Strategy {
 /// The options of [`Strategy::Auto`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Auto {
-    /// As in [`Bounds`].
+    /// Most tokens in the whole window. `None`: only the budget counts.
     pub max_tokens: Option<u64>,
     /// Whether the user messages that begin the conversation are pinned.
     pub pins_task: bool,
@@ -96,7 +96,7 @@ pub(crate) struct Behaviour {
     pub(crate) edits_at_cuts: bool,
     /// Whether tool results and arguments that cannot fit the budget are shortened.
     pub(crate) shortens_results: bool,
-    /// Whether texts are shortened too, and results that the model has read before the others.
+    /// Whether texts are shortened too. If so, results that the model has already read are shortened first.
     pub(crate) shortens_texts: bool,
     pub(crate) pins_task: bool,
     pub(crate) adds_breakpoints: bool,

@@ -59,7 +59,7 @@ pub struct Effects {
     pub event_ids: Vec<(u64, EventId)>,
     /// The store must remove the conversation with all that it has of it, and remember this instead.
     pub erased: Option<Erasure>,
-    /// An erasure whose conversation stays, visible only to its forks.
+    /// Set if the conversation is erased, but must be kept, hidden, for its forks.
     pub hidden: Option<Erasure>,
     /// A message must be wiped from the disk, because it was redacted, or because this command wrote an
     /// already redacted message to the log again.
@@ -99,7 +99,7 @@ impl Stopped {
     pub(crate) fn effects(self) -> Result<Effects, HistoryError> {
         match self {
             Stopped::Rejected(rejection) => Ok(Effects::of(Outcome::Rejected(rejection))),
-            // The record says what a fork lacks, so all replicas reject alike.
+            // The record determines what a fork lacks, so all replicas reject the command identically.
             Stopped::History(HistoryError::NotCopied) => Stopped::Rejected(Rejection::BeingCopied).effects(),
             Stopped::History(error) => Err(error),
         }
@@ -154,7 +154,7 @@ impl Applying<'_> {
             Action::WriteCheckpoints(change) => checkpoints::apply(conversation, change, self),
             Action::Erase | Action::Expire => erase::erase(conversation, self),
             Action::Fork(fork) => fork::begin(conversation, fork, self),
-            // All others need one.
+            // All other actions need an existing conversation.
             Action::PatchMetadata { patch } => self.change_existing(conversation)?.patch(patch),
             Action::PatchUntouched { patch } => self.change_existing(conversation)?.patch_untouched(patch),
             Action::Append { messages, idempotency, if_version } => {
@@ -183,7 +183,8 @@ impl Applying<'_> {
                     return Err(Rejection::NotFound.into());
                 }
                 let instances = change.log().relations()?.instances(*seq);
-                // The body of this event is not copied yet. It would arrive later and undo the redaction.
+                // A fork has not copied this event's body yet. The body would arrive later and undo the
+                // redaction.
                 if (1..change.conversation.uncopied().bodies_before).contains(&instances[0]) {
                     return Err(Rejection::BeingCopied.into());
                 }
@@ -228,7 +229,7 @@ impl Applying<'_> {
         ChangeTo { conversation, entry: self, at_ms }
     }
 
-    /// The same. Rejects if the conversation does not exist.
+    /// Like [`Self::change_to`], but rejects the command if the conversation does not exist.
     fn change_existing<'c>(
         &'c self,
         conversation: Option<&'c mut Conversation>,
@@ -264,7 +265,7 @@ impl Applying<'_> {
 }
 
 impl Put {
-    /// The settings in the `Put`. Those that it does not have stay as in `current`.
+    /// The `current` settings, overridden by those that the `Put` contains.
     fn over(&self, current: &Settings) -> Settings {
         Settings {
             token_budget: self.token_budget.unwrap_or(current.token_budget),

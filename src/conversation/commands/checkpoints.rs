@@ -20,8 +20,9 @@ use crate::restore::RestoredCheckpoints;
 /// Removes entries and adds others, in one step.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct WriteCheckpoints {
-    /// What the writer has seen. New entries may refer to any of that, so the epoch must be the same. Unseen
-    /// entries may refer to those that are removed, so a removal also requires that there are none.
+    /// The writer's cursor. Its epoch must be the current one, because new entries may refer to any entry
+    /// that the writer has seen. A removal also requires the cursor to be up to date, because unseen entries
+    /// may refer to the removed ones.
     pub cursor: CheckpointCursor,
     pub remove: BTreeSet<u64>,
     pub add: Vec<CheckpointEntry>,
@@ -109,8 +110,8 @@ impl Conversation {
         Ok(())
     }
 
-    /// Removes the copies of redacted messages. The epoch ends even if there is none, because clients cache
-    /// the messages that their entries refer to.
+    /// Removes the entries that are copies of redacted messages. A new epoch begins even if no entry is
+    /// removed, because clients cache the messages that their entries refer to.
     pub(super) fn redact_checkpoints(&mut self, redacted: &[(u64, EventId)], entry: &Applying<'_>) {
         let Some(checkpoints) = self.checkpoints.as_mut().map(Arc::make_mut) else { return };
         let ids: BTreeSet<u64> = redacted.iter().map(|(_, own)| own.id).collect();

@@ -1,5 +1,5 @@
-//! Commands: the entries of the Raft log. The proposer adds everything that replicas cannot compute alike,
-//! such as the time.
+//! Commands: the entries of the Raft log. The proposer adds everything that replicas cannot compute
+//! deterministically, such as the time.
 
 use bytes::Bytes;
 
@@ -37,7 +37,7 @@ pub struct Command {
     /// The proposer's clock, in ms since 1970. If it is behind the conversation's newest time, apply uses
     /// that time instead.
     pub now_ms: u64,
-    /// What the conversation must be like. Otherwise the command is rejected.
+    /// The command's preconditions. The command is rejected unless they hold.
     pub guard: Guard,
     pub action: Action,
     pub rules: Rules,
@@ -46,7 +46,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// A command that requires nothing of the conversation, under [`Rules::Protocol7`].
+    /// A command without preconditions, under [`Rules::Protocol7`].
     pub fn new(id: ConversationId, now_ms: u64, action: Action) -> Command {
         Command {
             id,
@@ -64,7 +64,8 @@ impl Command {
         Command { guard, ..Command::new(id, 0, action) }.under(Rules::Protocol16)
     }
 
-    /// Names the `newest` rules only as far as they can matter, since the older formats are shorter.
+    /// Sets the oldest rules under which the command has the same effect as under `newest`, since older
+    /// formats are shorter.
     pub fn under(self, newest: Rules) -> Command {
         let contents = self.action.contents();
         let needed = match newest {
@@ -77,7 +78,7 @@ impl Command {
     }
 
     /// Makes an expiry that the command sets or renews count from `latest_ms`, while its dates stay `now_ms`.
-    /// For a proposer that does not know whether its own clock or a later one is right.
+    /// A proposer uses this if it cannot tell whether its own clock or a later one is right.
     pub fn count_expiry_from(&mut self, latest_ms: u64) {
         self.latest_clock_ms = Some(latest_ms);
         self.rules = self.rules.max(Rules::Protocol16);
@@ -95,7 +96,7 @@ impl Command {
         self.latest_clock_ms.map_or(at_ms, |latest_ms| latest_ms.max(at_ms))
     }
 
-    /// The oldest version of the peer protocol whose nodes read it and apply it alike.
+    /// The oldest version of the peer protocol whose nodes can read this command and apply it identically.
     pub fn required_protocol(&self) -> u16 {
         self.action.required_protocol()
     }
@@ -131,7 +132,7 @@ pub enum Action {
         replacement: Vec<NewMessage>,
         if_version: Option<u64>,
         read_version: Option<u64>,
-        /// Only old logs have [`Counted::AlsoRewinds`], and then no `read_version`.
+        /// Only old logs have [`Counted::AlsoRewinds`]. Such commands have no `read_version`.
         counted: Counted,
     },
     Tombstone,
@@ -163,7 +164,7 @@ pub enum Action {
     Rewind {
         to_seq: i64,
         idempotency: Option<Idempotency>,
-        /// Only old logs have [`Counted::AlsoRewinds`], and then no key.
+        /// Only old logs have [`Counted::AlsoRewinds`]. Such commands have no idempotency key.
         counted: Counted,
     },
     /// Keeps the events up to `at_seq` for a fork, until the fork unpins them.
@@ -171,11 +172,11 @@ pub enum Action {
         fork: ForkRef,
         at_seq: u64,
     },
-    /// Says that a fork needs nothing more of this conversation.
+    /// Ends a pin, because its fork needs nothing more from this conversation.
     Unpin(ForkPin),
     /// Creates the conversation as a copy of another one's first events.
     Fork(Box<Fork>),
-    /// Brings what a fork still lacks.
+    /// Supplies records, bodies or redactions that a fork has not copied yet.
     Fill(Fill),
     BeginReply(Box<BeginReply>),
     ChangeReply(Box<ChangeReply>),
@@ -183,12 +184,14 @@ pub enum Action {
     Switch(Switch),
     /// Replaces a message of the transcript, and keeps the later ones.
     Edit(Box<EditEvent>),
-    /// An empty compaction of these events, and of the calls and results that belong to them.
+    /// Removes these events, and the calls and results that belong to them, by a compaction without a
+    /// summary.
     RemoveRounds {
         from_seq: u64,
         to_seq: u64,
     },
-    /// Says how events relate to earlier ones, as a switch or a reply did in the log that is being copied.
+    /// Records how events relate to earlier ones. Used when copying a log in which a switch or a reply
+    /// recorded that relation.
     Relate(Relation),
     PatchEvent(PatchEvent),
     TakeQueued(TakeQueued),
@@ -205,7 +208,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// A summary under the current rule.
+    /// A `Summarise` action that counts only summaries towards the limit, as all new commands do.
     pub fn summarise(
         range: CompactRange,
         replacement: Vec<NewMessage>,
@@ -215,7 +218,7 @@ impl Action {
         Action::Summarise { range, replacement, if_version, read_version, counted: Counted::Summaries }
     }
 
-    /// A rewind under the current rule.
+    /// A `Rewind` action that counts only summaries towards the limit, as all new commands do.
     pub fn rewind(to_seq: i64, idempotency: Option<Idempotency>) -> Action {
         Action::Rewind { to_seq, idempotency, counted: Counted::Summaries }
     }
@@ -230,7 +233,7 @@ pub struct Put {
     pub policy: Option<Policy>,
     /// A JSON object, as received.
     pub metadata: Option<Bytes>,
-    /// When the conversation was created and last changed, if that was earlier than this cluster knows.
+    /// Backdates the creation, as `updated_at_ms` does the last change. Only an earlier time takes effect.
     pub created_at_ms: Option<u64>,
     pub updated_at_ms: Option<u64>,
     pub expiry: Option<NewExpiry>,

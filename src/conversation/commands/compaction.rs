@@ -1,8 +1,8 @@
 //! Compaction replaces a range of messages, and the summaries within that range, with one summary. The
 //! log itself does not change.
 //!
-//! A summary without messages takes the range out of the window. No summary covers only a part of what was
-//! rewound: its range is widened. So clients that do not know what was rewound can go on compacting.
+//! A summary without messages takes the range out of the window. A summary never covers only part of a
+//! rewound range: its own range is widened instead. So clients can compact without knowing what was rewound.
 
 use std::ops::Range;
 
@@ -17,8 +17,8 @@ use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, Summary};
 use crate::record::state::{Counted, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
 
 impl ChangeTo<'_> {
-    /// `read_version` is that of the log which was summarised. Messages that were appended since do not
-    /// matter, and are not in the default range.
+    /// Applies a compaction. `read_version` is the version that the summariser read. Messages that were
+    /// appended since do not invalidate the summary, and are not in the default range.
     pub(crate) fn compact(
         &mut self,
         mut range: CompactRange,
@@ -93,7 +93,7 @@ impl ChangeTo<'_> {
     }
 
     /// Splits a rewound range so that a restored summary can begin at `seq`, or end before it. Rejects if a
-    /// summary with messages reaches across.
+    /// summary with messages spans that boundary.
     pub(crate) fn split_before(&mut self, seq: u64) -> Result<(), Rejection> {
         let summaries = &mut self.conversation.summaries;
         let at = summaries.partition_point(|summary| summary.to_seq < seq);
@@ -111,7 +111,8 @@ impl ChangeTo<'_> {
         Ok(())
     }
 
-    /// The range that is compacted, if that is allowed: with its defaults filled in, and widened.
+    /// Validates a compaction, and returns its range with the defaults filled in, widened to whole rewound
+    /// ranges.
     pub(crate) fn compactable(
         &self,
         range: CompactRange,

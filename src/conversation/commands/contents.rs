@@ -14,31 +14,34 @@ use crate::messages::message::NewMessage;
 use crate::record::relations::RelationKind;
 use crate::replies::chunks::Chunks;
 
-/// What an action has and does. By default, none of this holds.
+/// The properties of an action. All are false by default.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Contents {
-    /// Applying it looks up idempotency keys, so the store reads all of the conversation's keys first.
+    /// Applying the action looks up idempotency keys, so the store loads all of the conversation's keys
+    /// first.
     pub has_key: bool,
-    /// The same for the IDs of messages.
+    /// Applying the action looks up message IDs, so the store loads the conversation's IDs first.
     pub has_message_ids: bool,
-    /// It creates the conversation if there is none.
+    /// The action creates the conversation if there is none.
     pub(crate) creates: bool,
-    /// It adds messages to the record, and nothing else.
+    /// The action adds messages to the record, and does nothing else.
     pub only_appends: bool,
-    /// It deletes the conversation, and so always stops the open replies.
+    /// The action tombstones the conversation, and so always stops the open replies.
     pub(crate) closes: bool,
-    /// It can be a step of an erasure, a redaction or an expiry.
+    /// The action can be a step of an erasure, a redaction or an expiry.
     pub(crate) erases: bool,
-    /// It checks the guard itself, after it has looked for an earlier attempt. A retry gets its first
-    /// outcome, whatever its guard requires.
+    /// The action checks the preconditions itself, after looking for an earlier attempt. So a retry gets its
+    /// first outcome, even if the preconditions no longer hold.
     pub(crate) checks_guard: bool,
-    /// Its effect under [`Rules::Protocol7`](crate::Rules) can differ from the later ones.
+    /// The action's effect under [`Rules::Protocol7`](crate::Rules) can differ from that under later rules.
     pub(crate) depends_on_rules: bool,
-    /// Its effect under [`Rules::Protocol15`](crate::Rules) can differ from the earlier ones.
+    /// The action's effect under [`Rules::Protocol15`](crate::Rules) can differ from that under earlier
+    /// rules.
     pub(crate) follows_copies: bool,
-    /// The same for [`Rules::Protocol16`](crate::Rules).
+    /// The action's effect under [`Rules::Protocol16`](crate::Rules) can differ from that under earlier
+    /// rules.
     pub(crate) differs_in_protocol_16: bool,
-    /// Its bodies are unlikely to be read next, so they are not cached.
+    /// The action's bodies are unlikely to be read soon, so they are not cached.
     pub skips_cache: bool,
 }
 
@@ -82,7 +85,7 @@ impl Action {
             // An erased conversation is removed when its last fork unpins it.
             Action::Erase | Action::Expire | Action::Unpin(_) => Contents { erases: true, ..none },
             Action::Redact { .. } => Contents { erases: true, differs_in_protocol_16: true, ..none },
-            // Erasures may wait for the file of the lost message.
+            // An erasure may be waiting for the file that contains the lost message.
             Action::GiveUpSummary { .. } => Contents { erases: true, ..none },
             Action::Rewind { to_seq, idempotency, .. } => Contents {
                 has_key: idempotency.is_some(),
@@ -199,7 +202,7 @@ impl Action {
         }
     }
 
-    /// The messages that a client has sent with it. Those that are restored or copied do not count.
+    /// The messages that a client has sent with this action. Restored and copied messages are not included.
     fn sent_messages(&mut self) -> &mut [NewMessage] {
         match self {
             Action::Append { messages, .. } | Action::Summarise { replacement: messages, .. } => messages,
@@ -238,8 +241,8 @@ impl Action {
         }
     }
 
-    /// Gives a placeholder to each sent message that has reasoning but no receipt. That tells it from a reply
-    /// of a release without receipts.
+    /// Gives a placeholder receipt to each sent message that has reasoning but no receipt. This distinguishes
+    /// the message from a reply that a release without receipts stored.
     pub(crate) fn mark_missing_receipts(&mut self) {
         for message in self.sent_messages() {
             if message.parts.iter().any(|part| is_reasoning(&part.kind)) {
@@ -248,7 +251,7 @@ impl Action {
         }
     }
 
-    /// The oldest version of the peer protocol whose nodes read it and apply it alike.
+    /// The oldest version of the peer protocol whose nodes can read this action and apply it identically.
     pub(crate) fn required_protocol(&self) -> u16 {
         match self {
             Action::Retain(_) => PROTOCOL_20,

@@ -1,5 +1,5 @@
-//! Appends events again. The middle of a transcript changes in one way only: a rewind, and then any mix of
-//! new messages and copies. A switch, an edit and a sync are all planned so.
+//! Appends copies of earlier events. The middle of a transcript changes in one way only: a rewind, and then
+//! any mix of new messages and copies. A switch, an edit and a sync are all planned this way.
 //!
 //! A copy is the same message. It has the body, ID, time, pin and pairing of the event that it is made from,
 //! and a [relation](crate::record::relations) lets redactions and patched metadata reach it. It points at
@@ -25,7 +25,7 @@ use crate::record::relations::{RelationKind, Relations};
 use crate::record::runs::{ChangeKind, EventRun, HistoryError};
 use crate::record::transcript::Transcript;
 
-/// Most messages that an edit or a switch appends again. Its group applies nothing else meanwhile.
+/// Most messages that an edit or a switch may copy. The Raft group applies nothing else while it copies.
 pub(crate) const COPIES_MAX: u64 = 100_000;
 
 /// The events that a write appends again.
@@ -34,7 +34,8 @@ pub struct Copies {
     /// In the order in which they are appended.
     pub ranges: Vec<CopiedRange>,
     pub from_bodies: FromBodies,
-    /// `Copy` or `Moved`, if they repeat what another log has recorded. Otherwise the tree decides.
+    /// `Copy` or `Moved`, if the copies reproduce a relation that another log has recorded. Otherwise the
+    /// kind is derived from the tree.
     pub declared: Option<RelationKind>,
 }
 
@@ -51,17 +52,19 @@ pub struct CopiedRange {
 pub struct FromBodies {
     /// The digests of the IDs in tool calls and results, by original and part.
     pub call_ids: BTreeMap<(u64, u32), u64>,
-    /// Bodies that only the archive has, by original. The copies are in the window, which must not need it.
+    /// Bodies that only the archive has, by original. The command carries them, because the copies are in the
+    /// window, and a window must not depend on the archive.
     pub trimmed: BTreeMap<u64, Bytes>,
-    /// The version at which those were read.
+    /// The version at which the `trimmed` bodies were read.
     pub read_version: u64,
 }
 
 /// A copy, or the message of an edit, ready to be appended.
 pub(crate) struct PlannedCopy {
-    /// The body of a copy is empty.
+    /// The message. For a copy, its body is empty, and `location` points at the stored one.
     pub(crate) message: NewMessage,
-    /// `None` if a result has lost its call, and is paired as a new one would be.
+    /// The tool links of the message's parts. `None` if a result has lost its call, and must be paired like a
+    /// new result.
     pub(super) links: Option<Vec<ToolLink>>,
     pub(super) location: Location,
     pub(super) inserted_at_ms: u64,
@@ -75,7 +78,7 @@ pub(crate) struct Copier<'a> {
     call_ids: &'a BTreeMap<(u64, u32), u64>,
     /// Where the entry has the trimmed bodies, by original.
     brought: BTreeMap<u64, Location>,
-    /// Whether a result whose call is left behind looks for a new one.
+    /// Whether a result is paired again if its call is no longer in the transcript.
     pairs_anew: bool,
     /// An event that the command has edited, and the new position of each of its calls.
     pub(super) edited: Option<(u64, BTreeMap<u32, u32>)>,
@@ -101,7 +104,8 @@ impl FromBodies {
     /// Most bytes of trimmed bodies. They are replicated with the command.
     pub const BYTES_MAX: usize = 2 << 20;
 
-    /// Adds a trimmed body that was read at a version, if there is room. So add the newest first.
+    /// Adds a trimmed body that was read at `read_version`, if there is room. Room is limited, so callers
+    /// should add the newest bodies first.
     pub fn add_trimmed(&mut self, original: u64, body: Bytes, read_version: u64) {
         if self.trimmed.values().chain([&body]).map(Bytes::len).sum::<usize>() <= FromBodies::BYTES_MAX {
             self.trimmed.insert(original, body);
@@ -118,7 +122,8 @@ impl FromBodies {
         }
     }
 
-    /// A message that was redacted since its body was read. The entry has brought it to the disk again.
+    /// A message among the `trimmed` ones that was redacted after its body was read. The log entry has
+    /// written that body to the disk again, so it must be wiped.
     pub(crate) fn redacted_since(&self, log: Log<'_>) -> Result<Option<u64>, HistoryError> {
         if self.trimmed.is_empty() {
             return Ok(None);
@@ -134,12 +139,12 @@ impl<'a> Copier<'a> {
         from_bodies: &'a FromBodies,
         pairs_anew: bool,
     ) -> Result<Copier<'a>, Stopped> {
-        // Bodies that arrive later would not reach the copies.
+        // A fork must finish copying first, because bodies that arrive later would not reach the copies.
         if change.conversation.copied_from().is_some() {
             return Err(Rejection::BeingCopied.into());
         }
         let log = change.log();
-        // They are the last bodies of the entry.
+        // The trimmed bodies are the last bodies of the entry.
         let brought =
             from_bodies.trimmed.keys().rev().copied().zip(change.entry.locations.iter().rev().copied());
         Ok(Copier {
@@ -214,7 +219,7 @@ impl ChangeTo<'_> {
         Ok(())
     }
 
-    /// Tells whether an event was redacted, or is a copy of a placeholder.
+    /// Returns a predicate for whether an event was redacted, or is a copy of a redacted event.
     pub(super) fn is_redacted(&self) -> Result<impl Fn(u64) -> bool, HistoryError> {
         let relations = self.rules().follows_copies().then(|| self.log().relations()).transpose()?;
         let original = move |seq: u64| relations.map_or(seq, |relations| relations.original(seq));
@@ -261,7 +266,8 @@ impl ChangeTo<'_> {
             places.get(&relations.original(seq)).copied().or_else(|| relations.instance_in(seq, &kept))
         };
 
-        // As long as the copies follow a branch that exists, they are its nodes.
+        // While the copies follow an existing branch, they are recorded as copies of its nodes. After that
+        // they are moves.
         let mut parent = Some(relations.node(last_kept));
         let mut position = 0;
         for range in ranges {
@@ -382,7 +388,7 @@ impl Copies {
 }
 
 impl FromBodies {
-    /// A switch of peer protocol 10 is not `with_trimmed`.
+    /// `with_trimmed` is false for a switch of peer protocol 10, whose format has no trimmed bodies.
     pub(crate) fn write_to(&self, out: &mut Writer, with_trimmed: bool) {
         out.count(self.call_ids.len());
         for ((seq, part), digest) in &self.call_ids {

@@ -1,4 +1,5 @@
-//! Restores a conversation in memory, by the same code that replicas run, to prove that a cluster can.
+//! Restores a conversation in memory, by the same code that replicas run, to verify that a cluster could
+//! restore it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +24,7 @@ impl DryRun {
     /// Applies the next piece, as an encoded command. Returns the version that it reaches.
     ///
     /// # Errors
-    /// If a cluster would reject the piece, or could not read back what it makes of it.
+    /// If a cluster would reject the piece, or could not decode the resulting record.
     pub fn apply(&mut self, encoded: Bytes) -> Result<u64, String> {
         let (command, locations) =
             Command::decode(encoded, FrameLocation::default()).map_err(|error| error.to_string())?;

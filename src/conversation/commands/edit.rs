@@ -41,7 +41,7 @@ pub struct EditEvent {
     /// The digest of the new content. It is recorded if the message has an ID.
     pub content: u64,
     pub idempotency: Option<Idempotency>,
-    /// Has no IDs of calls: the record knows those that still matter.
+    /// Its `call_ids` are empty, because the record has the IDs of the calls that still matter.
     pub from_bodies: FromBodies,
 }
 
@@ -58,7 +58,7 @@ fn invalid(message: String) -> Stopped {
 }
 
 impl ChangeTo<'_> {
-    /// The outcome has the seq of the new message.
+    /// Applies an edit. The outcome has the seq of the new message.
     pub(crate) fn edit(&mut self, edit: &EditEvent) -> Result<Effects, Stopped> {
         let mut redacted = edit.from_bodies.redacted_since(self.log())?;
         let effects = self.edit_once(edit, &mut redacted).or_else(Stopped::effects)?;
@@ -84,7 +84,8 @@ impl ChangeTo<'_> {
                 self.repeat_outcome(&first, written(seq, self.conversation.outer(first.version), true))
             );
         }
-        // A message is often missing because of a change that the guard is there to detect.
+        // If the target is missing, report a failed precondition first: the change that it detects is often
+        // the cause.
         let old_seq = match self.target(edit).or_else(|e| self.check_writable(false).and(Err(e)))? {
             Target::Replaced(seq) => seq,
             Target::Unchanged(seq) => {
@@ -136,7 +137,8 @@ impl ChangeTo<'_> {
         let mut is_same =
             |seq| events.get(seq).map(|at| (at.location.len, at.location.crc) == (new.len, new.crc));
 
-        // An earlier attempt has rewound the event. If the request has a key, there was none.
+        // An earlier attempt may have rewound the event. A request with a key is no retry here, because its
+        // key would have been found.
         let may_be_retry = edit.idempotency.is_none();
         if !transcript.contains(edit.seq) {
             for seq in relations.edits_of(edit.seq).rev() {
@@ -159,7 +161,7 @@ impl ChangeTo<'_> {
         }
     }
 
-    /// Also returns the seq of the new message.
+    /// Plans the rewind, the new message and the copies. Also returns the seq of the new message.
     fn plan_edit(&self, edit: &EditEvent, old_seq: u64) -> Result<(Plan, u64), Stopped> {
         let Applying { command, outside, locations, .. } = *self.entry;
         let relations = self.relations()?;
@@ -172,7 +174,8 @@ impl ChangeTo<'_> {
         let mut copier = Copier::new(self, &from_bodies, false)?;
 
         let first_seq = self.first_to_rewind(&transcript, old_seq)?;
-        // Their copies would follow each other, and no switch could choose between them any more.
+        // Reject an edit before side-by-side replies. Their copies would follow each other, so no switch
+        // could choose between them any more.
         if let Some(reply) = relations.since(first_seq).iter().find(|relation| {
             relation.is_alternative()
                 && transcript.contains(relation.from_seq)
@@ -217,7 +220,8 @@ impl ChangeTo<'_> {
         Ok((plan, new_seq))
     }
 
-    /// The newest event up to `seq` such that no result from there on belongs to an earlier call.
+    /// The first event that an edit of `seq` must rewind: the newest one up to `seq` such that no result from
+    /// there on belongs to an earlier call.
     fn first_to_rewind(&self, transcript: &Transcript<'_>, seq: u64) -> Result<u64, Stopped> {
         let mut first = seq;
         let mut at = transcript.last_upto(u64::MAX);
@@ -245,7 +249,8 @@ impl ChangeTo<'_> {
         Ok(Some(Joined { seqs: place(start)..place(end), ..joined.clone() }))
     }
 
-    /// The patched metadata of a message. The edit gets it too, and the old version keeps it.
+    /// The patched metadata of the message at `seq`. The edited message gets a copy, and the old message
+    /// version keeps its own.
     fn patch_to_share(&self, seq: u64) -> Result<Option<Bytes>, Stopped> {
         let patches = self.conversation.patches();
         let patch = patches.get(self.relations()?.original(seq));

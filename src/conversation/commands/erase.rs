@@ -26,7 +26,7 @@ pub(crate) fn erase(
 ) -> Result<Effects, Stopped> {
     let before = entry.outside.erasure(&entry.command.id)?;
     let Some(conversation) = conversation else {
-        // An erasure that a restore has brought has no number in this cluster.
+        // An erasure that came from a restore has no Raft index in this cluster, so it counts as not found.
         let Erasure { index, .. } = before.filter(|before| before.index > 0).ok_or(Rejection::NotFound)?;
         return Ok(Effects::of(Outcome::Erased { index }));
     };
@@ -68,7 +68,7 @@ impl ChangeTo<'_> {
     /// Replaces the message of an event with a placeholder, in each of these `instances`, and removes its
     /// patched metadata. The placeholder's token counts are ignored.
     ///
-    /// That is always a new version for each, even if the event is redacted already.
+    /// Each instance gets a new version, even if the event is redacted already.
     pub(crate) fn redact(
         &mut self,
         seq: u64,
@@ -90,7 +90,7 @@ impl ChangeTo<'_> {
         for &instance in instances {
             let Some(redacted) = events.get(instance)?.with_body_of(placeholder, entry.locations[0]) else {
                 if instance != seq {
-                    // A client has wrongly declared it a copy.
+                    // A client has wrongly declared this instance a copy, so it is another message.
                     continue;
                 }
                 let message = format!("event {seq} has more or fewer parts than its placeholder");
@@ -142,8 +142,8 @@ impl ChangeTo<'_> {
         })
     }
 
-    /// The outcome of a redaction. It names the summaries that may still repeat some of the message. The
-    /// erasure names the original, since every backup that has the message has that instance.
+    /// The outcome of a redaction, which lists the summaries that may still repeat some of the message. The
+    /// erasure record names the original, since every backup that has the message has that instance.
     fn redacted_outcome(&self, instances: &[u64], identity: Option<Identity>) -> Effects {
         let Applying { index, command, .. } = *self.entry;
         let at_ms = command.now_ms;
@@ -175,8 +175,8 @@ impl ChangeTo<'_> {
         Err(Rejection::InvalidRange { message: format!("there is no event {seq}"), covering: None })
     }
 
-    /// The remembered request that has appended an event, with its number. Its digest is taken out: it would
-    /// identify a repeated request by its content.
+    /// The idempotency record of the request that appended an event, with its number and key. The request's
+    /// digest is erased, because it would identify the redacted content.
     fn request_of(&self, seq: u64) -> Result<Option<(u64, [u8; 16], IdempotencyRecord)>, HistoryError> {
         let id = &self.entry.command.id;
         // Requests are numbered in the order of their events.

@@ -44,7 +44,7 @@ pub(crate) fn begin(
     };
     forked.leading_system = leading_system.cloned().map(Box::new);
     forked.calls = fork.calls.clone();
-    // If writes move the end, this is the first one.
+    // For a sliding expiry, the fork's creation counts as its first write.
     let base_ms = entry.command.expiry_base_ms(entry.command.now_ms);
     forked.generation.expiry = fork.expiry.map(|expiry| Expiry {
         due_ms: expiry.after_ms.map_or(expiry.due_ms, |after_ms| base_ms.saturating_add(after_ms)),
@@ -69,7 +69,7 @@ pub(crate) fn begin(
     let summaries: Vec<Summary> = fork.summaries.iter().map(&mut located).collect();
     let superseded = fork.superseded.iter().map(located);
     forked.summaries.clone_from(&summaries);
-    // In this order, each one covers those before it that it overlaps.
+    // In this order, each range covers the earlier ranges that it overlaps.
     let history = fork.rewound.iter().cloned().chain(superseded).chain(summaries);
     let history = history.filter(|summary| fork.lineage.is_empty() || !summary.is_gap());
     let mut change = entry.change_to(&mut forked);
@@ -115,7 +115,7 @@ impl ChangeTo<'_> {
             FillPart::Redacted { version, seq, placeholder }
                 if *version > before.erased_after && before.records_before == 1 =>
             {
-                // The source names each of its copies, too.
+                // The source reports a redaction for each copy too, so only this instance is redacted.
                 let effects = self.redact(*seq, &[*seq], placeholder)?;
                 (Uncopied { erased_after: *version, ..before }, effects)
             }
@@ -168,7 +168,8 @@ impl ChangeTo<'_> {
         let mut events = self.log().events();
         for (&seq, newest) in shared.iter().zip(relations.newest_instances(&shared, u64::MAX)) {
             let own = events.get(seq)?.location;
-            // The newest has the body, unless a client has wrongly declared it a copy.
+            // The newest instance has the body, unless a client has wrongly declared it a copy. Then try the
+            // others.
             let others = iter::once_with(|| relations.instances(seq).into_iter().rev()).flatten();
             for newer in iter::once(newest).chain(others).take_while(|instance| *instance > seq) {
                 let at = located

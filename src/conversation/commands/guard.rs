@@ -1,5 +1,5 @@
-//! What a write requires of its conversation. Apply judges it. So of several writes at one moment that all
-//! require the same, only the first is applied.
+//! The preconditions of a write. They are checked when the command is applied, so of several concurrent
+//! writes with the same precondition, only the first succeeds.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -48,7 +48,7 @@ pub enum Revisions {
 }
 
 impl Revisions {
-    /// Whether the conversation is at one of them. `None` if it does not exist.
+    /// Whether `current` is one of these revisions. `current` is `None` if the conversation does not exist.
     fn contain(&self, current: Option<Revision>) -> bool {
         match (self, current) {
             (_, None) => false,
@@ -61,15 +61,16 @@ impl Revisions {
 /// What must hold for the conversation when a command is applied. Every field that is set must hold.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Guard {
-    /// It is at this version (`if_version`).
+    /// The conversation is at this version (`if_version`).
     pub version: Option<u64>,
-    /// It is at one of these revisions (`If-Match`).
+    /// The conversation is at one of these revisions (`If-Match`).
     pub one_of: Option<Revisions>,
-    /// It is at none of these revisions (`If-None-Match`).
+    /// The conversation is at none of these revisions (`If-None-Match`).
     pub none_of: Option<Revisions>,
     /// What a new turn does while a reply is open.
     pub if_replying: IfReplying,
-    /// The command was judged at this version, and has stopped replies since. See `replies::turns`.
+    /// The version at which the command's first attempt passed its checks, before it stopped the open
+    /// replies. See `replies::turns`.
     pub stopped_at: Option<u64>,
 }
 
@@ -79,8 +80,8 @@ impl Guard {
         *self == Guard::default()
     }
 
-    /// Rejects unless the conversation is at a revision that the guard allows. `None` if it does not exist.
-    /// Does not look at `version`.
+    /// Rejects unless the conversation is at an allowed revision. `current` is `None` if the conversation
+    /// does not exist. Does not check the `version` field.
     pub fn check_revision(&self, current: Option<Revision>) -> Result<(), Rejection> {
         let holds = self.one_of.as_ref().is_none_or(|required| required.contain(current))
             && !self.none_of.as_ref().is_some_and(|excluded| excluded.contain(current));

@@ -1,7 +1,7 @@
-//! Answers the queue's question: can this tool call still get a result?
+//! Decides whether a tool call can still get a result.
 //!
-//! Queued messages wait for the calls that can. Calls are given up from the oldest on, so the answer is one
-//! seq, `Queue::interrupted_upto`: no call up to it will get a result. That seq only rises.
+//! Queued messages wait for the calls that can. Calls are given up from the oldest on, so one seq is enough,
+//! `Queue::interrupted_upto`: no call up to it will get a result. That seq only rises.
 //!
 //! | A call gets no result if | Checked when | By |
 //! | --- | --- | --- |
@@ -49,7 +49,7 @@ impl ChangeTo<'_> {
         };
         let conversation = &mut *self.conversation;
         let waits = conversation.queue_state() == Some(QueueState::AwaitsResults);
-        // A fork rejects copies until it has all its events, but not a retry.
+        // Skip a fork that lacks records. It rejects new copies, but a retry can still get here.
         if may_close && waits && conversation.unanswered().is_some() && !conversation.lacks_records() {
             let history = PendingHistory { effects, stored: self.entry.outside };
             let closed_upto = self.closed_upto(Log { history: &history, ..self.log() })?;
@@ -58,7 +58,7 @@ impl ChangeTo<'_> {
         Ok(())
     }
 
-    /// The last seq at the end of the newest reply that did not complete, if the record still has that reply.
+    /// The log's last seq when the newest incomplete reply ended, if the record still has that reply.
     fn broken_off_upto(&self) -> Result<u64, HistoryError> {
         let replies = &self.conversation.replies;
         let remembered =
@@ -74,7 +74,7 @@ impl ChangeTo<'_> {
         Ok(self.conversation.awaited_calls().filter(|seq| is_redacted(*seq)).max().unwrap_or(NO_CALL))
     }
 
-    /// The last three rows of the table.
+    /// The seq up to which calls get no result by the last three rows of the module's table.
     fn closed_upto(&self, log: Log<'_>) -> Result<u64, HistoryError> {
         let version = self.conversation.version;
         let upto_seq = if self.rules().checks_all_calls() {
@@ -86,8 +86,8 @@ impl ChangeTo<'_> {
         Ok(upto_seq.min(self.conversation.last_seq))
     }
 
-    /// The newest awaited event that contains no call any more. The changes of a fork do not name the
-    /// redactions that it has inherited, so only the event itself tells.
+    /// The newest awaited event whose calls were replaced by a placeholder. A fork's changes do not list the
+    /// redactions that it has inherited, so the event itself must be read.
     fn placeholders_upto(&self, log: Log<'_>) -> Result<u64, HistoryError> {
         let mut events = log.events();
         let mut upto_seq = NO_CALL;

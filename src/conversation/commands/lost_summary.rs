@@ -1,7 +1,7 @@
 //! Giving up a message of a summary that no replica can read any more.
 //!
-//! A placeholder replaces it wherever the history has it, so that nothing refers to its file. That makes no
-//! version: the summary keeps its range and its token counts.
+//! A placeholder replaces the message throughout the history, so that nothing refers to its file. This
+//! creates no version: the summary keeps its range and its token counts.
 
 use super::apply::{ChangeTo, Effects};
 use super::outcome::Outcome;
@@ -11,7 +11,7 @@ use crate::record::runs::{Change, ChangeKind, ChangeRun, History, HistoryError, 
 use crate::{Conversation, ConversationId};
 
 impl Conversation {
-    /// The messages of all summaries that it has ever had.
+    /// The messages of all summaries that the conversation has ever had.
     pub fn summary_messages(
         &self,
         id: &ConversationId,
@@ -32,7 +32,8 @@ impl Conversation {
 }
 
 impl ChangeTo<'_> {
-    /// Replaces the messages with this length and checksum. Locations differ between replicas.
+    /// Replaces the messages with this length and checksum. A location cannot identify them, because
+    /// locations differ between replicas.
     ///
     /// It counts as a change even if none is found.
     pub(crate) fn give_up_summary(

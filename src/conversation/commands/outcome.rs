@@ -10,7 +10,7 @@ use crate::replies::ReplyInfo;
 /// The result of applying a command. A rejection is an outcome too. Every replica computes the same one.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Outcome {
-    /// To `Put`, `PatchMetadata` and `Fork`.
+    /// The outcome of `Put`, `PatchMetadata` and `Fork`.
     Settled {
         created: bool,
         changed: bool,
@@ -30,26 +30,27 @@ pub enum Outcome {
     Tombstoned {
         changed: bool,
     },
-    /// To watermarks. `moved` is the number of conversations whose watermark advanced.
+    /// The outcome of advancing watermarks. `moved` is the number of conversations whose watermark advanced.
     WatermarksMoved {
         moved: u32,
     },
-    /// To trims. `events` is the number of trimmed messages.
+    /// The outcome of trims. `events` is the number of trimmed messages.
     Trimmed {
         events: u64,
     },
-    /// To a restored piece. `version` is the version after it.
+    /// The outcome of restoring a piece. `version` is the version after it.
     Restored {
         version: u64,
     },
     Written(Written),
-    /// To a write of checkpoints: the cursor after it.
+    /// The outcome of a write of checkpoints: the cursor after it.
     Checkpointed(CheckpointCursor),
     /// `index` is the Raft index of the entry that erased the conversation.
     Erased {
         index: u64,
     },
-    /// `index` is the Raft index of the entry. `summaries` are the ranges of those that cover the event.
+    /// `index` is the Raft index of the entry. `summaries` are the ranges of the summaries that cover the
+    /// event.
     Redacted {
         index: u64,
         version: u64,
@@ -77,23 +78,23 @@ pub enum Outcome {
     },
     /// What the fork lacks now.
     Filled(Uncopied),
-    /// To overdue conversations. `conversations` is the number of those that have ended.
+    /// The outcome of expiring overdue conversations. `conversations` is the number that have ended.
     Ended {
         conversations: u32,
     },
-    /// To finished erasures. `erasures` is the number of those that were still open.
+    /// The outcome of marking erasures as done. `erasures` is the number that were still open.
     ErasuresDone {
         erasures: u32,
     },
-    /// To the commands of a reply: its state afterwards, and whether the command had an effect.
+    /// The outcome of a reply's command: the reply's state afterwards, and whether the command had an effect.
     Replied {
         reply: Box<ReplyInfo>,
         changed: bool,
     },
-    /// To an entry with chunks. For each write, the number of chunks that its reply has afterwards, and the
-    /// number of queued messages.
+    /// The outcome of an entry with chunks. For each write, the number of chunks that its reply has
+    /// afterwards, and the number of queued messages.
     Chunks(Vec<Result<(u64, u32), Rejection>>),
-    /// To a write whose messages wait under this number, and to their withdrawal.
+    /// The outcome of a write whose messages are queued under `number`, and of their withdrawal.
     Queued {
         number: u64,
         version: u64,

@@ -5,7 +5,8 @@ use crate::record::rejection::Stopped;
 use crate::record::runs::ChangeKind;
 
 impl ChangeTo<'_> {
-    /// Open replies do not matter, so that their writers can call the model again. A retry changes nothing.
+    /// Records an overflow. It is accepted while replies are open, so that their writers can call the model
+    /// again. A retry changes nothing.
     pub(crate) fn overflow(&mut self, max_tokens: u64) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         let last_seq = self.conversation.last_seq;

@@ -22,7 +22,7 @@ pub struct PatchEvent {
 }
 
 impl ChangeTo<'_> {
-    /// The outcome has the seq of the message's newest instance.
+    /// Patches a message's metadata. The outcome has the seq of the message's newest instance.
     pub(crate) fn patch_event(&mut self, change: &PatchEvent) -> Result<Effects, Stopped> {
         if change.at_version < self.conversation.first_version() {
             return Err(Rejection::NotFound.into());

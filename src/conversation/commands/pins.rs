@@ -65,13 +65,13 @@ impl ChangeTo<'_> {
     }
 }
 
-/// Applies what is different for a conversation that is erased while forks copy from it, or while it is
-/// copied itself. Returns `None` if the command is applied as to any other conversation.
+/// Handles the erasure of a conversation that forks still copy from, or that is itself a fork which is still
+/// copying. Returns `None` if the command is to be applied as usual.
 ///
 /// - The erasure only hides the conversation.
-/// - In between, it exists only for its forks and its source. Its id is not free yet.
-/// - It is removed when its last fork has everything. If it is itself a fork, its source has to learn first
-///   that it needs nothing more.
+/// - While hidden, the conversation exists only for its forks and its source. Its id is not free yet.
+/// - The conversation is removed when its last fork has copied everything. If it is itself a fork, its pin on
+///   the source must end first.
 pub(crate) fn stay_while_copied(
     conversation: &mut Conversation,
     entry: &Applying<'_>,
@@ -102,13 +102,15 @@ pub(crate) fn stay_while_copied(
     };
     if let Some(outcome) = last_outcome {
         let effects = erase::erase(Some(conversation), entry)?;
-        // The outcome of `Erase` has named the entry that hid the conversation.
+        // Keep the index and time of the entry that hid the conversation, because the outcome of `Erase`
+        // reported that index.
         let of_request = |erasure| Erasure { index: hidden.index, at_ms: hidden.at_ms, ..erasure };
         return Ok(Some(Effects { erased: effects.erased.map(of_request), outcome, ..effects }));
     }
     let rejection = match action {
         Action::Unpin(_) => return Ok(None),
-        // Its own forks need all of it. Once it is complete, a `Fill` is meant for a new fork by the same id.
+        // A hidden fork keeps copying, because its own forks need all of it. Once it is complete, a `Fill` is
+        // meant for a new fork with the same id.
         Action::Fill(_) if is_fork => return Ok(None),
         Action::Erase => return Ok(Some(Effects::of(Outcome::Erased { index: hidden.index }))),
         _ if action.contents().creates => Rejection::BeingCopied,

@@ -6,9 +6,10 @@
 //!
 //! - It *repeats* an earlier write, and then rewinds and appends nothing. So a late retry cannot undo what
 //!   came after its first attempt.
-//! - It is applied, and then each of its messages is in the transcript. Only `replace` without `rewind_to`
-//!   has exceptions, since it is how clients send a whole history again: an outdated message stands for its
-//!   newer revision. One that was redacted is left out, and so is a rewound one if the conversation went on.
+//! - It is applied, and then each of its messages is in the transcript. The exception is `replace` without
+//!   `rewind_to`, which clients use to send a whole history again. There, an outdated message resolves to its
+//!   newer revision, a redacted message is left out, and so is a rewound message if the conversation has
+//!   continued since.
 //! - It is rejected.
 
 use std::collections::BTreeMap;
@@ -43,7 +44,7 @@ pub(crate) struct Plan {
     new_ids: Vec<(u64, EventId)>,
     /// The seq of the last event, once the new ones are appended.
     last_seq: u64,
-    /// The originals whose patched metadata goes to a new revision, each with the seq of that.
+    /// Pairs of an original and the seq of the new revision that takes over its patched metadata.
     moved_patches: Vec<(u64, u64)>,
 }
 
@@ -58,7 +59,7 @@ impl Plan {
         Plan { last_seq: conversation.last_seq, ..Plan::default() }
     }
 
-    /// The next message is the event at `seq`.
+    /// Resolves the write's next message to the existing event at `seq`.
     pub(crate) fn reuse(&mut self, seq: u64) {
         self.placed += 1;
         self.seqs.push(seq);
@@ -68,7 +69,7 @@ impl Plan {
         self.last_seq + 1
     }
 
-    /// The next message is appended. Returns its seq.
+    /// Plans to append the write's next message. Returns its seq.
     pub(crate) fn append(&mut self, own: Option<EventId>) -> u64 {
         let position = self.placed;
         self.placed += 1;
@@ -139,8 +140,8 @@ impl Plan {
         Ok(self)
     }
 
-    /// Has each new revision take over the patched metadata of the one before it. For writes that replace
-    /// messages.
+    /// Makes each new revision take over the patched metadata of the previous one. Used for writes that
+    /// replace messages.
     pub(crate) fn keep_patches(&mut self, change: &ChangeTo<'_>) -> Result<(), Stopped> {
         if change.conversation.patches().is_empty() {
             return Ok(());
@@ -164,7 +165,7 @@ impl Plan {
         })
     }
 
-    /// The positions of those in the write.
+    /// The positions of the new messages within the write.
     pub(crate) fn new_positions(&self) -> impl Iterator<Item = usize> {
         self.appended.iter().flat_map(|appended| match appended {
             Appended::New(range) => range.clone(),
@@ -180,7 +181,7 @@ impl Plan {
         })
     }
 
-    /// Each is a version of its own.
+    /// The number of relations that the plan records. Each creates a version.
     pub(crate) fn relation_count(&self) -> usize {
         self.relations.0.len()
     }
@@ -190,7 +191,7 @@ impl Plan {
 pub(crate) struct Revisions {
     own: EventId,
     all: Vec<Revision>,
-    /// The revision that the write has caused itself, by stopping a reply. It is not among the others.
+    /// The revision that the write has caused itself, by stopping a reply. It is not in `all`.
     stopped: Option<Revision>,
 }
 
@@ -233,8 +234,8 @@ impl Revisions {
         self.current().is_some_and(Revision::is_redacted)
     }
 
-    /// The revisions that an earlier attempt of the same write may have made. The content of a redacted one
-    /// is unknown, so it passes for any.
+    /// The revisions that an earlier attempt of the same write may have made. The content of a redacted
+    /// revision is unknown, so it matches any content.
     fn repeated(&self, replace: bool) -> impl Iterator<Item = Revision> {
         let is_redacted = self.is_redacted();
         let is_same = move |revision: &Revision| {
@@ -253,7 +254,8 @@ impl Revisions {
         let stopped =
             self.stopped.filter(|revision| revision.content != self.own.content).map(|revision| revision.seq);
         let Some(current) = self.current() else { return Ok(stopped) };
-        // The message may be the one that was redacted, and must not come back unless the client insists.
+        // The message may be the one that was redacted. It must not return unless the client sends both
+        // `rewind_to` and an idempotency key.
         let insists = write.rewind_to.is_some() && write.idempotency.is_some();
         if !insists && !self.was_stored() && self.redacted().next().is_some() {
             return Err(Rejection::EventIdTaken { seq: current.seq });
@@ -281,7 +283,7 @@ impl Revisions {
             Some(current) if !current.is_gap && current.seq <= upto_seq => Ok(Some(current.seq)),
             Some(current) if current.is_redacted() && write.rewind_to.is_none() => Ok(Some(current.seq)),
             Some(current) if current.is_redacted() => Err(Rejection::EventIdTaken { seq: current.seq }),
-            // A stale history must not bring back what the conversation has left behind.
+            // A stale history must not bring back a rewound message once the conversation has continued.
             Some(current) if current.seq < upto_seq && write.rewind_to.is_none() && self.was_stored() => {
                 Ok(Some(current.seq))
             }
@@ -291,7 +293,7 @@ impl Revisions {
 }
 
 impl ChangeTo<'_> {
-    /// `created`: the same write has just created the conversation.
+    /// Plans a write. `created` is set if the same write has just created the conversation.
     pub(crate) fn plan(&self, write: &Write, created: bool) -> Result<Plan, Stopped> {
         if !self.rules().reads_all_revisions() {
             return self.plan_as_protocol_7(write, created);
@@ -313,7 +315,8 @@ impl ChangeTo<'_> {
                     revisions.replaced(write)?.map(|seq| seq - 1).into_iter().chain(plan.keeps).min();
             }
         }
-        // A range that does not fit is often the result of a change that the guard is there to detect.
+        // If the range is invalid, report a failed precondition first: the change that it detects is often
+        // the cause.
         plan.rewound =
             self.rewound_after(plan.keeps).or_else(|e| self.check_writable(created).and(Err(e)))?;
         let keeps = plan.keeps.unwrap_or(u64::MAX);

@@ -44,7 +44,7 @@ impl ChangeTo<'_> {
         Ok(plan)
     }
 
-    /// Appends the events of a reply. What is rejected is tried again with less: without replacing the
+    /// Appends the events of a reply. A rejected write is retried with fewer features: without replacing the
     /// continued event, and then without ids.
     pub(crate) fn append_reply_as_protocol_7(
         &mut self,

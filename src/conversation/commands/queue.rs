@@ -1,9 +1,9 @@
 //! Queues user messages, and lets them join the transcript.
 //!
 //! A message is *held* while a reply is open, or a tool call of the current turn awaits its result. The
-//! command that ends the hold also appends the messages, so no crash can come in between. Its outcome names
-//! its own version, so to its sender the messages are later appends of somebody else. `interrupted_calls`
-//! decides which calls still await a result.
+//! command that ends the hold also appends the messages, so no crash can come in between. That command's
+//! outcome has the version before the messages, so its sender sees them as later appends by another client.
+//! `interrupted_calls` decides which calls still await a result.
 //!
 //! ```text
 //! 1  user       Plan three days.
@@ -35,9 +35,10 @@ use crate::retention::erasure::ErasureRecord;
 /// Lets the queued messages join now.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TakeQueued {
-    /// The open reply that takes them, and its writer. Any other open reply rejects the command.
+    /// The open reply that takes the messages, and its writer. The command is rejected if any other reply is
+    /// open.
     pub by: Option<(ReplyId, u64)>,
-    /// Gives up the tool calls that await a result. Otherwise they reject the command.
+    /// Gives up the tool calls that await a result. Without it, the command is rejected while there are any.
     pub interrupts: bool,
 }
 
@@ -64,7 +65,8 @@ impl Write {
 }
 
 impl IdempotencyRecord {
-    /// Whether its request was queued and then withdrawn. `version` is then the number that it had.
+    /// Whether the request was queued and then withdrawn. `version` is then the number that it had in the
+    /// queue.
     pub(super) fn is_withdrawn(&self) -> bool {
         self.count == 0 && self.body == IdempotencyRecord::ERASED
     }
@@ -89,7 +91,8 @@ impl Conversation {
         locations: &[Location],
     ) -> Result<(), Rejection> {
         let known = self.queued().last().map_or(0, |(last, _)| last.number);
-        // An archive may have a newer queue than log.
+        // An archive's queue may be newer than its log, so skip messages that were queued after the restored
+        // version.
         let numbers = known + 1..=self.version();
         for (queued, location) in queued.iter().zip(locations).filter(|(it, _)| numbers.contains(&it.number))
         {
@@ -181,8 +184,9 @@ impl ChangeTo<'_> {
         Effects { changed, ..Effects::of(Outcome::Queued { number, version, state, changed }) }
     }
 
-    /// Keeps a user message from overtaking queued ones that no reply holds. It interrupts the calls that do,
-    /// so its proposer lets them join first. A write that has a queued message itself has given it its place.
+    /// Keeps a user message from overtaking queued messages that only tool calls hold. The message would
+    /// interrupt those calls, so the proposer must let the queued messages join first. A write that itself
+    /// contains a queued message is exempt, because it has chosen that message's position.
     pub(super) fn check_none_queued<'m>(
         &self,
         mut messages: impl Iterator<Item = &'m NewMessage>,
@@ -199,8 +203,8 @@ impl ChangeTo<'_> {
         if overtakes { Err(QueueRejection::TakeFirst { version }.into()) } else { Ok(()) }
     }
 
-    /// Rejects a rewind that stops replies, if that stop makes messages join. The rewind would remove them.
-    /// An edit copies them.
+    /// Rejects a rewind that stops replies, if that stop makes queued messages join: the rewind would remove
+    /// them. An edit is allowed, because it copies them.
     pub(super) fn check_rewinds_none_queued(&self) -> Result<(), Rejection> {
         let command = self.entry.command;
         let conversation = &*self.conversation;
@@ -214,7 +218,8 @@ impl ChangeTo<'_> {
         if would_join || have_joined { Err(QueueRejection::WouldRewind.into()) } else { Ok(()) }
     }
 
-    /// Runs after every command that has changed a conversation with a queue.
+    /// Updates the queue, and lets its messages join if nothing holds them. Runs after every command that has
+    /// changed a conversation with a queue.
     pub(super) fn tend_queue(&mut self, effects: &mut Effects) -> Result<(), HistoryError> {
         // A restored conversation keeps the version of its backup, and a withdrawal ends no hold.
         let is_exempt = matches!(self.entry.command.action, Action::Restore(_) | Action::Withdraw { .. });
@@ -284,14 +289,16 @@ impl ChangeTo<'_> {
                 effects.idempotency_put.extend(remembered.put);
                 effects.idempotency_remove.extend(remembered.remove);
             }
-            // With too many keys this one is lost, since the message was accepted and must go on.
+            // If there are too many keys, drop this key. The message was already accepted, so it cannot be
+            // rejected now.
             Err(Stopped::Rejected(_)) => {}
             Err(Stopped::History(error)) => return Err(error),
         }
         Ok(())
     }
 
-    /// The outcome has the events of the last join that nobody has replied to, so a retry gets them too.
+    /// Lets the queued messages join. The outcome has the events of the last unanswered join, so a retry gets
+    /// them too.
     pub(super) fn take_queued(&mut self, take: &TakeQueued) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         let conversation = &*self.conversation;
@@ -345,7 +352,8 @@ impl ChangeTo<'_> {
         Ok(effects)
     }
 
-    /// Tells a retry from a withdrawal that comes too late.
+    /// Handles the withdrawal of a message that is not in the queue. A retry succeeds, but the withdrawal is
+    /// rejected if the message has joined or never existed.
     fn withdrawn_before(&self, number: u64) -> Result<Effects, Stopped> {
         let first = self.conversation.inner(number).min(self.conversation.version);
         let mut changes = self.log().changes(first..)?.map(|read| read.map(|(_, change)| change));

@@ -1,8 +1,8 @@
 //! Removes messages from the transcript and from every branch.
 //!
-//! What belongs to a message goes with it: its other texts, and if asked its tool calls and results.
-//! Otherwise these would take its place in the tree, and return as versions. Each is recorded as a removed
-//! version, so that readers of the history need not know this rule.
+//! A message is removed together with its other texts, and on request with its tool calls and results.
+//! Otherwise these would take its place in the tree, and reappear as message versions. Each removal is
+//! recorded separately, so that readers of the history need not know this rule.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::record::relations::{Relation, RelationKind};
 use crate::record::runs::{ChangeKind, ChangeRun, CompactRange, Summary};
 use crate::record::state::Counted;
 
-/// What a removal takes along from other branches.
+/// What a removal also removes from other branches.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Along {
     Texts,
@@ -30,8 +30,8 @@ pub(super) enum Along {
 const SCANS_MAX: usize = 8;
 
 impl ChangeTo<'_> {
-    /// An empty compaction of the smallest range that has these events, and only whole rounds. Rejects if
-    /// that would take along what the user said.
+    /// Removes the smallest range of whole rounds that contains these events. Rejects if widening the range
+    /// would also remove text that the user wrote.
     pub(crate) fn remove_rounds(&mut self, from_seq: u64, to_seq: u64) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         self.has_event(from_seq)?;
@@ -75,7 +75,7 @@ impl ChangeTo<'_> {
         }
         if self.rules().follows_copies() && from <= to {
             let range = match self.cut_summary(from, to) {
-                // The gaps at its ends may be hidden by that summary.
+                // Trim the gaps from both ends of the range, because the summary may hide them.
                 Some(_) => (transcript.skipped.at_or_after(from), transcript.last_upto(to)),
                 None => self.compactable(
                     CompactRange { from: Some(from), to: Some(to) },
@@ -104,8 +104,8 @@ impl ChangeTo<'_> {
         ranges.find(|(from_seq, to_seq)| *from_seq < from || to < *to_seq)
     }
 
-    /// Removes a range of the transcript. A summary that has a part of it ends, since it may repeat that
-    /// part.
+    /// Removes a range of the transcript. A summary that covers part of the range is lifted, since it may
+    /// repeat that part.
     pub(super) fn remove(&mut self, range: (u64, u64), along: Along) -> Result<Effects, Stopped> {
         let log = self.log();
         let others = self.removed_along(range, &log.transcript()?.skipped, along)?;
@@ -121,7 +121,7 @@ impl ChangeTo<'_> {
         Ok(Effects { changed: true, full_changes, ..Effects::of(Outcome::Compacted { version }) })
     }
 
-    /// `summaries` are those in force afterwards.
+    /// Removes a range that a summary partly covers. `summaries` are the ones in force afterwards.
     pub(super) fn remove_summarised(&mut self, range: (u64, u64), summaries: Vec<Summary>) -> Vec<ChangeRun> {
         self.conversation.summaries = summaries;
         self.conversation.lose_joined(range.0..=range.1);
@@ -150,7 +150,7 @@ impl ChangeTo<'_> {
         if self.log().transcript()?.skipped.ranges().is_empty() {
             return Ok(Vec::new());
         }
-        // The IDs of its older events tell their revisions.
+        // Finding revisions needs the IDs of older events, which a fork may not have copied yet.
         if self.conversation.lacks_records() {
             return Err(Rejection::BeingCopied.into());
         }
@@ -209,7 +209,7 @@ impl ChangeTo<'_> {
             if originals.contains(original) || shown.get(original).is_some() {
                 continue;
             }
-            // Such a message stays, and its result reads as text.
+            // A message that also has the user's text stays, and windows show its result as text.
             if !has_words_of_user(meta) {
                 results.insert(original);
             }

@@ -196,7 +196,8 @@ impl ChangeTo<'_> {
                 let history = PendingHistory { effects, stored: self.entry.outside };
                 let original = Log { history: &history, ..self.log() }.events().get(*of_seq)?.location;
                 self.at_ms = *inserted_at_ms;
-                // Snapshots look for shared bodies only then, and the relation may come in a later piece.
+                // Snapshots look for shared bodies only if this flag is set, and the copy's relation may come
+                // in a later piece.
                 self.conversation.annotations.get_or_insert_default().has_relations = true;
                 let full = self.restore_events(std::slice::from_ref(message), &[original], recorded);
                 effects.full_events.extend(full);
@@ -231,7 +232,7 @@ impl ChangeTo<'_> {
                 self.remove_summarised(range, summaries)
             }
             ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, inserted_at_ms, replacement }) => {
-                // Only messages have a time.
+                // The time is stored with a summary's messages, so an empty summary has none.
                 if !replacement.is_empty() {
                     self.at_ms = *inserted_at_ms;
                 }

@@ -1,7 +1,7 @@
 //! An operator's retention period: a sliding expiry for a conversation that has none of its own.
 //!
 //! It differs from an application's expiry in three ways, so that a mistake destroys as little as possible:
-//! - Nothing expires within the grace, however long ago its last change was.
+//! - A conversation does not expire within the grace, however long ago its last change was.
 //! - Setting it makes no version and keeps `updated_at`, so lists keep their order.
 //! - It stays in this cluster's record. Forks, exports, backups and the archive omit it, so that a copy is
 //!   never overdue when it is made. The operator's next run gives the copy a new grace.
@@ -14,7 +14,7 @@ use crate::record::times::Expiry;
 pub struct RetentionPeriod {
     /// The conversation expires this long after its last write.
     pub after_ms: u64,
-    /// It does not expire within this time of the command.
+    /// The conversation does not expire until at least this long after the command.
     pub grace_ms: u64,
 }
 

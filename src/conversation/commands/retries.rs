@@ -20,7 +20,7 @@ impl ChangeTo<'_> {
         &self,
         request: Option<Idempotency>,
     ) -> Result<Option<IdempotencyRecord>, Stopped> {
-        // The same request would have been recognised as a queued one.
+        // A retry of a queued request is recognised earlier, so this is another request with the same key.
         if request.is_some_and(|request| self.conversation.queued_under(request.key).is_some()) {
             return Err(Rejection::IdempotencyConflict.into());
         }
@@ -118,7 +118,7 @@ pub(crate) fn returned_seqs(
 ) -> Result<Vec<u64>, HistoryError> {
     let first_seq = *appended.start();
     let last_seq = *appended.end();
-    // Without ids, nothing tells which older events the first request has named.
+    // Without ids, there is no way to find the existing events that the first request returned.
     let is_all_appended = !write.copies.is_empty() || last_seq + 1 - first_seq == write.messages.len() as u64;
     if write.event_ids.is_empty() || is_all_appended {
         return Ok(appended.collect());
@@ -135,8 +135,9 @@ pub(crate) fn returned_seqs(
                 None => entry.outside.events_with(id, own.id)?.pop().map(|(seq, _)| seq),
             },
         };
-        // Every message has its event, unless this is another request under the same key. It gets here only
-        // if a message of the first one was redacted: then nothing tells them apart.
+        // Every message has an event, unless this is another request under the same key. Such a request gets
+        // here only if a message of the first request was redacted, which erases the digest that
+        // distinguishes them.
         Ok(found.unwrap_or(first_seq.min(last_seq)))
     };
     write.event_ids.iter().map(seq).collect()

@@ -1,8 +1,8 @@
 //! Rewinding the newest events: they leave the window, and the log keeps them.
 //!
-//! The window is then as if they had never been appended. The range that they were in stays a summary without
-//! messages, so that what is appended later goes on from what is left. `in_force` says what becomes of other
-//! summaries. Old changes are read only if one of them is lifted.
+//! The window is then as if they had never been appended. Their range is stored as a summary without
+//! messages, so that later appends continue from the remaining events. `in_force` describes what happens to
+//! other summaries. Old changes are read only if a summary is lifted.
 
 use super::apply::{ChangeTo, Effects};
 use super::command::Idempotency;
@@ -74,7 +74,7 @@ impl RewindPlan {
         summaries.retain(|summary| summary.to_seq <= upto_seq);
         summaries.push(Summary::gap(upto_seq + 1, last_seq));
         join_rewound(&mut summaries);
-        // The last one is what is rewound now.
+        // The last entry is the new rewound range, which `check_room` counts itself.
         check_room(&summaries[..summaries.len() - 1], 0..0, &[], counted)?;
         Ok(RewindPlan { upto_seq, to_seq, earlier, summaries })
     }
@@ -130,9 +130,9 @@ impl ChangeTo<'_> {
 
     /// The seq that a message has now, if an edit or a switch has given it another one since.
     ///
-    /// Clients also replace an event by rewinding to its seq minus 1. After an edit, that is the old seq of
-    /// the last message. A client means the former if it names the version, or replaces a user message with
-    /// another.
+    /// Clients also replace an event by rewinding to its seq minus 1. After an edit, that number may also be
+    /// the old seq of a copied message, so it is ambiguous. It is taken literally if the client requires a
+    /// version, or replaces a user message with another.
     fn current_seq(&self, seq: u64, next: Option<&NewMessage>) -> Result<u64, Stopped> {
         let guard = &self.entry.command.guard;
         let transcript = self.transcript_at(guard.stopped_at)?;
@@ -148,7 +148,7 @@ impl ChangeTo<'_> {
         if self.rules().replaces_user_message() && next.is_some_and(begins_turn) {
             let mut events = self.log().events();
             let replaced = events.get(seq + 1)?;
-            // A redacted message has no side.
+            // Check the role, because a redacted message has no side.
             if replaced.role == RoleKind::User && replaced.side() != Some(Side::Results) {
                 return Ok(seq);
             }
@@ -194,7 +194,8 @@ impl ChangeTo<'_> {
     }
 }
 
-/// A seq that may be negative, as a number that takes few bytes near 0: 0, -1, 1, -2 become 0, 1, 2, 3.
+/// Zigzag-encodes a seq that may be negative, so that values near 0 take few bytes: 0, -1, 1, -2 become 0, 1,
+/// 2, 3.
 pub(crate) fn encoded(seq: i64) -> u64 {
     ((seq << 1) ^ (seq >> 63)) as u64
 }

@@ -1,7 +1,7 @@
 //! Makes another branch of the [tree](crate::record::tree) the transcript.
 //!
-//! A switch rewinds to where the two part, and appends [copies](super::copies) of the rest of the branch. So
-//! readers need to know only rewinds and appends.
+//! A switch rewinds to where the two branches diverge, and appends [copies](super::copies) of the rest of the
+//! new branch. So readers need to know only rewinds and appends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,16 +24,16 @@ use crate::record::tree::{Span, spans};
 pub struct Switch {
     /// An event of the branch.
     pub to_seq: u64,
-    /// Read from the newest events of the branch.
+    /// Data that the proposer has read from the bodies of the branch's newest events.
     pub from_bodies: FromBodies,
-    /// No revision of a reply returns whose calls have gone further since. Switches of peer protocol 10 lack
-    /// this rule, and bring no trimmed bodies.
+    /// Whether the switch avoids restoring an old revision of a reply whose tool calls have progressed since.
+    /// Switches of peer protocol 10 lack this rule, and carry no trimmed bodies.
     pub knows_revisions: bool,
 }
 
 /// A branch whose events can be found by their position in it, counted from 0.
 struct Path {
-    /// Each with the position of its first event.
+    /// The branch's spans, each with the position of its first event.
     spans: Vec<(u64, Span)>,
     len: u64,
 }
@@ -61,7 +61,7 @@ impl Path {
         (seq - span.seq < span.len).then(|| first + (seq - span.seq))
     }
 
-    /// How many of the first messages both have.
+    /// The length of the common prefix of two branches, in messages.
     fn common(&self, other: &Path) -> u64 {
         let mut common = 0;
         while let Some((own, other)) = self.span_from(common).zip(other.span_from(common))
@@ -74,7 +74,7 @@ impl Path {
 }
 
 impl ChangeTo<'_> {
-    /// The outcome has the seq that the event has in the transcript afterwards.
+    /// Applies a switch. The outcome has the seq that the target event has in the transcript afterwards.
     pub(crate) fn switch(&mut self, switch: &Switch) -> Result<Effects, Stopped> {
         let redacted = switch.from_bodies.redacted_since(self.log())?;
         let effects = match self.plan_switch(switch) {
@@ -127,7 +127,8 @@ impl ChangeTo<'_> {
         let keeps = common.checked_sub(1).and_then(|last| current.span_from(last)).map_or(0, |last| last.seq);
         plan.rewound = self.rewound_after(Some(keeps))?;
         let changed = plan.rewound.is_some() || common < target.len;
-        // A reply that began before this event would end in the branch, although another one was chosen.
+        // An open reply that began before the target event would be appended to the branch, although the
+        // client has chosen another reply there.
         let rival = conversation
             .replies
             .oldest_open_version()
@@ -179,7 +180,8 @@ impl ChangeTo<'_> {
         Ok(Effects { full_changes, ..self.wrote(relation.from_seq, !is_known) })
     }
 
-    /// Returns whether the relation is known.
+    /// Rejects a relation that is out of order, or that refers to a copy. Returns whether it is recorded
+    /// already.
     fn check_order(&self, relation: Relation) -> Result<bool, Stopped> {
         let known = self.log().relations()?;
         if known.at(relation.from_seq) == Some(&relation) {
@@ -187,7 +189,8 @@ impl ChangeTo<'_> {
         }
         let last_named = if relation.is_copy() { relation.last_named() } else { relation.of_seq };
         let mut named = known.since(relation.of_seq).iter().take_while(|other| other.from_seq <= last_named);
-        // A moved message is a node, but no original.
+        // A moved message is a node, but not an original. So a copy may refer to it, but another move may
+        // not.
         let is_wrong = |named: &Relation| {
             named.kind == RelationKind::Copy || named.is_copy() && relation.kind == RelationKind::Moved
         };

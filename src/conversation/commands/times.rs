@@ -15,7 +15,7 @@ impl ChangeTo<'_> {
         let written_ms = last_write_ms(updated_at_ms, self.entry.command.expiry_base_ms(self.at_ms));
         if self.conversation.set_expiry(put.expiry, written_ms) && !changed {
             full_changes = self.record(ChangeKind::Metadata);
-            // Recording a change has renewed it.
+            // Recording the change has renewed a sliding expiry, so set the requested one again.
             self.conversation.set_expiry(put.expiry, written_ms);
             changed = true;
         }
@@ -27,8 +27,8 @@ impl ChangeTo<'_> {
     }
 }
 
-/// From when a sliding end counts. A conversation that comes from elsewhere has rested since its last change
-/// there, so a move does not make it live longer.
+/// The time from which a sliding expiry counts. An imported conversation has been idle since its last change
+/// in the other system, so importing it does not extend its life.
 pub(crate) fn last_write_ms(updated_at_ms: Option<u64>, now_ms: u64) -> u64 {
     updated_at_ms.map_or(now_ms, |updated_at_ms| updated_at_ms.min(now_ms))
 }

@@ -1,5 +1,5 @@
-//! An append that may also create the conversation, change its metadata, rewind it and close it. All of that
-//! is applied in one step, or nothing of it.
+//! An append that may also create the conversation, change its metadata, rewind it and close it. The write is
+//! atomic.
 //!
 //! `plan` decides what is rewound and appended. A write that brings nothing new changes nothing and succeeds,
 //! whatever its guard requires.
@@ -31,7 +31,7 @@ pub struct Write {
     /// One for each message. Empty if no message has an id of its own.
     pub event_ids: Vec<Option<EventId>>,
     pub idempotency: Option<Idempotency>,
-    /// Creates the conversation with these settings, unless it exists. Then they change nothing.
+    /// Creates the conversation with these settings. They are ignored if it exists already.
     pub create: Option<Put>,
     /// Merged into the metadata as by `PatchMetadata`.
     pub metadata: Option<Bytes>,
@@ -44,14 +44,15 @@ pub struct Write {
     /// Queues the messages if a user message among them would have to wait. The number is the newest event
     /// that the proposer knows to be an interrupted reply, or 0. Such a write neither rewinds nor closes.
     pub queue: Option<u64>,
-    /// Appends every message, also if its id is known. For copies of a log.
+    /// Appends every message, even if its id is known. Used when copying a log.
     pub keep_ids: bool,
-    /// With copies, every message is appended too, and the outcome has the seqs of both.
+    /// Earlier events to append again, between the messages. If there are any, every message is appended too,
+    /// and the outcome has the seqs of both.
     pub copies: Copies,
 }
 
-/// For this long after somebody has erased a conversation, no write creates it again. Its sender may not know
-/// of the erasure, and would bring back a part of what was erased.
+/// For this long after a client has erased a conversation, no write creates it again. The write's sender may
+/// not know of the erasure, and would bring back a part of what was erased.
 const STAYS_ERASED_MS: u64 = 10 * 60 * 1_000;
 
 /// Applies a write.
@@ -67,7 +68,7 @@ pub(crate) fn apply(
     let mut change = entry.change_to(conversation);
     let redacted = redacted.or(write.copies.from_bodies.redacted_since(change.log())?);
     let effects = change.write(write, false).or_else(Stopped::effects)?;
-    // The log has the whole command, also if it is rejected.
+    // The Raft log contains the whole command even if it is rejected, so a redacted text in it must be wiped.
     Ok(if effects.redacted_event.is_some() { effects } else { change.repeating(redacted, effects) })
 }
 
@@ -96,7 +97,7 @@ pub(super) fn create_unless_erased(
 }
 
 impl ChangeTo<'_> {
-    /// Does what is not done yet of everything that the write asks for. `created`: the same write has just
+    /// Applies the parts of the write that are not done yet. `created` is set if the same write has just
     /// created the conversation.
     pub(crate) fn write(&mut self, write: &Write, created: bool) -> Result<Effects, Stopped> {
         let entry = self.entry;
@@ -174,7 +175,8 @@ impl ChangeTo<'_> {
         self.record(ChangeKind::Metadata)
     }
 
-    /// The guard of a write that has `created` the conversation was judged before that.
+    /// Rejects if the conversation is tombstoned, or a precondition fails. If the write has `created` the
+    /// conversation, its preconditions were checked before the creation.
     pub(super) fn check_writable(&self, created: bool) -> Result<(), Stopped> {
         if !created {
             self.may_write(None)?;
@@ -218,7 +220,8 @@ impl Write {
         !self.messages.is_empty() || !self.copies.is_empty() || self.may_rewind()
     }
 
-    /// Whether [`Action::Append`](crate::Action::Append), which is shorter and quicker, can say all of it.
+    /// Whether [`Action::Append`](crate::Action::Append), which is shorter and faster, can express this
+    /// write.
     pub fn is_plain(&self) -> bool {
         self.flags() & !HAS_KEY == 0
     }

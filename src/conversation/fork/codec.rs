@@ -73,8 +73,9 @@ impl Fork {
         }
     }
 
-    /// Checks what would otherwise make a record that cannot be read, and nothing else. In particular, the
-    /// number of summaries is not limited: a fork that ends inside a summary gets all that it had covered.
+    /// Decodes a fork. Rejects only what would produce an unreadable record. In particular, the number of
+    /// summaries is not limited: a fork that ends inside a summary gets all the summaries that this one had
+    /// replaced.
     pub(crate) fn read_from(
         input: &mut Reader,
         has_superseded: bool,
@@ -93,7 +94,8 @@ impl Fork {
             return Err(CodecError::Invalid("events of a fork"));
         }
         let mut rewound = read_summaries(input)?;
-        // The first summary begins before the end of whatever was rewound.
+        // The list has the rewound ranges and then the summaries. The first summary begins before the last
+        // rewound range ends, so the break in the order separates them.
         let are_sorted = |pair: &[Summary]| pair[0].to_seq < pair[1].from_seq;
         let first = rewound.windows(2).position(|pair| !are_sorted(pair)).map_or(0, |last| last + 1);
         let summaries = rewound.split_off(first);

@@ -1,7 +1,7 @@
 //! Selects the changes that give a fork the same [tree](crate::record::tree) as its source.
 //!
 //! A fork at a rewound event gets that event's branch: it inherits the source as it was before that rewind.
-//! But it inherits every removal, also a later one, and one that named a later copy.
+//! But it inherits every removal, even a later one, or one that referred to a later copy.
 
 use crate::record::gaps::Gaps;
 use crate::record::history::Log;
@@ -45,8 +45,9 @@ impl Lineage {
                     ChangeKind::Compaction(Summary::gap(from_seq, to_seq.min(at_seq)))
                 }
                 (_, Some(ChangedRange::Rewound((from_seq, _)))) if from_seq <= at_seq => {
-                    // Without the summaries that once separated them, rewound ranges are joined. A restore
-                    // checks each rewind against those.
+                    // The fork's lineage lacks the summaries that once separated rewound ranges, so these
+                    // ranges merge. Narrow the rewind accordingly, because a restore checks each rewind
+                    // against the merged ranges.
                     let from_seq = of_fork.gaps.at_or_after(from_seq);
                     let to_seq = of_fork.gaps.at_or_before(after_seq);
                     if to_seq == at_seq {
@@ -63,15 +64,15 @@ impl Lineage {
             lineage.push(after_seq, kind);
         }
         lineage.remove(&of_source.nodes(), of_fork, relations, at_seq);
-        // Removals alone make no tree, and the summaries of the fork have them.
+        // Removals alone create no branches, and the fork's summaries already contain them as gaps.
         if lineage.changes.iter().all(|change| matches!(change.kind, ChangeKind::Compaction(_))) {
             lineage.changes.clear();
         }
         Ok(lineage)
     }
 
-    /// Removes those of the source's `removed` nodes that the changes so far, which `of_fork` has read,
-    /// leave.
+    /// Adds removals for the source's `removed` nodes that the lineage has not removed yet. `of_fork` has
+    /// read the lineage so far.
     fn remove(&mut self, removed: &Gaps, mut of_fork: Removals<'_>, relations: &Relations, at_seq: u64) {
         let inherited = |(from_seq, to_seq): (u64, u64)| (from_seq, to_seq.min(at_seq));
         for events in relations.events_of(removed) {

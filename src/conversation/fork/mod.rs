@@ -13,8 +13,8 @@
 //! [pin](super::record::pins). A read that needs a record which is not there yet fails with
 //! [`NotCopied`](super::record::runs::HistoryError::NotCopied).
 //!
-//! If an event is redacted in the source during that time, it is redacted in the fork too. Its record
-//! names a body that does not exist any more.
+//! If an event is redacted in the source during that time, it is redacted in the fork too, because the fork's
+//! record of the event refers to a body that no longer exists.
 //!
 //! `plan` makes the command that creates a fork. `summaries` and `lineage` select what it inherits.
 //! `commands::fork` creates it and fills it in.
@@ -42,7 +42,7 @@ use crate::record::origin::ForkSource;
 #[derive(Clone, PartialEq, Debug)]
 pub struct Fork {
     pub source: ForkSource,
-    /// The version of the source from which all this was read.
+    /// The version of the source at which the fork was planned.
     pub version: u64,
     pub settings: Arc<Settings>,
     /// A JSON object.
@@ -52,12 +52,12 @@ pub struct Fork {
     pub newest: Records,
     /// The first message of the log, if it is a system message.
     pub leading_system: Option<MessageMeta>,
-    /// What had been rewound before one of the summaries covered it, by position. If that summary is
-    /// lifted in the fork, it must not return.
+    /// The ranges that were rewound before one of the summaries covered them, sorted by seq. If that summary
+    /// is lifted in the fork, these events must not return.
     pub rewound: Vec<Summary>,
     /// The active summaries, by position.
     pub summaries: Vec<Summary>,
-    /// Summaries that those have replaced, oldest first. A rewind in the fork may bring them back.
+    /// Summaries that the active ones have replaced, oldest first. A rewind in the fork may bring them back.
     pub superseded: Vec<Summary>,
     /// The bodies of the messages of `summaries` and then of `superseded`, in order.
     pub bodies: Vec<Bytes>,
@@ -78,7 +78,7 @@ impl Fork {
         self.bodies.truncate(self.summary_messages().count());
     }
 
-    /// Whether it has anything that came with peer protocol 10 or later.
+    /// Whether the fork needs an encoding with a lineage, which was added in peer protocol 10.
     pub fn has_lineage(&self) -> bool {
         !self.lineage.is_empty() || !self.patches.is_empty() || self.has_pinned
     }
@@ -88,8 +88,8 @@ impl Fork {
         self.lineage.iter().filter(|change| change.kind.gap().is_some()).count() > crate::MAX_RANGES
     }
 
-    /// Leaves out the rewinds, so that the fork has the same window but no versions. Does nothing if there
-    /// are copies, since a redaction must find them.
+    /// Leaves out the lineage, so that the fork has the same window but no message versions. Does nothing if
+    /// there are copies, since a redaction must find them.
     pub fn drop_versions(&mut self) {
         let is_copy = |change: &Change| matches!(change.kind, ChangeKind::Related(to) if to.is_copy());
         if !self.lineage.iter().any(is_copy) {
@@ -104,21 +104,21 @@ impl Fork {
     }
 }
 
-/// Brings a part of what a fork lacks.
+/// Supplies a part of what a fork has not copied yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fill {
-    /// Nothing is done if the conversation is no fork of this.
+    /// The command is rejected unless the conversation is a fork of this source.
     pub source: ForkSource,
     pub part: FillPart,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FillPart {
-    /// Only asks what is missing.
+    /// Supplies nothing. The outcome reports what is still missing.
     Nothing,
     /// The next older events, in whole runs.
     Records(Records),
-    /// The bodies of events from `first_seq` on. One is empty if a newer instance of its message has it.
+    /// The bodies of events from `first_seq` on. A body is empty if a newer instance of its message has it.
     Bodies { first_seq: u64, bodies: Vec<Bytes> },
     /// An event that this version of the source has redacted, and its placeholder.
     Redacted { version: u64, seq: u64, placeholder: NewMessage },
@@ -127,7 +127,7 @@ pub enum FillPart {
 /// What a conversation knows of consecutive events, without their bodies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Records {
-    /// Begins a run.
+    /// The seq of the first event, which must begin a run.
     pub first_seq: u64,
     pub events: Vec<MessageMeta>,
     /// One for each event. Empty if none of them has an id of its own.

@@ -1,4 +1,5 @@
-//! Reads what a fork gets, on a node that has the source: first the command that creates it.
+//! Plans a fork, on a node that has the source: the command that creates the fork, and the data that it
+//! copies later.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -46,7 +47,8 @@ impl ForkPlan {
         &self.calls
     }
 
-    /// `bodies` are those of the summaries. `calls` are the messages with calls, as they were appended.
+    /// Completes the fork. `bodies` are those of the summaries. `calls` are the messages with calls, as they
+    /// were appended.
     pub fn finish(self, bodies: Vec<Bytes>, calls: &[NewMessage]) -> Fork {
         let mut fork = self.fork;
         for ((seq, _), message) in self.calls.iter().zip(calls) {
@@ -144,8 +146,8 @@ impl Conversation {
         seqs.into_iter().map(|seq| events.get(seq).cloned()).collect()
     }
 
-    /// The seqs of those events whose bodies a fork with the first `at_seq` events gets with a newer instance
-    /// of their messages.
+    /// The seqs of the `events` whose bodies need not be copied, because a newer instance of the message
+    /// within the first `at_seq` events has the same body.
     pub fn with_newer_copy(
         &self,
         id: &ConversationId,

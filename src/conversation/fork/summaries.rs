@@ -58,7 +58,8 @@ impl Inherited {
                 continue;
             }
             if let Some(ChangedRange::Summarised(summary)) = kind.range() {
-                // The rewind has lifted it, so no response named it when one of its events was redacted.
+                // The rewind in the source had lifted this summary, so the response to the redaction did not
+                // list it.
                 if rewound_at.is_some() && is_redacted(&redacted, summary) {
                     continue;
                 }
@@ -73,7 +74,8 @@ impl Inherited {
             in_force.read(&kind);
             rewound.read(&kind);
         }
-        // These may repeat what was redacted, and no response would name them in the fork.
+        // A superseded summary may repeat a redacted message, and no response would warn about it in the
+        // fork.
         superseded.retain(|summary| !is_redacted(&redacted, summary));
         superseded.reverse();
         let summaries = cut_off(in_force.finish(), at_seq);
@@ -82,8 +84,9 @@ impl Inherited {
     }
 }
 
-/// The events up to `upto_seq` that may have been redacted before the log was forked. Its changes do not name
-/// those. The placeholder of a tool result has the record of any other result, so all results count.
+/// The events up to `upto_seq` that may have been redacted before this log was itself forked. Its changes do
+/// not list those redactions. The record of a redacted tool result looks like that of any other result, so
+/// all results count.
 fn inherited_placeholders(log: Log<'_>, upto_seq: u64) -> Result<BTreeSet<u64>, HistoryError> {
     let inherited = log.conversation.forked_at().unwrap_or(0);
     let may_be_placeholder =

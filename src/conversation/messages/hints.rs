@@ -13,7 +13,8 @@ const HAS_HINTS: u8 = 0x08;
 /// 12.
 const HAS_RECEIPT: u64 = 1 << 34;
 
-/// The edge derives them from the body, and so does a restore. Only [`Receipt::UNKNOWN`] is not in the body.
+/// Facts from a message's metadata that the window planner needs. The edge derives them from the body, and so
+/// does a restore. Only [`Receipt::UNKNOWN`] is not in the body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Hints {
     /// For a reply: the input tokens that the provider billed for the request that led to it. 0 if unknown.
@@ -26,12 +27,14 @@ pub struct Hints {
     pub receipt: Option<Receipt>,
 }
 
-/// Identifies a request by its content, so it holds in every copy of the conversation. A window has one, and
-/// the client stores it with the reply. Packed, because the record of every message has room for one.
+/// Identifies a request by its content, so it stays valid in every copy of the conversation. Each window has
+/// a receipt, which the client stores with the reply. The struct is packed, because every message's record
+/// has room for one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[repr(C, packed(2))]
 pub struct Receipt {
-    /// A digest of the instructions, the tools and the messages, without signed reasoning. No window has 0.
+    /// A digest of the instructions, the tools and the messages, without signed reasoning. Never 0 for a
+    /// window.
     pub prefix: u32,
     /// The tokens of the window.
     pub tokens: u32,
@@ -42,7 +45,8 @@ pub struct Receipt {
 impl Receipt {
     /// Stands for a request that was not one of the server's windows.
     pub const FOREIGN: Receipt = Receipt { prefix: 0, tokens: 0, messages: NonZeroU16::MIN };
-    /// Stands for an unknown window of a release that has receipts. Earlier ones were cut differently.
+    /// Stands for an unknown window of a release that has receipts. A missing receipt instead means an
+    /// earlier release, which cut windows differently.
     pub(crate) const UNKNOWN: Receipt = Receipt { tokens: 1, ..Receipt::FOREIGN };
 
     /// A number of messages as a receipt has it.
@@ -54,8 +58,8 @@ impl Receipt {
 impl Hints {
     pub const NONE: Hints = Hints { billed_tokens: 0, is_net: false, is_pinned: false, receipt: None };
 
-    /// What was billed for the messages of the request. Unless the reply says otherwise, the rest of it is
-    /// taken to have had the `reserved` tokens.
+    /// The tokens billed for the request's messages alone. Unless `is_net` is set, the instructions and tools
+    /// are assumed to have had the `reserved` tokens.
     pub(crate) fn billed_for_messages(self, reserved: u64) -> Option<u64> {
         let billed = u64::from(self.billed_tokens);
         (billed > 0).then(|| if self.is_net { billed } else { billed.saturating_sub(reserved) })

@@ -1,7 +1,7 @@
 //! What the kind of a part means for windows, in the spelling of any provider.
 //!
-//! A kind is the `type` of a part, or a label that intake gives where the `type` does not tell enough. See
-//! [`PartKind`].
+//! A kind is the `type` of a part, or a more specific label that is assigned when the message is received.
+//! See [`PartKind`].
 
 use super::message::{StoredPart, ToolLink};
 use super::part::PartKind;
@@ -56,14 +56,15 @@ pub(crate) fn is_indivisible(kind: &str) -> bool {
 /// The kind of a result that [lists a browser's tabs](super::part::is_browser_state) and has nothing else.
 pub(crate) const BROWSER_STATE_RESULT: &str = "tool_result#browser_state";
 
-/// Ends the kind of a result that is useless in part, such as a reference to other chats.
+/// The suffix that marks the kind of a result which is useless if truncated, such as a reference to other
+/// chats.
 pub(crate) const ALL_OR_NOTHING: &str = "#whole";
-/// The kind of such a result of the AI SDK. Its type `tool-result` cannot simply get the suffix, since that
-/// would be the kind of a user interface's tool.
+/// The kind of an all-or-nothing result of the AI SDK. Its type `tool-result` cannot simply get the suffix,
+/// since that would be the kind of a user interface's tool.
 pub(crate) const WHOLE_SDK_RESULT: &str = "tool_result#sdk#whole";
 
-/// Whether this call has arguments that may be shortened: those of any shape, a patch or a command. Providers
-/// check those of their other tools.
+/// Whether this call's arguments may be shortened, because they are free-form, a patch or a command.
+/// Providers validate the arguments of their other tools.
 pub(crate) fn has_free_arguments(kind: &str) -> bool {
     let of_providers = ["function", "custom", "function_call", "custom_tool_call", "functionCall", "toolUse"];
     matches!(kind, "tool_call" | "tool_use" | "tool-call")

@@ -194,7 +194,8 @@ pub struct MessageMeta {
     pub token_count: u32,
     pub role: RoleKind,
     pub(crate) hints: Hints,
-    // Derived from `role` and `parts`. Planning asks for both of every message in a window, in every turn.
+    // `side` and `tool_use` are derived from `role` and `parts`. They are cached, because planning needs them
+    // for every message of every window.
     side: Option<Side>,
     tool_use: PackedToolUse,
 }
@@ -255,8 +256,8 @@ impl MessageMeta {
         parts.zip(of_parts).for_each(|(part, tokens)| part.tokens = *tokens);
     }
 
-    /// This message with the body of another one, which lies at `location`. Counts of tokens and links stay,
-    /// so that windows are cut where they were. `None` if the other one has more or fewer parts.
+    /// This message with the body of `other`, which is at `location`. Token counts and links stay, so that
+    /// windows are cut where they were. `None` if `other` has a different number of parts.
     pub(crate) fn with_body_of(&self, other: &NewMessage, location: Location) -> Option<MessageMeta> {
         if other.parts.len() != self.parts.count() {
             return None;

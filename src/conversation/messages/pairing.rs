@@ -278,7 +278,8 @@ impl MessageMeta {
     }
 }
 
-/// For a fork that ends in the middle of its source's log. The record only has the calls at the end.
+/// Rebuilds the calls for a fork that ends in the middle of its source's log. The source's record has only
+/// the calls at the end of the log.
 impl RecentCalls {
     /// The calls among these messages that later results may resolve, as their links tell it. Their ids are
     /// missing: see [`Self::name`]. Calls that were rewound are left out.

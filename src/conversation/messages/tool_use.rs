@@ -11,7 +11,8 @@ pub(crate) enum ToolUse {
     None,
     /// Calls that await results, with one bit for the position of each.
     Calls(u8),
-    /// Results for these calls of the message that is `back` messages earlier, without words of the user.
+    /// Results for calls of the message that is `back` messages earlier, with one bit in `calls` for each.
+    /// The message has no text from the user.
     Results { back: u8, calls: u8 },
     /// Reasoning, or anything that the other variants cannot express. The parts must be read.
     Other,

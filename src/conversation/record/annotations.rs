@@ -1,4 +1,5 @@
-//! What a record says about its events besides their messages. Most records have nothing of it.
+//! Data about a record's events other than their messages: patched metadata, relations and a few flags. Most
+//! records have no annotations.
 //!
 //! Patched metadata is kept here and not in the changes, which are never rewritten. So, as with the metadata
 //! of a conversation, only the newest values exist, and a redaction can remove them.
@@ -18,13 +19,14 @@ use crate::codec::{CodecError, Reader, Writer};
 
 /// Most bytes of patched metadata in one conversation. The record holds all of it.
 pub const MAX_PATCHES_BYTES: usize = 128 * 1024;
-/// What the patch of one message counts besides its JSON.
+/// The bytes that each patch counts towards the limit in addition to its JSON.
 const PATCH_OVERHEAD_BYTES: usize = 8;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Annotations {
     pub(crate) patches: Patches,
-    /// A reply has begun while another was open. From then on, the end of a reply may record a relation.
+    /// Whether a reply has ever begun while another was open. If so, the end of a reply may record a
+    /// relation.
     pub(crate) has_replies_side_by_side: bool,
     /// Whether any change is a relation.
     pub(crate) has_relations: bool,
@@ -98,7 +100,7 @@ impl FromIterator<(u64, Bytes)> for Patches {
 }
 
 impl Annotations {
-    /// Keeps up with a new change, which follows the event `after_seq`.
+    /// Updates the flags and caches for a new change, which follows the event `after_seq`.
     pub(crate) fn follow(&mut self, after_seq: u64, change: &Change) {
         if let ChangeKind::Related(relation) = change.kind {
             self.has_relations = true;
@@ -143,7 +145,7 @@ impl Conversation {
         self.annotations.as_ref().map_or(&NONE, |annotations| &annotations.patches)
     }
 
-    /// If not, no event is a copy.
+    /// Whether any change is a relation. If not, no event is a copy.
     pub fn has_relations(&self) -> bool {
         self.annotations.as_ref().is_some_and(|annotations| annotations.has_relations)
     }
@@ -152,7 +154,7 @@ impl Conversation {
         self.annotations.as_ref().is_some_and(|annotations| annotations.has_pinned)
     }
 
-    /// Takes the patches of a source or a backup, as far as this conversation has their events.
+    /// Copies the patches of a fork's source or of a backup, for the events that this conversation has.
     pub(crate) fn inherit_patches(&mut self, patches: &Patches) {
         if !patches.is_empty() {
             self.annotations.get_or_insert_default().patches = patches.upto(self.last_seq).collect();

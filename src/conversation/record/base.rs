@@ -19,11 +19,12 @@ use crate::{Conversation, ConversationId, EventRef};
 /// How an event relates to the base. Nodes exchange it, so the names must not change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Age {
-    /// It was in the transcript at the base version.
+    /// The event was in the transcript at the base version.
     Base,
-    /// It was appended since.
+    /// The event was appended after the base version.
     Later,
-    /// Neither. It is on another branch, or it was redacted and must not return under its ID.
+    /// The event is older, but not part of the base: it is on another branch, or it was redacted and must not
+    /// return under its ID.
     Earlier,
 }
 
@@ -32,7 +33,7 @@ pub enum Age {
 pub struct Compared<E> {
     pub seq: u64,
     pub age: Age,
-    /// Whether the transcript lacks it now.
+    /// Whether the event is missing from the current transcript.
     #[serde(rename = "is_rewound")]
     pub is_gap: bool,
     /// The original of its message. `None` from older nodes.
@@ -41,13 +42,14 @@ pub struct Compared<E> {
     /// If it is on another branch, the original of the message that it follows there. 0 if it is the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<u64>,
-    /// It was appended since, as a copy or an edit of a message that is older than the base version.
+    /// Whether the event was appended after the base version, as a copy or an edit of an older message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repeats_base: bool,
-    /// If it is the text that the base had, the seq of the edit that is listed in its place.
+    /// Set if this is the base's text of a message that was edited since: the seq of the edit, which is
+    /// listed in its place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub edited_to: Option<u64>,
-    /// Only the archive has its body.
+    /// Whether only the archive has the event's body.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_trimmed: bool,
     pub message: E,
@@ -56,7 +58,8 @@ pub struct Compared<E> {
 /// Where the comparison with the base begins.
 #[derive(Clone, Copy, Debug)]
 pub enum BaseStart<'a> {
-    /// At the oldest of these events that belongs to the base or follows it. Without one, at the first event.
+    /// At the oldest of these events that belongs to the base or follows it. If none does, at the first
+    /// event.
     OneOf(&'a [u64]),
     /// After the base.
     End,
@@ -71,8 +74,9 @@ impl Conversation {
     /// The events of the base from `start` on, and all later ones, in order. `None` if there are more than
     /// `limit`. The base of an erased conversation is empty.
     ///
-    /// If an event of the base has a new seq since, its copy is listed in its place. With `maps_edits` so is
-    /// an edit of it, and the text that it had comes before all other events.
+    /// If an event of the base was copied to a new seq since, the copy is listed in its place. With
+    /// `maps_edits`, an edit replaces it in the same way, and the text before the edit is listed ahead of all
+    /// other events.
     pub fn compared_events(
         &self,
         id: &ConversationId,
@@ -88,7 +92,7 @@ impl Conversation {
         let base_end = log.last_seq_at(version)?;
         let relations = self.relations(id, history)?;
         let has_copies = !relations.since(base_end + 1).is_empty();
-        // An earlier transcript takes every change to find.
+        // Computing an earlier transcript is costly, because it reads every change.
         let needs_base = !matches!(start, BaseStart::End) || has_copies;
         let then = if needs_base { Transcript::at(log, version)? } else { Transcript::default() };
         let first = match start {
@@ -147,8 +151,8 @@ impl Conversation {
         Ok(Some(listed))
     }
 
-    /// The messages of other branches than the base, if they are newer than its first `compared` event. The
-    /// newest come first, up to a number of events and of bytes.
+    /// The messages on branches other than the base, if they are newer than the first `compared` event.
+    /// Newest first, up to `limit` events and `limit_bytes` bytes.
     pub fn other_branches(
         &self,
         id: &ConversationId,
@@ -167,7 +171,8 @@ impl Conversation {
             || compared.iter().filter(|event| event.age != Age::Earlier || event.edited_to.is_some());
         let in_base: BTreeSet<u64> =
             listed().filter(|event| event.age != Age::Later).filter_map(|event| event.original).collect();
-        // A copy has the branches of its original. Those that part directly before that event count too.
+        // A copy has the branches of its original. Branches that diverge directly before the first compared
+        // event count too.
         let first =
             listed().filter_map(|event| event.original).min().map_or(0, |seq| then.last_upto(seq - 1));
         let gaps = then.skipped.since(first).iter().rev();
@@ -192,7 +197,7 @@ impl Conversation {
 }
 
 impl Compared<EventRef> {
-    /// An event that is rewound.
+    /// An entry for an event that is not in the transcript. Callers override the fields that differ.
     fn of(message: EventRef, age: Age, relations: &Relations) -> Self {
         let seq = message.seq;
         let is_trimmed = !message.location.is_local();

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use super::runs::HistoryError;
 
-/// It is never stored, and never makes two records differ.
+/// A lazily computed value. It is never persisted, and comparisons of records ignore it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cached<T>(OnceLock<Box<T>>);
 

@@ -1,7 +1,7 @@
 //! The checkpoints of an agent's graph: opaque entries alongside the log, which add no version.
 //!
-//! Entries stay in the journal, and the record has their locations, as it has those of a reply's chunks. So
-//! snapshots, reclaiming, digests and erasures cover them without knowing of them.
+//! Entries stay in the journal, and the record has their locations, as it does for a reply's chunks. So
+//! snapshots, reclaiming, digests and erasures cover them without special handling.
 //!
 //! A client mirrors the entries, and reads only those after its cursor. That is correct while entries are
 //! only added or replaced. Whatever removes any, or redacts a message that they may refer to, begins a new
@@ -20,7 +20,7 @@ use crate::{Conversation, Location};
 
 /// Most entries of one conversation. Its record has about 25 bytes for each.
 pub const MAX_CHECKPOINT_ENTRIES: usize = 100_000;
-/// What an entry counts in a page besides its data.
+/// The bytes that each entry counts towards a page's size in addition to its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 48;
 
 /// What a reader has seen. The default is the cursor of a conversation without entries.
@@ -31,12 +31,12 @@ pub struct CheckpointCursor {
     pub number: u64,
 }
 
-/// An entry. `D` is its data, or where that is.
+/// A checkpoint entry. `D` is its data, or the location of its data.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CheckpointEntry<D = Bytes> {
     /// An entry replaces the one with the same key, so a write can be retried.
     pub key: u64,
-    /// Readers that follow a cursor get only its key.
+    /// If set, reads by cursor return the entry's key without its data.
     pub is_lazy: bool,
     /// The [digest](crate::EventId::digest) of a message ID. Redacting that message removes the entry.
     pub copy_of: Option<u64>,
@@ -68,30 +68,31 @@ impl CheckpointEntry<()> {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CheckpointsQuery {
     pub cursor: CheckpointCursor,
-    /// If there are any, only the entries with these keys are read, and also those before the cursor.
+    /// If not empty, only the entries with these keys are read, regardless of the cursor.
     pub keys: BTreeSet<u64>,
 }
 
 /// Entries in the order in which they were written.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CheckpointsPage<D = Option<Bytes>> {
-    /// The reader's cursor was void. It must forget what it has read.
+    /// Whether the reader's cursor was invalid. If so, the reader must discard the entries that it has.
     pub is_reset: bool,
     pub entries: Vec<CheckpointEntry<D>>,
     pub cursor: CheckpointCursor,
     pub has_more: bool,
 }
 
-/// The entries of a conversation. A record has none of this unless there is at least one.
+/// The checkpoint entries of a conversation. A record has this value only while there is at least one entry.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Checkpoints {
     pub(crate) cursor: CheckpointCursor,
-    /// With their numbers, which rise.
+    /// The entries with their numbers, in ascending order.
     pub(crate) entries: Vec<(u64, CheckpointEntry<Location>)>,
 }
 
 impl Checkpoints {
-    /// The log index alone could recur in a cluster that was restored. No epoch is 0.
+    /// Begins a new epoch, which is never 0. The time is hashed too, because a Raft index can recur in a
+    /// restored cluster.
     pub(crate) fn begin_epoch(&mut self, index: u64, now_ms: u64) {
         self.cursor.epoch = xxh3_64_with_seed(&index.to_le_bytes(), now_ms).max(1);
     }
@@ -160,7 +161,7 @@ impl Conversation {
             page.entries.push(entry.with_data(location));
         }
         if is_by_key {
-            // The reader has seen nothing but these.
+            // A read by key skips other entries, so the cursor must not advance.
             page.cursor = query.cursor;
         }
         page

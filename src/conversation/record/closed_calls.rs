@@ -14,9 +14,9 @@
 //! 7  copy of 2                   has no result, but has run as 4
 //! ```
 //!
-//! So this reads what has followed each [form](super::identity) of a message with calls. A client's rewind to
-//! the calls opens them again, since that is how a tool is retried. So does a fork at them, which lacks what
-//! followed. It reads only the history, so a restored copy gives the same answer.
+//! So this module reads what has followed each [form](super::identity) of a message with calls. A client's
+//! rewind to the calls reopens them, since that is how a tool is retried. A fork at the calls also reopens
+//! them, because it lacks what followed. Only the history is read, so a restored copy gives the same result.
 //!
 //! The model may reply to a closed call with another call. Nothing lies between the two, so they look like
 //! one round, but only the newer one awaits a result.
@@ -39,17 +39,17 @@ use crate::{Conversation, ConversationId};
 /// result.
 const ROUND_EVENTS_MAX: usize = 4 * MAX_PENDING_CALLS;
 
-/// As the seq up to which calls can get no result: every call still can.
+/// The value of [`ClosedCalls::upto_seq`] if no call is closed.
 pub(crate) const NO_CALL: u64 = 0;
-/// As the seq up to which calls can get no result: no call can.
+/// The value of [`ClosedCalls::upto_seq`] if every call is closed.
 pub(crate) const ALL_CALLS: u64 = u64::MAX;
 
 /// What an event does to the calls before it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Answer {
-    /// It is a result or an approval. The other calls of the round go on waiting.
+    /// The event is a result or an approval. The other calls of the round keep waiting.
     ToSome,
-    /// The user has spoken, or the model has gone on.
+    /// The event ends the round: the user has sent a message, or the model has continued.
     ToAll,
 }
 
@@ -59,16 +59,17 @@ struct Loss {
     range: (u64, u64),
     /// The last event of the transcript before that range.
     kept: u64,
-    /// A client has asked for this rewind. It is no part of an edit or a switch.
+    /// Whether a client requested this rewind directly, and not as part of an edit or a switch.
     is_explicit: bool,
-    /// It is the rewind of an edit in place, which appends all the events again.
+    /// Whether this rewind belongs to an edit in place, which appends all the events again.
     is_edit: bool,
 }
 
 /// Which calls of the last round are checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Checked {
-    /// For commands before peer protocol 16. Any rewind that keeps that call also opens it.
+    /// Only the newest call, for commands before peer protocol 16. Any rewind that keeps the call also
+    /// reopens it.
     Newest,
     All,
 }
@@ -76,7 +77,7 @@ pub(crate) enum Checked {
 /// The calls of the last round that lack a result, and must not run.
 #[derive(Default, Debug)]
 pub struct ClosedCalls {
-    /// The seq and the part of each.
+    /// The seq and the part index of each call.
     pub calls: Vec<(u64, usize)>,
     /// Every call up to this seq is closed. [`NO_CALL`] and [`ALL_CALLS`] are the extremes.
     pub upto_seq: u64,
@@ -95,7 +96,7 @@ impl Conversation {
 }
 
 impl Log<'_> {
-    /// `version` is one of the record.
+    /// The closed calls at `version`, which is one of the record's internal versions.
     pub(crate) fn closed_calls(self, version: u64, checked: Checked) -> Result<ClosedCalls, HistoryError> {
         let transcript = Transcript::at(self, version)?;
         let mut waiting = self.waiting(&transcript, checked)?;
@@ -111,7 +112,8 @@ impl Log<'_> {
         Ok(ClosedCalls::default())
     }
 
-    /// Whether the calls of the event `waiting` have had an answer that no rewind to them has taken back.
+    /// Whether the calls of the event `waiting` were answered, and no later rewind to the calls has reopened
+    /// them.
     fn is_closed(
         self,
         waiting: u64,
@@ -123,7 +125,8 @@ impl Log<'_> {
         let first_written = |seq: u64| relations.texts(seq).last();
         let mut forms = relations.forms(waiting).into_iter().peekable();
         let mut events = self.events();
-        // The form that is in the transcript, the answers that follow it there, and those that have left.
+        // `call` is the form that is in the transcript, `shown` the answers that follow it there, and `lost`
+        // the answers that have left the transcript.
         let mut call = None;
         let mut shown: Vec<(u64, Answer)> = Vec::new();
         let mut lost = Vec::new();
@@ -150,7 +153,7 @@ impl Log<'_> {
                 lost.extend(shown.extract_if(.., |(seq, _)| is_lost(*seq)));
             }
             if loss.is_explicit && call.is_some() {
-                // A rewind to something that was written after an answer is no rewind to the calls.
+                // A rewind to a message that was written after an answer does not reopen the calls.
                 lost.retain(|(seq, _)| {
                     checked == Checked::All && first_written(*seq) < first_written(loss.kept)
                 });
@@ -198,8 +201,8 @@ impl Log<'_> {
         Ok(waiting)
     }
 
-    /// Whether the event at `seq` has only results of redacted calls. Requests lack these, so they end no
-    /// round.
+    /// Whether the event at `seq` has only results of redacted calls. Requests omit such results, so they do
+    /// not end a round.
     fn are_calls_redacted(self, results: &MessageMeta, seq: u64) -> Result<bool, HistoryError> {
         let mut events = self.events();
         let mut are_redacted = false;
@@ -236,10 +239,11 @@ impl Log<'_> {
     }
 }
 
-/// `follows_answer`: a result or an approval lies between the calls and this event.
+/// How an event answers the calls before it, if at all. `follows_answer` is set if a result or an approval
+/// lies between the calls and the event.
 fn answer_of(meta: &MessageMeta, follows_answer: bool) -> Option<Answer> {
     let parts = meta.parts.listed().unwrap_or_default();
-    // Nothing tells what a redacted message said, so it counts as a refusal.
+    // The content of a redacted message is unknown, so it counts as the user refusing the calls.
     let is_refusal = parts.iter().any(|part| is_redacted(part) && part.tool == ToolLink::None);
     match meta.side() {
         _ if is_refusal && meta.role != RoleKind::System => Some(Answer::ToAll),
@@ -256,7 +260,8 @@ fn is_redacted(part: &StoredPart) -> bool {
     part.kind.as_str() == REDACTED_PART
 }
 
-/// The AI SDK sends the user's decision on a call as a message of the tool, which is no result.
+/// Whether a message is the user's decision on a call. The AI SDK sends it as a tool message, but it is not a
+/// result.
 fn is_approval(meta: &MessageMeta) -> bool {
     meta.parts.listed().unwrap_or_default().iter().any(|part| part.kind.as_str() == "tool-approval-response")
 }

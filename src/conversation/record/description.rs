@@ -1,4 +1,4 @@
-//! What a conversation is like, without its messages.
+//! A conversation's settings, metadata and state, without its messages.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -45,16 +45,16 @@ pub struct Description {
     /// When the conversation expires.
     #[serde(default)]
     pub expires_at_ms: Option<u64>,
-    /// Every write moves that time to this long after its own. `None`: nothing moves it.
+    /// Every write moves `expires_at_ms` to this long after the write. `None` if the expiry is fixed.
     #[serde(default)]
     pub expires_after_ms: Option<u64>,
     /// Whether a reply is open. Only listings set it, because it changes without a version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replying: bool,
-    /// Only listings set it, for the same reason.
+    /// The state of the queue. Only listings set it, because it changes without a version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<QueueState>,
-    /// Only listings set it, because it changes without a version.
+    /// The operator's retention period. Only listings set it, because it changes without a version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
 }

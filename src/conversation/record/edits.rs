@@ -9,7 +9,7 @@ use super::runs::{Change, ChangeKind, History, HistoryError, Summary};
 use super::transcript::ChangedRange;
 use crate::{Conversation, ConversationId};
 
-/// A change other than an append, after the seq of the event that it followed.
+/// A change other than an append, paired with the seq of the event that it followed.
 pub type LogEdit = (u64, StreamedVersion<()>);
 
 /// A summary, with the version that made it.

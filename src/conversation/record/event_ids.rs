@@ -1,6 +1,6 @@
 //! The ids that clients give their messages.
 //!
-//! A message that is sent again is the event that is there already. `commands::plan` has the rules.
+//! A message that is sent again under its ID resolves to the existing event. `commands::plan` has the rules.
 //!
 //! IDs are kept as digests, alongside the log. The store has them all.
 
@@ -25,8 +25,8 @@ pub struct EventId {
 
 /// Looks up events by the ids that clients gave them.
 pub trait EventIds: History {
-    /// The events with this id (see [`EventId::digest`]) and their seqs, oldest first. They are asked for
-    /// only while a command with ids is applied, never by reads.
+    /// The events with this id (see [`EventId::digest`]) and their seqs, oldest first. Called only while a
+    /// command with ids is applied, never by reads.
     fn events_with(&self, id: &ConversationId, event_id: u64) -> Result<Vec<(u64, EventId)>, HistoryError>;
     /// The ids of the events with these seqs, in order. Events without an id are left out.
     fn event_ids(&self, id: &ConversationId, seqs: Range<u64>) -> Result<Vec<(u64, EventId)>, HistoryError>;
@@ -39,7 +39,7 @@ impl EventId {
     /// The digest for the content of a redacted event. No message has it.
     pub const ERASED: u64 = 0;
 
-    /// Every later version must compute the same.
+    /// The digest of an id. Digests are persisted, so this function must never change.
     pub fn digest(id: &str) -> u64 {
         xxh3_64(id.as_bytes())
     }

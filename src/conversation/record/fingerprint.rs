@@ -1,8 +1,8 @@
 //! Tells histories apart that have reached the same version.
 //!
-//! A restore from an older backup, an import and a forgotten erasure all count versions again, for other
-//! messages. But those are written at other times. So the time of the newest message identifies everything
-//! up to it, and only the rewinds and copies since then have to be added.
+//! A restore from an older backup, an import and a forgotten erasure all reuse version numbers for other
+//! messages. But those messages are written at other times. So the time of the newest message identifies
+//! everything up to it, and only the rewinds and copies since then have to be added.
 
 use std::fmt;
 
@@ -32,8 +32,8 @@ impl fmt::Display for Fingerprint {
 }
 
 impl Conversation {
-    /// `None` unless this generation has had the version. Reads nothing older than the newest message that is
-    /// not a copy.
+    /// The fingerprint at `version`. `None` unless this generation has had that version. Reads nothing older
+    /// than the newest message that is not a copy.
     pub fn fingerprint(
         &self,
         id: &ConversationId,

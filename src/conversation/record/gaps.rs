@@ -29,8 +29,8 @@ impl Gaps {
         self.around(seq).map_or(seq, |(from_seq, _)| from_seq.saturating_sub(1))
     }
 
-    /// The last seq that remains without the newest `count` other events up to `last_seq`. 0 if there are not
-    /// as many.
+    /// Counts back `count` events that are not in the set from `last_seq`, and returns the seq before them. 0
+    /// if there are fewer such events.
     pub fn before_newest(&self, count: u64, last_seq: u64) -> u64 {
         let mut seq = last_seq;
         let mut left = count;

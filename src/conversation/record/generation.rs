@@ -1,5 +1,6 @@
-//! What belongs to one generation of a conversation's id. Many conversations have nothing of it: they are the
-//! first under their id, do not expire, have to do with no fork, and their messages bring no ids.
+//! The state of one *generation* of a conversation's id: its life from a creation to an erasure. Many
+//! conversations have only the defaults: they are the first under their id, do not expire, are not involved
+//! in a fork, and have no message ids.
 //!
 //! Versions in a record count from 0 in every generation. `first_version` is added wherever one leaves the
 //! record, and taken off wherever one enters it.
@@ -13,7 +14,7 @@ use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 
 const NO_EXPIRY: u8 = 0;
 const OWN_EXPIRY: u8 = 1;
-/// It came with peer protocol 20.
+/// The expiry is an operator's retention period. Added in peer protocol 20.
 const RETENTION_PERIOD: u8 = 2;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -26,7 +27,8 @@ pub(crate) struct Generation {
     pub(crate) expires_by_retention: bool,
     /// The forks that still copy from this conversation, in order. At most [`MAX_PINS`].
     pub(crate) pins: Vec<ForkPin>,
-    /// The number of the first pin whose fork is not known by its id, or 0. Forks know this generation by it.
+    /// The number of the first pin whose fork is not known by its id, or 0. Forks identify this generation by
+    /// that number.
     pub(crate) first_pin: u64,
     /// Set if the conversation is a fork.
     pub(crate) origin: Option<Box<Origin>>,
@@ -106,20 +108,20 @@ impl Conversation {
         self.generation.first_version
     }
 
-    /// A version of this record, as it is counted outside.
+    /// Converts an internal version, which counts from 0 in each generation, to the version that clients see.
     pub(crate) fn outer(&self, version: u64) -> u64 {
         self.generation.first_version.saturating_add(version)
     }
 
-    /// The version of this record that others call `version`. One of an earlier generation counts as the
-    /// creation.
+    /// Converts a version that clients see to the record's internal one. A version of an earlier generation
+    /// counts as the creation.
     pub(crate) fn inner(&self, version: u64) -> u64 {
         version.saturating_sub(self.generation.first_version)
     }
 }
 
-/// The erasure of a conversation that others still read from. It is hidden immediately, and removed when they
-/// have finished.
+/// The erasure of a conversation that forks still copy from. The conversation is hidden immediately, and
+/// removed when they have finished.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hidden {
     /// The Raft index of the entry that hid the conversation.

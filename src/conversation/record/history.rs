@@ -50,8 +50,8 @@ impl<'a> Events<'a> {
         self.history.outline(self.id, first_seq, runs)
     }
 
-    /// Walks forwards over the messages with these seqs. Whole runs are offered to `skips` by their outline.
-    /// `visit` gets the messages of those that it declines, and all others.
+    /// Walks forwards over the messages with these seqs. A whole run is skipped if `skips` returns true for
+    /// its outline. `visit` receives all other messages.
     pub(crate) fn walk(
         &mut self,
         seqs: RangeInclusive<u64>,
@@ -154,7 +154,7 @@ impl<'a> Log<'a> {
         Events::new(self.conversation, self.id, self.history)
     }
 
-    /// The changes with these versions of the record, each after the seq of the last event before it. A
+    /// The changes within these internal versions, each paired with the seq of the last event before it. A
     /// full run is read when the iterator reaches it.
     pub(crate) fn changes(
         self,

@@ -42,12 +42,13 @@ pub struct Idempotency {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IdempotencyRecord {
     pub first_seq: u64,
-    /// 0 if the request has only rewound events. `first_seq` is then the next seq of that time.
+    /// The number of appended events. 0 if the request only rewound events: `first_seq` is then the seq that
+    /// was next at that time.
     pub count: u32,
     /// The version after the request, as the record counts it.
     pub version: u64,
-    /// Digest of the request. It tells a repeated request from a different one with the same key.
-    /// [`IdempotencyRecord::ERASED`] is the same as any other.
+    /// Digest of the request. It distinguishes a retry from a different request with the same key.
+    /// [`IdempotencyRecord::ERASED`] matches every request.
     pub body: [u8; 16],
     pub at_ms: u64,
     /// Whether the request created the conversation.
@@ -118,7 +119,7 @@ impl IdempotencyRecord {
 
 /// Reads remembered keys from the store.
 pub trait IdempotencyIndex {
-    /// The record of a key. It is asked for only while a command is applied, never by reads.
+    /// The record of a key. Called only while a command is applied, never by reads.
     fn get(&self, id: &ConversationId, key: &[u8; 16]) -> Result<Option<IdempotencyRecord>, HistoryError>;
     /// The key with this number, and its record.
     fn nth(

@@ -1,5 +1,5 @@
-//! Follows a message through its copies and edits. An edit or a switch gives messages new seqs, but what is
-//! known of a message, and what a client calls it, must still reach it.
+//! Follows a message through its copies and edits. An edit or a switch gives messages new seqs, but stored
+//! facts and clients' references that use an old seq must still find the message.
 //!
 //! The *forms* of a message are its [instances](super::relations), and those of the texts that edits in place
 //! have given it:
@@ -33,7 +33,7 @@ pub(crate) struct Run {
     pub(crate) len: u64,
 }
 
-/// Finds events by their originals, among events that have each message once.
+/// Finds events by their originals, in a set of events that contains each message at most once.
 pub(crate) struct Places(BTreeMap<u64, Run>);
 
 impl Places {
@@ -45,7 +45,7 @@ impl Places {
         self.within(original, 1).next().map(|run| run.seq)
     }
 
-    /// The events for `len` originals from `first` on, as far as there are any.
+    /// The events whose originals are among the `len` seqs from `first` on.
     pub(crate) fn within(&self, first: u64, len: u64) -> impl Iterator<Item = Run> {
         let start = self.0.range(..=first).next_back().map_or(first, |(original, _)| *original);
         self.0.range(start..first + len).filter_map(move |(_, run)| {
@@ -61,9 +61,9 @@ impl Places {
 }
 
 impl Conversation {
-    /// What a reader skips who reads the transcript forwards from `cursor`: its gaps, and the copies of what
-    /// led up to the cursor. So it gets each new text, also one that an edit has put before the cursor's
-    /// message.
+    /// The events to skip when reading the transcript forwards from `cursor`: its gaps, and copies of the
+    /// messages up to the cursor. So the reader receives each new text, even one that an edit has put before
+    /// the cursor's message.
     pub fn skipped_after(
         &self,
         id: &ConversationId,
@@ -151,8 +151,8 @@ impl Relations {
         self.forms(seq).into_iter().rfind(|form| transcript.contains(*form))
     }
 
-    /// Where a reader of a transcript goes on who last saw the event `seq`. If the transcript has lost that
-    /// message, it is the place that the message had last.
+    /// The position in a transcript at which a reader resumes after the event `seq`. If the transcript no
+    /// longer has that message, this is the message's last position.
     pub fn position_in(&self, seq: u64, transcript: &Transcript<'_>) -> u64 {
         self.current(seq, transcript).unwrap_or_else(|| self.newest_form(seq, transcript.last_seq))
     }

@@ -4,7 +4,7 @@
 //! - When events are rewound, every summary that reaches beyond what is left is lifted. Older summaries
 //!   that it had replaced are in force again.
 //! - A removal lifts the summaries of its events in the same way.
-//! - What was rewound stays so, also if a summary that covered it is lifted.
+//! - Rewound events stay rewound, even if a summary that covered them is lifted.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,8 @@ impl InForce {
         summary.to_seq <= self.upto_seq && self.covers(summary)
     }
 
-    /// A newer summary never covers only a part of an older one, but a removal may.
+    /// Whether a newer summary or gap overlaps `summary`. Any overlap counts: a newer summary never covers
+    /// only part of an older one, but a removal may.
     pub(crate) fn covers(&self, summary: &Summary) -> bool {
         let later = self.found.range(..=summary.to_seq).next_back();
         later.is_some_and(|(_, later)| summary.from_seq <= later.to_seq)
@@ -91,8 +92,8 @@ pub(crate) fn summaries_without(range: (u64, u64), log: Log<'_>) -> Result<Vec<S
     in_force.read_all(log)
 }
 
-/// Makes one range of those that were rewound and follow each other. A client that often rewinds its
-/// last words would otherwise soon have more ranges than a conversation may have.
+/// Merges adjacent rewound ranges. A client that often rewinds its newest message would otherwise soon exceed
+/// the limit on ranges.
 pub(crate) fn join_rewound(summaries: &mut Vec<Summary>) {
     summaries.dedup_by(|next, range| {
         let continues = range.is_gap() && next.is_gap() && range.to_seq + 1 == next.from_seq;

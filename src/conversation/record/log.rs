@@ -35,7 +35,7 @@ pub fn plan_events(
     plan_events_without(&Gaps::NONE, conversation, id, history, range)
 }
 
-/// Like [`Self::plan_events`], without the `skipped` events, whose records are not even read.
+/// Like [`plan_events`], but omits the `skipped` events and does not read their records.
 pub fn plan_events_without(
     skipped: &Gaps,
     conversation: &Conversation,
@@ -84,7 +84,7 @@ pub enum StreamedVersion<E> {
         version: u64,
         from_seq: u64,
         to_seq: u64,
-        /// There is no summary: the events have left the transcript.
+        /// Whether the compaction has no summary, so that the events have left the transcript.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         removed: bool,
     },
@@ -123,7 +123,8 @@ pub enum StreamedVersion<E> {
 }
 
 impl<E> StreamedVersion<E> {
-    /// `None` for the creation, which streams begin after, and for a patch, which needs its event.
+    /// The streamed form of a change. `None` for the creation, which is never streamed, and for a patch,
+    /// which needs its event.
     pub(crate) fn of(version: u64, change: &ChangeKind) -> Option<Self> {
         Some(match *change {
             ChangeKind::Created(_) | ChangeKind::Patched { .. } => return None,

@@ -9,7 +9,7 @@ use super::history::Log;
 use super::relations::RelationKind;
 use super::runs::{Change, ChangeKind, HistoryError};
 
-/// Such a change, after the seq of the last event before it.
+/// A rewind, removal or redaction, paired with the seq of the last event before it.
 pub(crate) type Loss = (u64, Change);
 
 impl ChangeKind {
@@ -23,7 +23,7 @@ impl ChangeKind {
 }
 
 impl<'a> Log<'a> {
-    /// Oldest first.
+    /// All losses of the conversation, oldest first.
     pub(crate) fn losses(self) -> Result<Cow<'a, [Loss]>, HistoryError> {
         let find = || {
             let changes = self.changes(..)?;

@@ -28,12 +28,12 @@ pub(crate) fn equal(a: &[u8], b: &[u8]) -> bool {
     a == b || value(a).is_some_and(|a| Some(a) == value(b))
 }
 
-/// Most elements of an array that filters find. Each may be an entry of an index, which moves at every
-/// append.
+/// Most elements of an array that filters can match. Each element may be an index entry, which every append
+/// has to move.
 const ELEMENTS_MAX: usize = 64;
 
-/// For each of these top-level fields, the texts by which filters find it: its value, and the elements of an
-/// array. A string is without its quotes and escapes, and anything else is as it is written.
+/// For each of these top-level fields, the texts that filters match: its value, and the elements of an array.
+/// Strings are unquoted and unescaped, and other values stay as written.
 pub fn field_texts<'m, 'k>(
     metadata: &'m [u8],
     keys: impl IntoIterator<Item = &'k str>,

@@ -16,28 +16,28 @@ pub struct ForkSource {
     pub at_seq: u64,
 }
 
-/// What a fork knows its source by.
+/// How a fork refers to its source.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum SourceRef {
-    /// Its id. No longer proposed, but found in data that nodes of protocol 4 wrote. A planned fork has it
-    /// until its pin is filled in.
+    /// By the source's id. No longer proposed, but found in data that nodes of protocol 4 wrote. A planned
+    /// fork also has this form until its pin is filled in.
     Id {
         id: ConversationId,
-        /// The first version of the source's generation. An id that was erased since has another one.
+        /// The first version of the source's generation. It differs if the id was erased and created again.
         first_version: u64,
     },
-    /// The group of the source, and numbers of pins that it has made.
+    /// By the source's Raft group, and the numbers of pins on the source.
     Pin {
         group: u16,
-        /// The first pin of the source's generation. It stands for that generation.
+        /// The first pin of the source's generation, which identifies that generation.
         first_pin: u64,
         pin: u64,
     },
 }
 
 impl ForkSource {
-    /// Whether both mean the same events of the same conversation. Each request for a fork has a pin of its
-    /// own, also if a client repeats it.
+    /// Whether both mean the same events of the same conversation. `pin` is ignored, because each fork
+    /// request gets its own pin, even a retry.
     fn is_same(&self, other: &ForkSource) -> bool {
         let sources_are_same = match (&self.reference, &other.reference) {
             (
@@ -68,7 +68,8 @@ impl Uncopied {
 /// Where a conversation comes from, if it is a fork.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// The source is kept while something is missing. If it is known by a pin, it is also kept after that.
+    /// The fork has a reference to its source. An id is kept only until copying has finished, but a reference
+    /// by pin is kept permanently.
     Known { source: ForkSource, uncopied: Uncopied },
     /// Nothing is missing. The source's id is not kept, since the source may be erased.
     Forgotten { source: IdDigest, at_seq: u64 },
@@ -100,7 +101,7 @@ impl Origin {
 }
 
 impl Conversation {
-    /// The source of a fork that lacks something.
+    /// The source, if this is a fork that has not finished copying.
     pub fn copied_from(&self) -> Option<&ForkSource> {
         match self.generation.origin.as_deref() {
             Some(Origin::Known { source, uncopied }) if *uncopied != Uncopied::NOTHING => Some(source),
@@ -115,7 +116,7 @@ impl Conversation {
         }
     }
 
-    /// The last event that it has from its source, if it is a fork. A restore does not keep this.
+    /// The last event that a fork has from its source. `None` for other conversations, and after a restore.
     pub(crate) fn forked_at(&self) -> Option<u64> {
         self.generation.origin.as_deref().map(|origin| match origin {
             Origin::Known { source, .. } => source.at_seq,
@@ -155,12 +156,12 @@ impl Conversation {
         self.generation.origin.as_deref() == Some(&Origin::Forgotten { source, at_seq })
     }
 
-    /// The seqs of the events whose records are there. A fork gets the oldest ones later.
+    /// The seqs of the events whose records are present. A fork receives the oldest records later.
     pub fn recorded_seqs(&self) -> Range<u64> {
         self.uncopied().records_before..self.last_seq + 1
     }
 
-    /// The first seqs of the full runs of messages that are there.
+    /// The first seq of each full run of messages that is present.
     pub fn event_runs(&self) -> StepBy<Range<u64>> {
         let end = 1 + self.full_event_runs() * EVENT_RUN;
         (self.uncopied().records_before..end).step_by(EVENT_RUN as usize)

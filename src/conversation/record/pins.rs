@@ -1,11 +1,11 @@
 //! Pins say which forks still copy from a conversation.
 //!
-//! A pin begins before its fork is created, and ends when the fork has everything or is erased. Until then
-//! the conversation stays, also if it is erased: it is *hidden*, so that only its forks still see it.
+//! A pin begins before its fork is created, and ends when the fork has copied everything or is erased. Until
+//! then the source is kept, even if it is erased: it is then *hidden*, so that only its forks still see it.
 //!
 //! Source and fork often belong to different groups, and to different nodes. If one of them is erased, only
-//! the nodes of its own group wipe their files. So the other group never has its id. It knows the group and
-//! the number of the pin instead, by which that group finds the conversation (see `due`).
+//! the nodes of its own group wipe their files. So the other group must never store its id. That group stores
+//! the group number and the pin's number instead, which identify the conversation (see `due`).
 
 use super::origin::{ForkSource, SourceRef};
 use crate::codec::{CodecError, Reader, Writer};
@@ -20,15 +20,15 @@ pub struct ForkPin {
     pub fork: ForkRef,
     /// The last event that is copied.
     pub at_seq: u64,
-    /// The Raft index of the entry that began the pin. If the fork is known by its id, the time in ms. Each
-    /// request for a fork has a pin of its own, so none ends that of another.
+    /// The Raft index of the entry that began the pin, or the time in ms if the fork is known by its id. Each
+    /// fork request gets its own pin, so that no request ends another's.
     pub number: u64,
 }
 
-/// What a source knows its fork by.
+/// How a source refers to its fork.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ForkRef {
-    /// Its id. No longer proposed, but found in data that nodes of protocol 4 wrote.
+    /// By the fork's id. No longer proposed, but found in data that nodes of protocol 4 wrote.
     Id(ConversationId),
     /// The group that the fork is in, or will be in.
     In(u16),
@@ -78,7 +78,8 @@ impl Conversation {
         &self.generation.pins
     }
 
-    /// What the fork of a pin knows this conversation by, whose id and group are given.
+    /// The reference by which the fork of `pin` identifies this conversation. `id` and `group` are this
+    /// conversation's.
     pub fn source_of(&self, pin: &ForkPin, id: &ConversationId, group: u16) -> ForkSource {
         let reference = match pin.fork {
             ForkRef::Id(_) => SourceRef::Id { id: id.clone(), first_version: self.first_version() },

@@ -1,4 +1,5 @@
-//! How far a conversation is archived and trimmed. The beginning of an encoded record is enough to tell.
+//! How far a conversation is archived and trimmed. This can be read from the first bytes of an encoded
+//! record.
 
 use super::runs::EVENT_RUN;
 use super::state::unarchived;

@@ -1,8 +1,9 @@
 //! The queue: user messages that wait for the current turn to end. `commands::queue` has the rules.
 //!
-//! A queued message is no event yet. Its body stays in the journal, and the record has its location. So
-//! checkpoints, snapshots, digests and erasures cover it without knowing of it, and it joins the log without
-//! being copied. The history says only when the queue changed. So nothing is left of a withdrawn message.
+//! A queued message is not an event yet. Its body stays in the journal, and the record has its location. So
+//! index checkpoints, snapshots, digests and erasures cover it without special handling, and it joins the log
+//! without being copied. The history records only when the queue changed, so a withdrawn message leaves no
+//! content behind.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -22,7 +23,7 @@ use crate::replies::codec::{read_location, write_location};
 
 /// Most messages in a queue. Together they may have as many parts as one message.
 pub const MAX_QUEUED: usize = 32;
-/// Most bytes of these messages, unless all came in one request.
+/// Most bytes of all queued messages together, unless they came in one request.
 pub const MAX_QUEUED_BYTES: u64 = 4 << 20;
 
 /// A message that waits.
@@ -31,21 +32,21 @@ pub struct Queued {
     /// The version that queued it. The messages of one request share it.
     pub number: u64,
     pub queued_at_ms: u64,
-    /// It is remembered like any other once the message has left the queue.
+    /// The request's idempotency key. It is added to the remembered keys once the message has left the queue.
     pub request: Option<Idempotency>,
     pub event_id: Option<EventId>,
-    /// In a record, its body is empty.
+    /// The message. In a record, its body is empty, because the journal has it.
     pub message: NewMessage,
 }
 
-/// Most records have none.
+/// The state of a conversation's queue. Most records have no queue.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Queue {
     /// Oldest first.
     pub(crate) waiting: Vec<(Queued, Location)>,
     /// The tool calls up to this seq will get no result.
     pub(crate) interrupted_upto: u64,
-    /// Set from a join until the conversation goes on.
+    /// Set from the time that messages join the transcript until the conversation continues.
     pub(crate) joined: Option<Joined>,
     /// `None` until a message is queued under [`Rules::Protocol15`](crate::Rules). Until then, a reply is due
     /// as long as `joined` is set. The queue keeps this choice, so that plain appends need not name any
@@ -59,7 +60,7 @@ pub(crate) struct Joined {
     /// The version of the record before the first such join, and before the last one.
     pub(crate) first_at: u64,
     pub(crate) last_at: u64,
-    /// The events of the last one.
+    /// The events of the last join.
     pub(crate) seqs: Range<u64>,
 }
 
@@ -69,7 +70,8 @@ pub(crate) struct Joined {
 pub enum QueueState {
     AwaitsReply,
     AwaitsResults,
-    /// Nothing holds the messages back, and nobody replies to them.
+    /// Nothing keeps the messages from joining, and no reply to them is in progress. The application must
+    /// reply.
     Due,
 }
 
@@ -83,8 +85,9 @@ pub enum QueueChange {
     Withdrawn {
         queued: u64,
     },
-    /// A reply to the messages that had joined has ended without output. Nothing else in the history would
-    /// tell a restore that none is due. Streams do not show it.
+    /// A reply to the messages that had joined has ended without output. Without this change, a restore could
+    /// not know that no reply is due. Streams do not report it as a change of the queue, but as
+    /// `StreamedVersion::Settings`.
     Answered,
 }
 
@@ -157,12 +160,13 @@ impl Conversation {
         match self.status {
             Status::Active if hold.is_none() => Some(QueueState::Due),
             _ if queue.waiting.is_empty() => None,
-            // A deleted conversation takes no reply, so its messages wait for good.
+            // A tombstoned conversation accepts no reply, so its messages wait indefinitely.
             _ => hold.or(Some(QueueState::AwaitsReply)),
         }
     }
 
-    /// What keeps messages from joining now, if the calls up to this seq will get no result.
+    /// Why messages cannot join the transcript now, if anything prevents it. Calls up to `interrupted_upto`
+    /// are not waited for.
     pub(crate) fn hold(&self, interrupted_upto: u64) -> Option<QueueState> {
         if self.open_replies() > 0 {
             return Some(QueueState::AwaitsReply);
@@ -185,7 +189,7 @@ impl Conversation {
         }
     }
 
-    /// Notes that the conversation goes on. The last join and the last reply's failure are no longer news.
+    /// Notes that the conversation continues, and so forgets the last join and the last reply's failure.
     pub(crate) fn go_on(&mut self) {
         self.replies.forget_last();
         self.forget_joined();
@@ -284,7 +288,7 @@ impl Queue {
 }
 
 impl QueueState {
-    /// Persisted by position.
+    /// All states. A state is persisted as its position in this list.
     pub const ALL: [QueueState; 3] = [Self::AwaitsReply, Self::AwaitsResults, Self::Due];
 
     pub fn as_str(self) -> &'static str {
@@ -307,7 +311,8 @@ impl QueueState {
 }
 
 impl QueueChange {
-    /// The stored form. No message has the number 0, which is at most the version of a creation.
+    /// The stored form. A message's number is a version after the creation, and so at least 1. The code of a
+    /// withdrawal therefore never collides with 0 or 1.
     pub fn code(self) -> u64 {
         match self {
             QueueChange::Added => 0,

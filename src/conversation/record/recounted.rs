@@ -6,7 +6,7 @@ use super::runs::{ChangeKind, Summary};
 use crate::Conversation;
 use crate::messages::message::MessageMeta;
 
-/// Messages that are counted together. Their list only grows.
+/// A list of messages that are recounted together. The list is append-only.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Batch {
     /// The run that begins with this seq, full or not.

@@ -19,7 +19,7 @@ pub enum Rejection {
     /// `covering` is the existing summary that the range would cut through.
     #[error("{message}")]
     InvalidRange { message: String, covering: Option<(u64, u64)> },
-    /// Also if the summaries have too many messages or parts in all.
+    /// The conversation has too many summaries, or its summaries have too many messages or parts in total.
     #[error("the conversation has too many summaries: compact a range that contains some of them")]
     TooManySummaries,
     /// Something in the range has changed since the summariser read it, or the conversation was erased.
@@ -29,16 +29,17 @@ pub enum Rejection {
     StaleCheckpoints,
     #[error("the conversation has too many checkpoints: prune them")]
     TooManyCheckpoints,
-    /// The conversation already has as many keys as it may, and all of the last ten minutes must be kept.
+    /// The conversation has the maximum number of idempotency keys, and all are less than ten minutes old.
     #[error("too many idempotency keys within ten minutes")]
     TooManyKeys { retry_after_ms: u64 },
     #[error("{message}")]
     InvalidMetadata { message: String },
-    /// The guard names other revisions. `current` is the conversation's version, or `None` if it does not
-    /// exist.
+    /// The command's precondition does not hold. `current` is the conversation's version, or `None` if the
+    /// conversation does not exist.
     #[error("the conversation is not as the request requires it")]
     PreconditionFailed { current: Option<u64> },
-    /// Somebody erased the conversation a moment ago. For this long, only a `Put` creates it again.
+    /// The conversation was erased a moment ago. Until `retry_after_ms` has passed, only a `Put` creates it
+    /// again.
     #[error("the conversation was erased a moment ago")]
     Erased { retry_after_ms: u64 },
     /// The event at `seq` has this id, and another content.
@@ -54,7 +55,7 @@ pub enum Rejection {
     BeingCopied,
     #[error("a reply is in progress")]
     Replying { replies: Vec<ReplyId> },
-    /// The command asks to stop these replies. Nothing else keeps it from being applied at `version`.
+    /// The command asks to stop these replies first. It could otherwise be applied at `version`.
     #[error("replies must be stopped first")]
     StopFirst { replies: Vec<ReplyId>, version: u64 },
     #[error("the reply has ended as {}", status.as_str())]
@@ -97,7 +98,8 @@ pub enum QueueRejection {
          that output and restart the reply, or end the reply"
     )]
     UnsavedOutput,
-    /// Nothing else keeps the command from being applied at `version`.
+    /// The queued messages must join the transcript first. The command could otherwise be applied at
+    /// `version`.
     #[error("queued messages must join the transcript first")]
     TakeFirst { version: u64 },
 }

@@ -1,5 +1,6 @@
-//! What the order of the log cannot show: that events are copies of earlier ones, that a reply was written
-//! side by side with the one before it, that a message edits another, or that a rewound version was removed.
+//! Relations record what the order of the log cannot show: that events are copies of earlier ones, that a
+//! reply was written side by side with the one before it, that a message edits another, or that a rewound
+//! message version was removed.
 //!
 //! An event that is not a copy is an *original*. An original and its copies are the *instances* of one
 //! message. A message has a *node* in the [tree](super::tree) for each chat that has led to it:
@@ -35,15 +36,16 @@ pub struct Relation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RelationKind {
-    /// They are copies of as many nodes from `of_seq` on.
+    /// The events are copies of consecutive nodes, beginning with `of_seq`.
     Copy = 0,
-    /// They are a reply that was written side by side with the one that begins at `of_seq`.
+    /// The events are a reply that was written side by side with the reply that begins at `of_seq`.
     Alternative = 1,
-    /// They are copies of as many originals from `of_seq` on, but follow other messages. So they are nodes.
+    /// The events are copies of consecutive originals, beginning with `of_seq`. They follow other messages
+    /// than their originals do, so they are new nodes.
     Moved = 2,
-    /// They are rewound, and now belong to no branch. `of_seq` is `from_seq`.
+    /// The events were rewound earlier, and now belong to no branch. `of_seq` equals `from_seq`.
     Removed = 3,
-    /// It is one message, which has replaced the node `of_seq` in place. Both are versions, although they
+    /// The single event has replaced the node `of_seq` in place. Both are message versions, although they
     /// have the same ID.
     Edited = 4,
 }
@@ -93,7 +95,7 @@ impl Relation {
         self.kind == RelationKind::Alternative
     }
 
-    /// The event that the last copy is of.
+    /// The last event that the relation refers to: the source of its last copy.
     pub fn last_named(&self) -> u64 {
         self.of_seq + (self.to_seq - self.from_seq)
     }
@@ -113,7 +115,8 @@ impl Relation {
     }
 }
 
-/// The relations of a conversation, by position. No event has two. Removals are left to the tree.
+/// The relations of a conversation, sorted by seq. No event has two. Removals are not included, because the
+/// tree tracks them.
 #[derive(Clone, Debug, Default)]
 pub struct Relations(pub(crate) Vec<Relation>);
 
@@ -214,7 +217,7 @@ impl<'a> Log<'a> {
 }
 
 impl Conversation {
-    /// They are found in the changes, once, and then kept in memory.
+    /// The conversation's relations. They are read from the changes once, and then cached.
     pub fn relations(&self, id: &ConversationId, history: &dyn History) -> Result<&Relations, HistoryError> {
         let Some(annotations) = self.annotations.as_ref().filter(|annotations| annotations.has_relations)
         else {

@@ -1,7 +1,7 @@
 //! Finds the nodes of the [tree](super::tree) that were removed.
 //!
-//! A removal reaches every node that its messages have at that time. A later node is from a sync that has
-//! brought the message back.
+//! A removal applies to every node that its messages have at that time. A later node is not removed: it comes
+//! from a sync that has brought the message back.
 
 use super::gaps::Gaps;
 use super::relations::{RelationKind, Relations, copied_ranges};
@@ -13,7 +13,7 @@ pub(crate) struct Removals<'a> {
     relations: &'a Relations,
     /// What the transcript lacks after the changes so far.
     pub(crate) gaps: Gaps,
-    /// Ranges of removed originals, each after the last seq of the log at that time.
+    /// Ranges of removed originals, each paired with the log's last seq at the time of the removal.
     originals: Vec<(u64, (u64, u64))>,
 }
 

@@ -1,4 +1,4 @@
-//! Plans reads of replies, and tells leaders what replies need from them.
+//! Plans reads of replies, and determines the maintenance that the leader must do for each reply.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ use crate::{CodecError, Conversation, Location};
 pub const CHUNK_PAGE_BYTES: usize = 256 << 10;
 /// A reply is abandoned this long after its beginning.
 const LONGEST_MS: u64 = 60 * 60 * 1_000;
-/// A reply is packed when it has this many loose pieces. Most end before.
+/// A reply's chunks are packed once it has this many unpacked pieces. Most replies end before that.
 pub(crate) const PACK_FROM: usize = 512;
 
 /// What to read of a conversation's replies.
@@ -26,7 +26,8 @@ pub enum RepliesQuery {
     Chunks(ReplyId, u64),
     /// One reply, and instead of chunks its [`ReplyOptions`], or its report once it has ended.
     Options(ReplyId),
-    /// The last reply and its report, if it ended without events and the conversation has not gone on.
+    /// The last reply and its report, if the reply ended without events and the conversation has not
+    /// continued since.
     Last,
 }
 
@@ -48,9 +49,10 @@ pub struct RepliesPage {
 pub struct RepliesPlan {
     page: RepliesPage,
     pub locations: Vec<Location>,
-    /// Chunks of the first location that were not asked for.
+    /// How many chunks at the start of the first location precede the requested ones.
     skipped: u64,
-    /// Set if the chunks are [`ReplyOptions`], whose stored form lacks this.
+    /// The encoded `continues` option, which is not stored with the others. Set only if the chunks are
+    /// [`ReplyOptions`].
     continues: Option<Bytes>,
 }
 
@@ -66,8 +68,8 @@ impl RepliesPlan {
     }
 }
 
-/// What assembling needs other than the chunks. Each field travels as a chunk, which is empty if it is not
-/// set.
+/// The options needed to assemble a reply's chunks into messages. Each field is sent as one chunk, which is
+/// empty if the field is not set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplyOptions {
     pub estimator: Option<String>,
@@ -102,7 +104,7 @@ pub enum ReplyNeed {
         heard: u64,
         pack_from: Option<u64>,
     },
-    /// It has been open for too long.
+    /// The reply has been open for too long, and must be abandoned.
     Abandon,
     Finish,
     Forget,

@@ -1,4 +1,5 @@
-//! Sums up a write with copies, so that a page which follows the conversation need not get each copy.
+//! Describes a write with copies as a whole, so that a client that follows the conversation need not receive
+//! each copy.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,11 +15,11 @@ use crate::{Conversation, ConversationId};
 /// Nodes exchange it, so the names must not change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Rewrite {
-    /// The last of them.
+    /// The last version of the write.
     pub version: u64,
     pub rewound: Option<(u64, u64)>,
     pub appended: (u64, u64),
-    /// The copies of events that it has rewound itself.
+    /// The copies that the write has made of events that it rewound.
     pub kept: Vec<Kept>,
 }
 
@@ -29,7 +30,7 @@ type Kept = ((u64, u64), u64);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Upcoming {
     Rewrite(Rewrite),
-    /// This many versions are no part of a rewrite.
+    /// This many of the next versions are not part of a rewrite.
     Versions(usize),
 }
 

@@ -30,7 +30,7 @@ const FORMAT: u8 = 1;
 /// A full run could not be read. The request itself may be fine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
-    /// The text does not name the conversation, since logs outlive what is erased.
+    /// The error's text has an alias instead of the conversation's id, because logs outlive erasures.
     #[error("{what} {key} of conversation {} is missing", .id.alias())]
     Missing { what: &'static str, key: u64, id: ConversationId },
     #[error("{0}")]
@@ -48,14 +48,14 @@ pub trait History {
     fn change_run(&self, id: &ConversationId, number: u64) -> Result<Arc<ChangeRun>, HistoryError>;
     /// The outline of `runs` full runs, the first of which begins with `first_seq`.
     ///
-    /// A store that keeps outlines does not need to read the runs. It only tells outlines of one run from
-    /// outlines of several. So `runs` must be 1, or the same number in all calls.
+    /// A store that keeps outlines does not need to read the runs. Such a store distinguishes only between
+    /// outlines of one run and of several. So `runs` must be 1, or the same number in all calls.
     fn outline(&self, id: &ConversationId, first_seq: u64, runs: u64) -> Result<Arc<Outline>, HistoryError> {
         Ok(Arc::new(Outline::of_runs(first_seq, runs, |first_seq| self.event_run(id, first_seq))?))
     }
 
-    /// If the count of a message that was read lacks reasoning which the model drops: the tokens of that
-    /// reasoning. Stored counts lack none.
+    /// The tokens of reasoning that the model drops, if this history has subtracted them from the message's
+    /// count. Stored counts always include reasoning, so the default is `None`.
     fn dropped_reasoning(&self, _seq: u64) -> Option<u32> {
         None
     }
@@ -128,8 +128,8 @@ impl EventRun {
         self.metas.get_mut(seq.checked_sub(self.first_seq)? as usize)
     }
 
-    /// The run without the positions of its messages in the journal. Everything that planning needs stays,
-    /// and so do pinned messages and those at the `kept` seqs.
+    /// The run without the positions of its messages in the journal. Everything that planning needs stays.
+    /// Pinned messages and those at the `kept` seqs keep their positions.
     pub(crate) fn trimmed(mut self, kept: &[u64]) -> EventRun {
         for (seq, meta) in (self.first_seq..).zip(&mut self.metas) {
             if !meta.hints.is_pinned && !kept.contains(&seq) {
@@ -182,7 +182,7 @@ pub enum ChangeKind<S = Summary> {
     Created(Arc<Settings>),
     /// The settings from this version on. Metadata may have changed in the same version.
     Settings(Arc<Settings>),
-    /// New metadata, or another time at which the conversation ends.
+    /// The metadata or the expiry has changed.
     Metadata,
     Compaction(S),
     Tombstoned,
@@ -449,7 +449,8 @@ pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
 /// Reads changes. Checks that their versions rise and that only version 0 is a creation.
 pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError> {
     let count = input.count()?;
-    // A change takes at least two bytes. Most records have one, and would otherwise get room for four.
+    // Reserve the exact capacity: most records have one change, and a growing `Vec` would allocate four. A
+    // change takes at least two bytes.
     let mut changes: Vec<Change> = Vec::with_capacity(input.plausible(count, 2));
     for _ in 0..count {
         let version = input.varint()?;

@@ -55,7 +55,8 @@ pub const MAX_SUMMARIES: usize = 1_000;
 pub const MAX_RANGES: usize = 100_000;
 /// Most messages in all current summaries of a conversation together.
 pub const MAX_SUMMARY_MESSAGES: usize = 10_000;
-/// Most parts in all these messages together. The record holds them all, and goes into a snapshot as a whole.
+/// Most parts in all current summaries together. The record holds them all, and goes into a snapshot as a
+/// whole.
 pub const MAX_SUMMARY_PARTS: usize = 64 * 1024;
 /// Longest metadata of a conversation in bytes of JSON.
 pub const MAX_METADATA_BYTES: usize = 64 * 1024;
@@ -66,7 +67,8 @@ pub const PROGRESS_BYTES: usize = 80;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Counted {
     Summaries,
-    /// Rewound ranges count too. Commands up to protocol 6 are judged like this, also when they are replayed.
+    /// Rewound ranges count too. This rule applies to commands up to protocol 6, including when they are
+    /// replayed.
     #[default]
     AlsoRewinds,
 }
@@ -81,16 +83,15 @@ const FORMAT_TRIMMED: u8 = 3;
 const FORMAT_OF_GENERATION: u8 = 4;
 /// Format 5 added the first pin. Only records that have one are written in it.
 const FORMAT_WITH_PIN: u8 = 5;
-/// Bit of the status, in any format. Set if replies follow the rest.
+/// Flag in the status byte, in any format. Set if replies follow the record's fixed fields.
 const HAS_REPLIES: u8 = 0x80;
-/// Bit of the status. Set if the replies are followed by what peer protocol 8 has added to them.
+/// Flag in the status byte. Set if the replies are followed by their details, which peer protocol 8 added.
 const HAS_REPLY_DETAILS: u8 = 0x40;
-/// The same for annotations.
-/// The same for the queue, which follows that.
+/// Flag in the status byte. Set if the queue follows, after any replies.
 const HAS_QUEUE: u8 = 0x10;
-/// The same for annotations.
+/// Flag in the status byte. Set if annotations follow, after any queue.
 const HAS_ANNOTATIONS: u8 = 0x20;
-/// Set if the checkpoints of a graph follow everything else.
+/// Flag in the status byte. Set if graph checkpoints follow everything else.
 const HAS_CHECKPOINTS: u8 = 0x08;
 
 /// One conversation as of the last applied command.
@@ -123,7 +124,7 @@ pub struct Conversation {
     pub(crate) keys: KeyWindow,
     pub(crate) calls: RecentCalls,
     pub(crate) generation: Generation,
-    /// Shared, so that a reader's copy of the record does not copy them.
+    /// Graph checkpoints. They are in an `Arc`, so that a reader's copy of the record does not copy them.
     pub(crate) checkpoints: Option<Arc<Checkpoints>>,
     pub(crate) replies: Replies,
     pub(crate) queue: Option<Box<Queue>>,
@@ -438,7 +439,7 @@ impl Conversation {
         Ok(ArchiveProgress { first_version, version, last_seq, archived_version, trimmed_seq })
     }
 
-    /// Checks the invariants that are listed above.
+    /// Checks the invariants that the module's documentation lists.
     fn check(&self) -> Result<(), CodecError> {
         let bounded = [self.version, self.last_seq, self.full_changes, self.full_change_runs];
         if bounded.iter().any(|count| *count > MAX_COUNT) {

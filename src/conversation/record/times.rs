@@ -1,12 +1,12 @@
-//! The times that a client sets for a conversation: when it was created and last changed elsewhere, and when
-//! it ends.
+//! The times that a client sets for a conversation: when it was created and last changed in another system,
+//! and when it expires.
 //!
-//! The dates are part of the record, but not of the history: setting them makes no version. They only move
-//! back, so they are never later than now. A conversation is never changed before it is created.
+//! The dates are part of the record, but not of the history: setting them creates no version. They only move
+//! back, so they are never in the future. The date of the last change is never before that of the creation.
 //!
-//! Setting when a conversation ends makes a version, because the archive takes nothing else and must not end
-//! it too early after a restore. That time may then move with every write, which needs no version of its own.
-//! Nothing ends here: see `overdue`.
+//! Setting the expiry creates a version, because the archive receives only versions, and a conversation
+//! restored from it must not expire too early. Later writes may move the expiry without an extra version.
+//! This module erases nothing: see `overdue`.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use crate::codec::{CodecError, Reader, Writer, read_some, write_some};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expiry {
     pub due_ms: u64,
-    /// Every write moves `due_ms` to this long after its own time. `None`: nothing moves it.
+    /// Every write moves `due_ms` to this long after the write. `None` if the expiry is fixed.
     pub after_ms: Option<u64>,
 }
 
@@ -28,14 +28,14 @@ pub struct Retention {
     pub due_ms: u64,
 }
 
-/// What a client sets.
+/// The expiry that a client requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NewExpiry {
-    /// The conversation does not end any more.
+    /// The conversation no longer expires.
     Never,
-    /// At this time.
+    /// The conversation expires at this time.
     At { due_ms: u64 },
-    /// This long after the last write.
+    /// The conversation expires this long after its last write.
     After { after_ms: u64 },
 }
 
@@ -76,12 +76,12 @@ impl Conversation {
         after != before
     }
 
-    /// Moves the end of the conversation if it depends on the last write, which was made at this time.
+    /// Postpones the expiry for a write at `at_ms`, if the expiry is relative to the last write.
     pub(crate) fn renew_expiry(&mut self, at_ms: u64) {
         self.generation.expiry = self.generation.expiry.map(|expiry| expiry.renewed(at_ms));
     }
 
-    /// Sets those of the given dates that are earlier. Returns whether anything changed.
+    /// Sets each given date if it is earlier than the current one. Returns whether anything changed.
     pub(crate) fn date_back(&mut self, created_at_ms: Option<u64>, updated_at_ms: Option<u64>) -> bool {
         let before = (self.created_at_ms, self.updated_at_ms);
         self.created_at_ms = created_at_ms.unwrap_or(u64::MAX).min(self.created_at_ms);

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The record lists rewound and removed ranges alike as *gaps*, and only those that no summary covers. The
-//! changes have the rest, and say which is which. So this works for the records of every release.
+//! changes contain the other gaps, and distinguish rewinds from removals. So the transcript can be derived
+//! from the records of every release.
 
 use std::borrow::Cow;
 
@@ -27,11 +28,11 @@ pub struct Transcript<'a> {
 /// What a change does to a range of events. A pair is the first and the last seq.
 #[derive(Clone, Copy)]
 pub(crate) enum ChangedRange<'a> {
-    /// They stay in the transcript, and the summary replaces them in windows.
+    /// The events stay in the transcript, and the summary replaces them in windows.
     Summarised(&'a Summary),
-    /// They were the newest events, and become another branch.
+    /// The events were the newest ones, and become another branch.
     Rewound((u64, u64)),
-    /// They were compacted without a summary, and leave every branch.
+    /// The events were compacted without a summary, and leave every branch.
     Removed((u64, u64)),
 }
 

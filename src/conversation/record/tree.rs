@@ -68,18 +68,18 @@ pub struct Tree<'a> {
     losses: Vec<Loss>,
     /// The parent of each event that directly follows a loss.
     parents: BTreeMap<u64, u64>,
-    /// By their nodes.
+    /// The removed nodes.
     removed: Gaps,
     /// The nodes that may not be children of the event before them, by parent.
     children: OnceCell<BTreeMap<u64, BTreeSet<u64>>>,
     /// The nodes that an edit has replaced in place.
     edited: OnceCell<BTreeSet<u64>>,
-    /// The parents of removed nodes, as far as they were needed.
+    /// A cache of the nearest ancestor that was not removed, for removed nodes.
     above_removed: RefCell<BTreeMap<u64, u64>>,
 }
 
 impl Conversation {
-    /// Reads every [loss](super::losses), unless nothing was ever rewound.
+    /// Builds the tree. Reads every [loss](super::losses), unless nothing was ever rewound.
     pub fn tree<'a>(
         &'a self,
         id: &'a ConversationId,
@@ -128,7 +128,8 @@ impl Tree<'_> {
         let (before, later) =
             self.losses.split_at(self.losses.iter().position(takes_it).unwrap_or(self.losses.len()));
         let last_seq = later.first().map_or(self.log.conversation.last_seq, |loss| loss.after_seq);
-        // What was rewound last is part of the branch, except for replies that lost against another one.
+        // Rewinds after the branch's last event do not apply to it, unless they chose between side-by-side
+        // replies.
         let is_choice = |loss: &Loss| self.alternative_at(loss.range.0).is_some();
         let applies = |loss: &&Loss| loss.after_seq < last_seq || is_choice(loss);
         let mut ranges: Vec<_> = before.iter().filter(applies).map(|loss| loss.range).collect();
@@ -165,7 +166,7 @@ impl Tree<'_> {
         Ok(Transcript { last_seq: current.last_seq, skipped: Cow::Owned(skipped.collect()) })
     }
 
-    /// The nodes that are no versions, each with the later revision that has replaced it.
+    /// The nodes that do not count as message versions, each with the later revision that has replaced it.
     fn superseded(&self) -> Result<Vec<(u64, u64)>, HistoryError> {
         let mut superseded = Vec::new();
         for parent in self.listed_children().keys() {
@@ -179,9 +180,9 @@ impl Tree<'_> {
     }
 
     /// The originals of the other texts that an event's message has had, through edits in place and
-    /// revisions. A message of the transcript has all of them. Any other has those that it has replaced. But
-    /// the old text of a message that the transcript still has is only one version of it, and has only its
-    /// own revisions.
+    /// revisions. For a message in the transcript, these are all its older and newer texts. For any other
+    /// message, they are only the texts that it has replaced. Exception: an old text of a message that is
+    /// still in the transcript is just one message version, so only its own revisions are returned.
     pub fn other_texts(&self, seq: u64) -> Result<BTreeSet<u64>, HistoryError> {
         let original = self.relations.original(seq);
         self.other_texts_of(&Gaps::from_iter([(original, original)]))
@@ -236,8 +237,8 @@ impl Tree<'_> {
                 return Ok(Vec::new());
             }
             let mut versions = self.alike(node, siblings)?;
-            // If what lay between them was removed, one message may have several nodes here. The newest one
-            // stands for all, at the place of the oldest.
+            // After a removal between them, one message may have several nodes among the siblings. List only
+            // the newest node, at the position of the oldest.
             let mut places = BTreeMap::new();
             for (place, other) in versions.drain(..).enumerate() {
                 places.entry(self.relations.original(other)).or_insert((place, other)).1 = other;
@@ -249,9 +250,9 @@ impl Tree<'_> {
         seqs.map(versions_of).collect()
     }
 
-    /// The siblings that a user would step through from a node. The user message that takes the place of a
-    /// removed reply is no version of the other replies. So siblings belong together if they were appended
-    /// after the same node or have the same role, also by way of a third one.
+    /// The siblings that a user sees as versions of `node`. For example, a user message that takes the place
+    /// of a removed reply is not a version of the other replies. So siblings belong together if they were
+    /// appended after the same node or have the same role, directly or transitively.
     fn alike(&self, node: u64, siblings: &[u64]) -> Result<Vec<u64>, HistoryError> {
         let mut events = self.log.events();
         let mut traits = Vec::new();
@@ -287,8 +288,9 @@ impl Tree<'_> {
         Ok(versions)
     }
 
-    /// A revision that a later one has replaced is not a version. But some SDKs keep the ID of an edited user
-    /// message, so one that was followed by anything stays.
+    /// Whether a node counts as a message version. A revision that a later one has replaced does not. But
+    /// some SDKs keep the ID of an edited user message, so a user message still counts if any event followed
+    /// it.
     fn is_version(&self, node: u64, newest_revision: u64) -> Result<bool, HistoryError> {
         let was_followed = |seq: u64| {
             seq < self.log.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
@@ -329,8 +331,8 @@ impl Tree<'_> {
             .find_map(|(child, newest)| (child == node && newest != node).then_some(newest)))
     }
 
-    /// The children of a node, each with the newest of them that has the same ID. No revision replaces one
-    /// that was edited in place, unless that waits for a tool call which may have gone further since.
+    /// The children of a node, each paired with the newest child that has the same ID. A child that was
+    /// edited in place is paired with itself, unless it waits for a tool call that may have progressed since.
     fn revisions_after(&self, parent: u64) -> Result<Vec<(u64, u64)>, HistoryError> {
         let mut children = self.listed_children().get(&parent).cloned().unwrap_or_default();
         if self.is_node(parent + 1) && self.parent(parent + 1) == parent {
@@ -402,7 +404,7 @@ impl Tree<'_> {
         let mut passed = Vec::new();
         let mut parent = self.predecessor(node);
         while let Some((from_seq, _)) = self.removed.around(parent) {
-            // Back to this one, each node follows the event before it.
+            // Jump to the first node of this stretch, in which each node is the child of the event before it.
             let after_loss = self.parents.range(..=parent).next_back().map_or(0, |(seq, _)| *seq);
             let earlier = self.relations.0.len() - self.relations.since(parent).len();
             let related = self.relations.at(parent).or(self.relations.0[..earlier].last());

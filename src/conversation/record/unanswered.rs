@@ -1,8 +1,8 @@
 //! The messages that have joined from the [queue](super::queue), and that no reply has answered. A reply is
 //! *due* while one of them is in the transcript.
 //!
-//! It follows the log version by version, so it holds through rewinds, edits and switches, and a restore
-//! arrives at the same state.
+//! This state is updated with every version of the log. So it stays correct through rewinds, edits and
+//! switches, and a restore arrives at the same state.
 
 use super::queue::QueueChange;
 use super::runs::ChangeKind;
@@ -17,8 +17,8 @@ const FORMS_MAX: usize = 1_024;
 pub(crate) struct Unanswered {
     /// Oldest first.
     forms: Vec<Form>,
-    /// The newest message of the model. The relation of a copy comes only after the other events of its
-    /// write.
+    /// The seq of the model's newest message. It is needed because a copy's relation is recorded only after
+    /// all events of the write, which may include a reply.
     replied_seq: u64,
     pub(crate) phase: Phase,
 }
@@ -37,10 +37,11 @@ struct Form {
 pub(crate) enum Phase {
     #[default]
     Live = 0,
-    /// Nothing is due yet, since the reply may be in the next piece.
+    /// The conversation is being restored. No reply is due yet, since the next piece of the restore may
+    /// contain it.
     Restoring = 1,
-    /// A history does not say how many messages have joined. So all user messages count, until anything else
-    /// is restored.
+    /// A join is being restored. The history does not record how many messages joined, so all user messages
+    /// count until anything else is restored.
     RestoringJoin = 2,
 }
 
@@ -113,7 +114,7 @@ impl Unanswered {
         self.forms.push(form);
     }
 
-    /// Forgets all forms of the messages that have such a form.
+    /// Forgets all forms of each message that has a form for which `is_meant` is true.
     fn forget(&mut self, is_meant: impl Fn(&Form) -> bool) {
         let messages =
             Vec::from_iter(self.forms.iter().filter(|form| is_meant(form)).map(|form| form.joined_as));

@@ -1,4 +1,4 @@
-//! Chunks as they are stored, and the log entry that brings those of many replies.
+//! The stored form of chunks, and the log entry that carries the chunks of many replies.
 
 use bytes::{BufMut, Bytes};
 
@@ -15,7 +15,7 @@ pub const MAX_CHUNK_WRITES: usize = 512;
 /// Each chunk is stored after its length.
 const LENGTH_BYTES: usize = 4;
 
-/// Consecutive chunks in one range of bytes. What is in a chunk means nothing here.
+/// Consecutive chunks in one range of bytes. Their content is opaque here.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Chunks {
     stored: Bytes,
@@ -96,7 +96,8 @@ fn split_first(stored: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(u32::from_le_bytes(*len) as usize)
 }
 
-/// Adds chunks to a reply. Numbers that it has already are skipped. Without chunks, this is a heartbeat.
+/// Adds chunks to a reply. Chunks whose numbers the reply already has are skipped. Without chunks, this is a
+/// heartbeat.
 ///
 /// An entry has many of these writes, for any conversations of its group.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -10,7 +10,8 @@
 //! (`commands::replies::turns`).
 //!
 //! Chunks stay in the journal. The conversation's record has their locations, as it has those of messages. So
-//! checkpoints, snapshots, local snapshots, digests and erasures cover replies without knowing of them.
+//! index checkpoints, snapshots, local snapshots, digests and erasures cover replies without special
+//! handling.
 
 pub(crate) mod chunks;
 pub(crate) mod codec;
@@ -99,9 +100,11 @@ impl ReplyStatus {
 pub struct ReplyInfo {
     pub id: ReplyId,
     pub format: String,
-    /// The Raft index of the beginning. It orders replies, and tells apart those that used the same id.
+    /// The Raft index at which the reply began. It orders replies, and distinguishes those that used the same
+    /// id.
     pub begun: u64,
-    /// The Raft index of the beginning or of the last takeover. So a writer is never reused.
+    /// Identifies the current writer by the Raft index of the beginning or of the last takeover, so the value
+    /// is never reused.
     pub writer: u64,
     /// Number of chunks.
     pub next: u64,

@@ -4,17 +4,17 @@ use super::chunks::Chunks;
 use super::{ReplyEnd, ReplyId, ReplyInfo, ReplyStatus};
 use crate::Location;
 
-/// How long the chunks of a reply stay after its end, and how long the rest does.
+/// How long the chunks of a reply are kept after its end. `OUTCOME_KEPT_MS` is the same for its outcome.
 pub(crate) const CHUNKS_KEPT_MS: u64 = 2 * 60 * 1_000;
 pub(crate) const OUTCOME_KEPT_MS: u64 = 10 * 60 * 1_000;
 
 // The record is written as a whole, so its size needs bounds.
 
-/// Most pieces of one reply. Leaders pack them long before.
+/// Most pieces of one reply. The leader packs them long before this limit.
 pub(crate) const MAX_PIECES: usize = 4_096;
 /// Most ended replies that a conversation remembers. The oldest are forgotten early.
 pub(crate) const MAX_ENDED: usize = 256;
-/// Most pieces of all ended replies together, and most seqs. The same applies.
+/// Most pieces of all ended replies together, and most seqs. Beyond that, the oldest are forgotten early.
 const MAX_ENDED_ITEMS: usize = 8_192;
 
 /// The replies of one conversation.
@@ -22,16 +22,16 @@ const MAX_ENDED_ITEMS: usize = 8_192;
 pub(crate) struct Replies {
     /// Open and ended, in the order in which they began.
     pub(crate) list: Vec<Reply>,
-    /// The last reply and its report, if it ended without events. Nothing else would tell a page that loads
-    /// later what happened, so it stays until the conversation goes on.
+    /// The last reply and its report, if it ended without events. It is kept until the conversation
+    /// continues, because a client that loads the chat later has no other way to learn what happened.
     pub(crate) last: Option<Box<(ReplyInfo, Location)>>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Reply {
     pub(crate) info: ReplyInfo,
-    /// What assembling needs other than the chunks, see [`crate::ReplyOptions`]. After the end, the
-    /// report.
+    /// The location of the [`crate::ReplyOptions`]. After the reply has ended, the location of its report
+    /// instead.
     pub(crate) options: Option<Location>,
     pub(crate) continues: Option<u64>,
     /// The Raft index of the last entry that came from the writer.
@@ -52,7 +52,7 @@ pub(crate) struct Reply {
 pub(crate) struct Details {
     /// The version of the record when the reply began.
     pub(crate) began_at: u64,
-    /// How many versions its end has made.
+    /// How many versions the end of the reply has created.
     pub(crate) versions_made: u64,
     /// The note of the writer's end, until the reply is finished.
     pub(crate) note: Option<Location>,
@@ -96,8 +96,8 @@ impl Reply {
         self.info.has_chunks = false;
     }
 
-    /// When the next part of an ended reply is forgotten. 0 for an unfinished one, which leaders always
-    /// watch.
+    /// When an ended reply next loses its chunks, or its outcome. 0 for an unfinished reply, which the leader
+    /// always watches.
     pub(crate) fn due_ms(&self) -> u64 {
         let kept_ms = if self.info.has_chunks { CHUNKS_KEPT_MS } else { OUTCOME_KEPT_MS };
         if self.is_unfinished() { 0 } else { self.since_ms.saturating_add(kept_ms) }
@@ -117,7 +117,7 @@ impl Replies {
         self.last = None;
     }
 
-    /// Looks from the end, where the open replies are.
+    /// Finds a reply by its id. Searches from the end, where the open replies are.
     pub(crate) fn position(&self, id: &ReplyId) -> Option<usize> {
         self.list.iter().rposition(|reply| reply.info.id == *id)
     }
@@ -160,7 +160,8 @@ impl Replies {
     /// Drops the chunks that have a redacted event's content. An unfinished reply that continues the event
     /// would bring its text back, so it ends without events.
     pub(crate) fn redact(&mut self, seq: u64, version: u64, at_ms: u64) {
-        // A provider's error may quote any message, and no event holds it that could be redacted itself.
+        // Drop the reports of replies without events. A provider's error in a report may quote any message,
+        // and there is no event by which it could be redacted.
         self.last = None;
         for reply in &mut self.list {
             if !reply.is_unfinished() && reply.seqs().is_empty() && reply.options.take().is_some() {

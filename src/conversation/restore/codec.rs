@@ -113,7 +113,7 @@ impl Restore {
         }
     }
 
-    /// What came with generations of ids. It comes before the versions.
+    /// Writes the fields that were added with generations of ids. They precede the versions.
     fn write_generation(&self, out: &mut Writer) {
         out.varint(self.first_version);
         write_some(out, &self.expiry, |out, expiry| expiry.write_to(out));

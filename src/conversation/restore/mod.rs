@@ -31,7 +31,8 @@ pub struct Restore {
     pub after: Option<u64>,
     pub versions: Vec<RestoredVersion>,
     pub keys: Option<RestoredKeys>,
-    /// Their locations follow those of the messages. Archives have none.
+    /// A page of graph checkpoints. Their locations follow those of the messages. Archives have no
+    /// checkpoints.
     pub checkpoints: Option<RestoredCheckpoints>,
     /// Only in the last piece: what the versions do not contain.
     pub end: Option<RestoreEnd>,
@@ -41,12 +42,13 @@ pub struct Restore {
     pub event_ids: Vec<(u64, EventId)>,
     /// The queued messages of one request. Such a piece follows all versions, and has nothing else.
     pub queued: Vec<Queued>,
-    /// Only in the last piece.
+    /// The conversation's expiry. Only in the last piece.
     pub expiry: Option<Expiry>,
-    /// Only in the last piece.
+    /// The patched metadata of messages. Only in the last piece.
     pub patches: Patches,
-    /// If set, the versions are written as they were recorded. Otherwise they are judged again like commands
-    /// of clients, which fails for some forks. Stored pieces and those in logs up to protocol 5 lack it.
+    /// If set, the versions are written as they were recorded. Otherwise they are validated again like
+    /// clients' commands, which fails for some forks. Stored pieces, and pieces in logs up to protocol 5,
+    /// lack this field.
     pub recorded: Option<Recorded>,
 }
 
@@ -63,7 +65,8 @@ pub enum RestoredVersion {
         inserted_at_ms: u64,
         message: NewMessage,
     },
-    /// The time of the creation is that of the command. The message of a redacted event is its placeholder.
+    /// A version that is not an event. A creation gets the time of the command. A redaction carries no
+    /// message, because the event is restored with its placeholder.
     Change(ChangeKind<RestoredSummary>),
 }
 
@@ -114,7 +117,8 @@ impl Restore {
         })
     }
 
-    /// Whether it lacks all that was added to the first release's pieces without a new ordinal.
+    /// Whether the piece has none of the features that were added after the first release without a new
+    /// ordinal.
     pub(crate) fn fits_format_1(&self) -> bool {
         let is_added = |version: &RestoredVersion| match version {
             RestoredVersion::Change(ChangeKind::Created(then) | ChangeKind::Settings(then)) => {

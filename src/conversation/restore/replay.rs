@@ -2,7 +2,7 @@
 //!
 //! Pairing the messages again is not enough. A fork has all its events first and the rewinds of its source
 //! after them, so a result would find a call that the source had already rewound. And a redacted message does
-//! not say which call it belonged to. Two things help:
+//! not say which call it belonged to. Two mechanisms solve this:
 //!
 //! - Backups and archives keep the [`ToolLinks`] of each event, and a restore writes them back.
 //! - A [`Lookahead`] finds the ranges that a fork inherited, so that their calls are forgotten in time. That
@@ -36,7 +36,8 @@ impl ToolLinks {
         Some(ToolLinks(out.finish()))
     }
 
-    /// `None` unless they fit the message at `seq`. No digest covers them in an archive.
+    /// Decodes the links. `None` unless they fit the message at `seq`. They must be validated, because no
+    /// digest covers them in an archive.
     fn read(&self, seq: u64, message: &NewMessage) -> Option<Vec<ToolLink>> {
         let mut input = Reader::new(self.0.clone(), FORMAT).ok()?;
         let fits = |link: &ToolLink| match link {
@@ -53,9 +54,9 @@ impl ToolLinks {
 pub struct Recorded {
     /// By seq. Events without an entry are paired as if they were new.
     pub links: BTreeMap<u64, ToolLinks>,
-    /// From the last seq of an inherited range to its first one.
+    /// The inherited rewound ranges, as a map from the last seq to the first.
     pub rewound: BTreeMap<u64, u64>,
-    /// By which limit its rewinds are judged.
+    /// The limit that the piece's rewinds are checked against.
     pub counted: Counted,
 }
 
@@ -150,7 +151,7 @@ impl Replay {
         }
         let later = self.rewound.split_off(&(self.last_seq + 1));
         let rewound = std::mem::replace(&mut self.rewound, later);
-        // Older nodes can restore the piece, unless their limit could reject it.
+        // Use the old rule, which older nodes can apply, unless its limit could reject the piece.
         let counted = if self.ranges > MAX_SUMMARIES { Counted::Summaries } else { Counted::AlsoRewinds };
         piece.recorded = Some(Recorded { links: links.iter().cloned().collect(), rewound, counted });
     }

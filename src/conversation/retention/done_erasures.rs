@@ -7,7 +7,7 @@
 //! never forgotten either, so that an archive which returns is still erased. Erasures are forgotten in order,
 //! so the group then also keeps all later ones.
 //!
-//! Replicas decide this alike, because only entries of the log change it.
+//! All replicas decide this identically, because only entries of the log change this state.
 
 use bytes::Bytes;
 
@@ -30,7 +30,7 @@ const FORMAT_ABSENT_ARCHIVE: u8 = 2;
 pub struct DoneErasures {
     /// Erasures up to this Raft index are forgotten.
     forgotten: u64,
-    /// When the newest of them was done.
+    /// When the newest forgotten erasure was done.
     forgotten_ms: u64,
     /// Oldest first. Together they reach from `forgotten` to the newest done erasure.
     portions: Vec<DonePortion>,
@@ -43,10 +43,10 @@ pub struct DoneErasures {
 /// Erasures that one entry has marked as done.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DonePortion {
-    /// Those after the portion before, up to this Raft index.
+    /// The portion has the erasures after the previous portion, up to this Raft index.
     upto_index: u64,
     count: u64,
-    /// At that time no node and no archive held anything of them.
+    /// The time by which no node and no archive held any of the erased data.
     pub at_ms: u64,
     /// Names of nodes that left the cluster before they had wiped their data.
     pub left_with: Vec<String>,
@@ -119,8 +119,8 @@ impl DoneErasures {
         self.portions.first().is_some_and(is_old) || (total > KEPT_MAX && self.portions.len() > 1)
     }
 
-    /// Applies the entry at Raft index `index`. `count` is the number of open erasures that it says to be
-    /// done. Changes nothing if a snapshot has already brought the effect of this entry.
+    /// Applies the entry at Raft index `index`. `count` is the number of open erasures that it marks as done.
+    /// Changes nothing if a snapshot has already brought the effect of this entry.
     pub fn finish(&mut self, index: u64, done: &ErasuresDone, count: u64) {
         if index <= self.changed_index {
             return;

@@ -11,21 +11,21 @@ use crate::record::pins::ForkRef;
 /// Why a conversation is listed. Times are in ms since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Due {
-    /// Forks copy from it, or it is hidden.
+    /// Forks copy from the conversation, or it is hidden.
     Pinned,
     Expires {
         at_ms: u64,
     },
-    /// It is the source of a [pin](crate::record::pins) that has no IDs.
+    /// The conversation is the source of a [pin](crate::record::pins) that has no IDs.
     Source {
         pin: u64,
     },
-    /// It is the fork of such a pin. `group` is that of the source.
+    /// The conversation is the fork of a pin that has no IDs. `group` is the source's group.
     Fork {
         group: u16,
         pin: u64,
     },
-    /// Its replies need attention at this time. 0 while one is open.
+    /// The conversation's replies need attention at this time. 0 while a reply is open.
     Replies {
         at_ms: u64,
     },
@@ -37,7 +37,7 @@ const REPLIES: u64 = PINS | 1 << 62;
 const PIN_BITS: u32 = 52;
 
 impl Due {
-    /// As the index stores it and nodes exchange it. Keys have the order of their values.
+    /// The key that the index stores and nodes exchange. Keys sort in the same order as the values.
     pub fn key(self) -> u64 {
         match self {
             Due::Pinned => 0,
@@ -48,7 +48,7 @@ impl Due {
         }
     }
 
-    /// 0 if it has no time.
+    /// The time at which this is due, or 0 if it has no time.
     pub fn at_ms(self) -> u64 {
         if let Due::Expires { at_ms } | Due::Replies { at_ms } = self { at_ms } else { 0 }
     }
@@ -68,7 +68,7 @@ impl Due {
 }
 
 impl Conversation {
-    /// Most conversations have none.
+    /// All reasons for which the conversation is listed. Most conversations have none.
     pub fn due(&self) -> BTreeSet<Due> {
         let pinned = (self.is_hidden() || !self.generation.pins.is_empty()).then_some(Due::Pinned);
         // A hidden conversation has ended already.

@@ -16,7 +16,7 @@ pub struct Erasure {
     /// The Raft index of the entry that erased the conversation. 0 if another cluster did.
     pub index: u64,
     pub at_ms: u64,
-    /// Its time was over: no client asked for the erasure.
+    /// Whether the conversation expired, rather than being erased by a client.
     pub expired: bool,
     /// What was destroyed. `None` under the rules of release 0.6.0 and earlier.
     pub identity: Option<Identity>,
@@ -24,19 +24,19 @@ pub struct Erasure {
 
 /// What a group keeps of an erasure, under the Raft index of an entry.
 ///
-/// Usually that is the entry that erased. But a late entry may name an erased conversation all the same. Then
-/// it gets a record of its own, since the name must leave the disk once more.
+/// Usually that is the entry that erased the conversation. But a later entry may still contain the erased id.
+/// That entry gets a record of its own, since the id must be wiped from the disk again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ErasureRecord {
     /// Stands for the id of the conversation.
     pub id: IdDigest,
-    /// The event that was redacted. Then `erasure.next_version` is the version in which it has its
-    /// placeholder. 0: the whole conversation.
+    /// The event that was redacted, or 0 for the whole conversation. For a redaction, `erasure.next_version`
+    /// is the version from which the event has its placeholder.
     pub seq: u64,
     pub erasure: Erasure,
     /// The time of the entry that this record is for.
     pub named_ms: u64,
-    /// The archive had something of the conversation.
+    /// Whether the archive had any part of the conversation.
     pub is_archived: bool,
 }
 
@@ -117,7 +117,7 @@ pub(crate) const FORMAT_DONE: u8 = 0x85;
 /// The first byte if the entry assumes that no archive exists. It came with peer protocol 19.
 pub(crate) const FORMAT_DONE_WITHOUT_ARCHIVE: u8 = 0x8d;
 
-/// Says of a group's erasures that no node and no archive holds anything of them any more.
+/// Marks a group's erasures as done: no node and no archive holds any of the erased data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ErasuresDone {
     /// The erasures up to this Raft index.

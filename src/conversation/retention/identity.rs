@@ -1,8 +1,9 @@
-//! Tells what an erasure has destroyed from what later took its ID or seq.
+//! Distinguishes what an erasure has destroyed from what later reused its ID or seq.
 //!
-//! Version numbers cannot: they begin at 0 again once an erasure is forgotten, and they recur after a
-//! restore. So an erasure records times that the server has set, and that backups and archives keep. They are
-//! compared for equality, so they need not be right. Nothing is derived from the text.
+//! Version numbers cannot do that: they begin at 0 again once an erasure is forgotten, and they recur after a
+//! restore. So an erasure records times that the server has set, and that backups and archives keep. The
+//! times are only compared for equality, so the clock need not be right. Nothing is derived from the erased
+//! text.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +28,9 @@ pub struct Identity {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Likeness {
     Same,
-    /// One time differs. Its creation may have been dated back, or two clusters may have continued it
-    /// differently. Or it is another fork of the same source, or another conversation with the same date.
+    /// Only one of the two times matches. It may be the same conversation, if its creation was backdated or
+    /// two clusters continued it differently. It may also be another fork of the same source, or another
+    /// conversation with the same date.
     Doubt,
     Other,
 }
@@ -59,7 +61,8 @@ impl Identity {
 }
 
 impl Conversation {
-    /// A fork that has not copied its first event yet counts as empty: its erasure must not wait.
+    /// The conversation's identity. A fork that has not copied its first event yet counts as empty, because
+    /// its erasure must not wait.
     pub fn identity(&self, id: &ConversationId, history: &dyn History) -> Result<Identity, HistoryError> {
         let has_first_event = self.last_seq > 0 && self.uncopied().records_before <= 1;
         let first_event_ms =

@@ -1,4 +1,4 @@
-//! Overdue conversations: those whose time is over. One entry of a group's log ends many of them.
+//! Overdue conversations: those whose expiry has passed. One entry of a group's log erases many of them.
 //!
 //! Apply ends a conversation only if it is due by its own record and by the time in the entry.
 
@@ -14,10 +14,11 @@ pub const MAX_OVERDUE: usize = 512;
 pub(crate) const FORMAT: u8 = 0x86;
 /// First byte of an entry that a node of an earlier build wrote. `Erase` ends the conversations.
 pub(crate) const FORMAT_ERASING: u8 = 0x84;
-/// As [`FORMAT`], and the erasures record identities. It came with peer protocol 18.
+/// First byte of an entry whose expiries also record identities. The layout is that of [`FORMAT`]. Added in
+/// peer protocol 18.
 pub(crate) const FORMAT_IDENTIFYING: u8 = 0x8b;
 
-/// A conversation whose time is over.
+/// A conversation whose expiry has passed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OverdueConversation {
     pub id: ConversationId,

@@ -1,7 +1,7 @@
 //! The erasures of another cluster, which a restore brings along. The restored cluster then lists them for
 //! restores of older backups, and continues the versions of their IDs.
 //!
-//! Their content was never here, so nothing has to be wiped, and the archive is not concerned.
+//! The erased content was never in this cluster, so nothing has to be wiped from the nodes or the archive.
 
 use bytes::Bytes;
 
@@ -13,7 +13,8 @@ use crate::record::runs::MAX_COUNT;
 
 /// First byte of an encoded [`RestoredErasures`].
 pub(crate) const FORMAT: u8 = 0x88;
-/// The same if any of its erasures has an identity. It came with peer protocol 18.
+/// First byte of an encoded [`RestoredErasures`] in which an erasure has an identity. Added in peer protocol
+/// 18.
 pub(crate) const FORMAT_IDENTIFIED: u8 = 0x8a;
 
 /// Most erasures of one entry.
@@ -22,10 +23,11 @@ pub const MAX_RESTORED_ERASURES: usize = 512;
 /// Some erasures of one group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestoredErasures {
-    /// Digests do not tell it. The groups of conversations are numbered from 0 to 255.
+    /// The Raft group, from 0 to 255. It is explicit, because it cannot be derived from the digests of the
+    /// IDs.
     pub group: u8,
     pub now_ms: u64,
-    /// What was erased up to this time may be missing.
+    /// Erasures up to this time may be missing, because the other cluster had forgotten them.
     pub forgotten_ms: u64,
     /// Sorted by ID. A group keeps one record for each entry and ID, so no ID occurs twice.
     pub erasures: Vec<RestoredErasure>,
@@ -45,7 +47,8 @@ pub struct RestoredErasure {
 impl RestoredErasures {
     pub fn records(&self) -> impl Iterator<Item = ErasureRecord> {
         self.erasures.iter().map(|&RestoredErasure { id, seq, below_version, at_ms, identity }| {
-            // Lists do not say who asked for an erasure. So no write is rejected because of it.
+            // Lists of erasures do not record whether a client asked for one. So each counts as an expiry,
+            // after which writes may create the conversation again immediately.
             let erasure = Erasure { next_version: below_version, index: 0, at_ms, expired: true, identity };
             ErasureRecord { id, seq, erasure, named_ms: self.now_ms, is_archived: false }
         })

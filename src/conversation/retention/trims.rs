@@ -142,7 +142,7 @@ impl Trims {
 }
 
 impl Conversation {
-    /// The trim that one entry can do now, if there is any.
+    /// The largest trim that one entry can apply now, if any.
     pub fn trimmable(
         &self,
         id: &ConversationId,
@@ -161,7 +161,7 @@ impl Conversation {
         Ok((upto_seq > self.trimmed_seq).then(|| Trim { id: id.clone(), upto_seq, changes, system_seq }))
     }
 
-    /// How far one entry may trim if the window shows nothing. Returns the frontier if it cannot move.
+    /// The highest seq that one entry may trim, ignoring the window. Returns the frontier if it cannot move.
     fn archived_seq(
         &self,
         id: &ConversationId,

@@ -20,7 +20,7 @@ pub(super) struct WindowParts<'p> {
     pub(super) selection: Selection,
     pub(super) system: Option<&'p PlannedMessage>,
     pub(super) shortened: Vec<Shortened>,
-    /// They stand for what a cut has left out. Sorted by seq.
+    /// The markers that tell the model where a cut has left out messages. Sorted by seq.
     pub(super) markers: Vec<PlannedMessage>,
     pub(super) names_recall: bool,
 }
@@ -129,7 +129,7 @@ pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPl
     })
 }
 
-/// What a window shows between its lines.
+/// The summaries and pinned messages that have yet to be inserted between the window's live messages.
 struct Between<'p> {
     summaries: Peekable<Zip<vec::IntoIter<PlannedSummary>, vec::IntoIter<Choice>>>,
     pinned: Peekable<slice::Iter<'p, PlannedMessage>>,
@@ -162,7 +162,7 @@ impl Between<'_> {
     }
 }
 
-/// The pieces of a range that are left without these seqs, which are sorted.
+/// Splits `range` into the pieces that remain after removing `seqs`, which must be sorted.
 fn without(range: LeftOut, seqs: &[u64]) -> impl Iterator<Item = LeftOut> {
     let seqs = &seqs[seqs.partition_point(|seq| *seq < range.from_seq)..];
     let seqs = &seqs[..seqs.partition_point(|seq| *seq <= range.to_seq)];
@@ -182,7 +182,8 @@ impl Assembly {
         }
     }
 
-    /// Adds a live message, unless it is left out for this reason or nothing is left of it.
+    /// Adds a live message. It is recorded as left out instead if `reason` is set, or if edits have emptied
+    /// it.
     fn live(&mut self, line: &Line, edited: Option<&mut Edited>, reason: Option<Reason>) {
         let seq = line.seq;
         let partly = edited.as_ref().and_then(|edited| edited.reason);
@@ -278,7 +279,7 @@ fn unread(
     found
 }
 
-/// What is not in any window any more.
+/// The rewound ranges, which no window contains.
 pub(super) fn rewound(view: &View<'_>) -> impl Iterator<Item = LeftOut> {
     view.rewound().map(|range| LeftOut {
         from_seq: range.from_seq,

@@ -50,17 +50,17 @@ use crate::messages::hints::Receipt;
 use crate::messages::side::Side;
 use crate::record::runs::HistoryError;
 
-/// Forced cuts are a message apart for every this many tokens of the budget, within these bounds. So they are
-/// rarer than other cuts, unless the messages are very short.
+/// The distance between forced cuts, in messages, is the budget divided by this number, clamped to
+/// `FORCED_CUTS_APART`. So forced cuts are rarer than other cuts, unless the messages are very short.
 const TOKENS_PER_MESSAGE_APART: u64 = 64;
 const FORCED_CUTS_APART: Range<u64> = 256..32_768;
-/// Of what a cut keeps, at most this share has its results whole.
+/// At most this share of the tokens that a cut keeps goes to rounds whose tool results are not cleared.
 const WHOLE_SHARE: f64 = 2.0 / 3.0;
 
 /// What the billed inputs show about a window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Learned {
-    /// Tokens that its request has beyond the counts of its messages and what is reserved.
+    /// Tokens that the window's request has beyond the counts of its messages and the reserved tokens.
     pub surplus: u64,
     /// The seq at which the newest billed reply begins. `None` unless its request had this window's messages
     /// before it.
@@ -73,9 +73,10 @@ pub(super) struct AutoBounds {
     pub(super) budget: u64,
     /// Tokens of the system message and the pinned messages.
     pub(super) pinned: u64,
-    /// The message before which requests had other pinned messages.
+    /// The message whose arrival last changed the pinned messages.
     pub(super) pins_changed_by: ChangedBy,
-    /// Until this, the task's files took room too. The replay repeats that, so that no earlier cut is undone.
+    /// When the task's files became placeholders. The replay counts their tokens up to that message, so that
+    /// no earlier cut is undone.
     pub(super) displacement: Displacement,
     pub(super) summaries: u64,
     /// Tokens of the instructions and tools, which are billed but are not part of the window.
@@ -85,7 +86,7 @@ pub(super) struct AutoBounds {
     pub(super) overflow: Option<Overflow>,
     pub(super) cut_to: f64,
     pub(super) reason: Reason,
-    /// Larger rounds are shortened.
+    /// The limit above which a round is shortened.
     pub(super) round_room: Room,
     pub(super) first_billed_input: Option<FirstBilledInput>,
     /// Billed inputs up to this message are for windows that a summary or other change has replaced.
@@ -106,8 +107,8 @@ pub(super) struct AutoCut {
     pub(super) crowded: Option<Crowded>,
 }
 
-/// A round did not fit beside the base and the pinned messages. This lasts until the base has halved, so that
-/// the task is not shortened and restored with every other round.
+/// Records that a round did not fit beside the base and the pinned messages. The record is kept until the
+/// base has halved, so that the task is not shortened and restored with every other round.
 #[derive(Clone, Copy)]
 pub(super) struct Crowded {
     /// The last message of that round.
@@ -134,17 +135,18 @@ struct Window {
     first_whole: usize,
     /// Tokens of its steps, and of the user message before the first one.
     tokens: u64,
-    /// How many of them are surplus.
+    /// The part of `tokens` that is surplus.
     surplus: u64,
     /// The step that caused the last cut.
     cut_by: Option<usize>,
-    /// Whether an overflow had raised the base then.
+    /// Whether an overflow had raised the base at the time of the last cut.
     is_cut_by_overflow: bool,
     /// The steps with a surplus, oldest first.
     with_surplus: Vec<usize>,
     base: u64,
     has_base: bool,
-    /// The base before an overflow raised it, until the next billed input. The rest was never billed.
+    /// The base before an overflow raised it, kept until the next billed input. The increase was never
+    /// billed.
     billed_base: Option<u64>,
     crowded: Option<Crowded>,
 }
@@ -212,15 +214,15 @@ pub(super) fn cut(
 }
 
 impl Replay<'_, '_> {
-    /// Reads the steps since the last forced cut, and a budget's worth before it. Returns the position of
-    /// the forced cut, or `None` if that was the whole log.
+    /// Reads the steps since the last forced cut, and a budget's worth before that cut. Returns the position
+    /// of the forced cut, or `None` if the whole log was read.
     fn read(&mut self) -> Result<Option<usize>, HistoryError> {
         let view = self.turns.view;
         let budget = self.bounds.budget;
         let apart = (budget / TOKENS_PER_MESSAGE_APART).clamp(FORCED_CUTS_APART.start, FORCED_CUTS_APART.end);
         let apart = apart.next_power_of_two();
         let forced_cut_seq = view.nth_live(view.live_count() / apart * apart);
-        // Growing these would copy them several times in each turn.
+        // Reserve capacity, because growing these vectors would copy them several times in each turn.
         let expected = view.live_count().min(view.live_count() % apart + apart) as usize;
         self.turns.lines.reserve(expected);
         self.steps.reserve(expected);
@@ -280,7 +282,7 @@ impl Replay<'_, '_> {
         self.bounds.pinned + self.task_files
     }
 
-    /// Adds the dropped reasoning to the steps that a request has had with it.
+    /// Adds the tokens of dropped reasoning back to the tool rounds, since earlier requests contained it.
     fn restore_reasoning(&mut self) {
         let history = self.turns.view.log.history;
         let mut precedes_result = false;
@@ -297,8 +299,8 @@ impl Replay<'_, '_> {
         }
     }
 
-    /// Removes the reasoning of the turn before the user message at this position. Up to a forced cut, the
-    /// window has no steps.
+    /// Removes the reasoning of the turn before the user message at position `at`. `knows_window` is false up
+    /// to a forced cut, where the window has no steps yet.
     fn drop_reasoning(&mut self, at: usize, knows_window: bool) {
         let turn = self.steps[..at].iter_mut().enumerate().rev();
         for (position, step) in turn.take_while(|(_, step)| !step.round.is_user_message) {
@@ -357,8 +359,9 @@ impl Replay<'_, '_> {
         Ok(saved)
     }
 
-    /// An overflow has its own limit for the task, so only a billed base counts. One beyond the budget is
-    /// probably wrong.
+    /// Sets or clears [`Crowded`] for the step at position `at`. Only the billed base counts, because an
+    /// overflow sets its own limit for the task. A base that exceeds the budget is probably wrong, and is
+    /// ignored.
     fn note_crowding(&mut self, at: usize) {
         let base = self.window.billed_base.unwrap_or(self.window.base);
         self.window.crowded.take_if(|crowded| base < crowded.base / 2);
@@ -405,13 +408,14 @@ impl Replay<'_, '_> {
         self.bounds.budget.saturating_sub(self.pinned() + self.bounds.summaries)
     }
 
-    /// No cut could make room for a larger base. The budget cannot have been meant to cover it.
+    /// The base, or 0 if it is so large that no cut could make room for it. The budget cannot have been meant
+    /// to cover such a base.
     fn base_in_budget(&self) -> u64 {
         if self.window.base < self.room_with_base() { self.window.base } else { 0 }
     }
 
-    /// Learns from the billed input of the reply at this position, if it has one. Up to a forced cut, the
-    /// window before it is unknown.
+    /// Updates the base and the surplus from the billed input of the reply at position `at`, if it has one.
+    /// `knows_window` is false up to a forced cut, where the window before the reply is unknown.
     fn learn(&mut self, at: usize, knows_window: bool) -> Result<(), HistoryError> {
         let bounds = self.bounds;
         let lines = &self.turns.lines[self.steps[at].round.lines.clone()];
@@ -445,8 +449,8 @@ impl Replay<'_, '_> {
             billed_input.receipt.zip(self.billed_inputs.confirmed_surplus(billed_input))
             && !(knows_window && Receipt::count(self.messages_before(at)) >= { sent.messages })
         {
-            // The request had messages that the replay lacks. What their text cannot explain may be in every
-            // request.
+            // The request had messages that the replay lacks. Surplus that their text cannot explain may be
+            // part of every request, so it becomes the base.
             self.window.base = surplus.saturating_sub(self.billed_inputs.rate.surplus_of(sent.tokens.into()));
         }
         let expected = (knows_window && is_current).then(|| self.expected(at));
@@ -503,7 +507,8 @@ impl Replay<'_, '_> {
         self.window.tokens += surplus;
     }
 
-    /// Removes up to this much surplus from the window, the newest first. Returns how much it lacked.
+    /// Removes up to `tokens` of surplus from the window, newest first. Returns the amount that it could not
+    /// remove.
     fn reduce_surplus(&mut self, mut tokens: u64) -> u64 {
         while tokens > 0
             && let Some(&at) = self.window.with_surplus.last()
@@ -522,7 +527,7 @@ impl Replay<'_, '_> {
         tokens
     }
 
-    /// The positions from the reply that the newest user message follows up to that message.
+    /// The positions that the newest user message may refer to: from the preceding reply up to that message.
     fn referred_to(&self, newest: usize) -> Range<usize> {
         let step = &self.steps[newest];
         let Some(user_message) = step.user_message.or(step.round.is_user_message.then_some(newest)) else {
@@ -581,7 +586,7 @@ impl Replay<'_, '_> {
         Ok(())
     }
 
-    /// Clears the results of a step. Its surplus goes with them.
+    /// Clears the tool results of a step. If that saves tokens, the step's surplus is removed too.
     fn clear(&mut self, at: usize) -> Result<(), HistoryError> {
         let mut tokens = 0;
         let mut saved = 0;

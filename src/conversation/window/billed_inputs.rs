@@ -13,30 +13,31 @@
 
 use crate::messages::hints::Receipt;
 
-/// No tokenizer exceeds our counts by more than this share. A larger surplus is a file's, and says nothing
-/// about the next text.
+/// No tokenizer exceeds our counts by more than this share. A larger surplus comes from a file, and does not
+/// predict the surplus of later text.
 const TEXT_SURPLUS_MAX: f64 = 0.6;
 
-/// A sum of two requests exceeds one of them by about its size. This share of that size counts as a jump.
+/// A usage that sums two requests is about twice the expected size. An increase by at least this share of the
+/// expected size counts as a jump.
 const JUMP_MIN: f64 = 0.75;
 
 /// The input tokens that were billed for the messages of a request.
 #[derive(Clone, Copy)]
 pub(super) struct BilledInput {
-    /// Where its reply begins.
+    /// The seq at which the request's reply begins.
     pub(super) seq: u64,
     pub(super) tokens: u64,
     pub(super) receipt: Option<Receipt>,
 }
 
 impl BilledInput {
-    /// What was billed beyond the counts. Only a receipt tells that without the window.
+    /// The tokens billed beyond the counts that the receipt records. `None` without a receipt.
     pub(super) fn surplus(self) -> Option<u64> {
         self.receipt.map(|receipt| self.tokens.saturating_sub(receipt.tokens.into()))
     }
 
-    /// How much more it is than the `last` billed input, after messages with `counted` tokens. `None` if the
-    /// request was cut in between.
+    /// The increase over the `last` billed input. `counted` is the token count of the messages in between.
+    /// `None` if the window was cut in between.
     fn growth(self, last: BilledInput, counted: u64) -> Option<f64> {
         let growth = match self.receipt.zip(last.receipt) {
             Some((now, then)) if { now.messages } <= { then.messages } => return None,
@@ -63,7 +64,8 @@ pub(super) enum Verdict {
 
 /// The replayed window before a reply.
 pub(super) struct Expected {
-    /// The counts of its rounds and user messages, their surplus, and the most that they may have together.
+    /// The token count of the rounds and user messages. `surplus` is their surplus, and `room` limits the
+    /// sum.
     pub(super) counted: u64,
     pub(super) surplus: u64,
     pub(super) room: u64,
@@ -71,7 +73,7 @@ pub(super) struct Expected {
     pub(super) pinned: u64,
     /// The counts of its other messages: summaries, markers and pinned ones.
     pub(super) fixed: u64,
-    /// The instructions and tools.
+    /// Tokens of the instructions and tools.
     pub(super) reserved: u64,
     pub(super) messages: usize,
     /// Whether its newest message is only text, and so hides no file.
@@ -89,20 +91,21 @@ pub(super) struct BilledInputs {
     pub(super) cut_surplus: u64,
     pub(super) rate: Rate,
     last: Option<BilledInput>,
-    /// What the last billed input that was judged left for rounds and user messages.
+    /// The part of the last billed input that `by_size` attributed to rounds and user messages.
     last_judged: u64,
     offset: i64,
     /// How many more messages the last request with a receipt had than the replay.
     extra_messages: i64,
     /// Whether the last billed input had more surplus than there is room.
     was_excessive: bool,
-    /// Whether any billed input has grown as text does. If none has, the counts may be far too low.
+    /// Whether any billed input has grown in line with the token counts. If none has, the counts may be far
+    /// too low.
     has_grown_as_text: bool,
 }
 
 impl BilledInputs {
-    /// The surplus of the next billed input, as far as the last one had it too. One billed input alone may be
-    /// a sum.
+    /// The surplus of `billed_input`, capped at that of the previous billed input. A single billed input is
+    /// not trusted, because it may be the sum of several requests.
     pub(super) fn confirmed_surplus(&self, billed_input: BilledInput) -> Option<u64> {
         Some(billed_input.surplus()?.min(self.last.and_then(BilledInput::surplus).unwrap_or(u64::MAX)))
     }
@@ -129,7 +132,8 @@ impl BilledInputs {
         verdict.unwrap_or(Verdict::Ignore)
     }
 
-    /// `counted` are the tokens of the messages since the last billed input.
+    /// Compares a billed input with the replayed window. `counted` is the token count of the messages since
+    /// the last billed input.
     fn compare(
         &mut self,
         billed_input: BilledInput,
@@ -147,11 +151,12 @@ impl BilledInputs {
         // A receipt makes the surplus certain enough to shorten the task for it.
         let room = expected.room + billed_input.receipt.map_or(0, |_| expected.pinned);
         let is_excessive = u64::try_from(surplus).is_ok_and(|surplus| surplus > room);
-        // One file may be that large. If the next reply says so again, these are sums of many requests.
+        // One file may explain such a surplus. If the next reply has one too, the usages are sums of many
+        // requests.
         let is_void = is_excessive && (self.was_excessive || expected.ends_with_text);
         self.was_excessive = is_excessive;
         let whole = expected.reserved + expected.fixed + expected.base + expected.counted + expected.surplus;
-        // What a cut has removed returns if it belongs to every request.
+        // Surplus that a cut has removed reappears if it belongs to every request, so it is not a jump.
         let jump = surplus - std::mem::take(&mut self.cut_surplus) as i64;
         let is_sum = !grows_as_text
             && jump as f64 >= JUMP_MIN * whole as f64
@@ -172,7 +177,8 @@ impl BilledInputs {
         }
     }
 
-    /// The new surplus of a request that had `surplus` in all.
+    /// The surplus that the replay has not yet attributed, for a request with a receipt and a total of
+    /// `surplus`.
     fn by_receipt(&mut self, surplus: u64, receipt: Receipt, expected: &Expected) -> i64 {
         let of_steps = surplus as i64 - expected.base as i64;
         let difference = of_steps - expected.surplus as i64;
@@ -184,7 +190,7 @@ impl BilledInputs {
             _ if extra == self.extra_messages => self.offset,
             // The messages that only the request had are assumed to have their share of the surplus.
             1.. => of_steps.max(0) * extra / sent,
-            // Those that only the replay has keep theirs.
+            // The messages that only the replay has keep their surplus.
             _ => difference.min(0),
         };
         self.extra_messages = extra;
@@ -193,7 +199,8 @@ impl BilledInputs {
         difference - self.offset
     }
 
-    /// The new surplus of a request in which rounds and user messages were billed this much.
+    /// The surplus that the replay has not yet attributed, for a request without a receipt. `billed` is the
+    /// part of its billed input for rounds and user messages.
     fn by_size(&mut self, billed: u64, expected: &Expected) -> i64 {
         let difference = billed as i64 - (expected.counted + expected.surplus) as i64;
         let cut = std::mem::take(&mut self.cut_tokens) as i64;
@@ -219,7 +226,7 @@ pub(super) struct Rate {
     pub(super) unbilled: u64,
     counted: f64,
     surplus: f64,
-    /// The surplus as a share of the counts, and of their sum with it.
+    /// The surplus as a share of the counts. `of_sum` is its share of the counts plus the surplus.
     of_counts: Share,
     of_sum: Share,
 }
@@ -245,8 +252,8 @@ impl Rate {
     }
 }
 
-/// A fraction below 1, in fixed point. The replay applies three to every round, so applying one must not
-/// divide.
+/// A fraction below 1, in fixed point. The replay multiplies by three shares for every round, so this avoids
+/// a division.
 #[derive(Clone, Copy, Default)]
 struct Share(u32);
 

@@ -13,7 +13,7 @@ pub enum ChangedBy {
 }
 
 impl ChangedBy {
-    /// Moves on to another cause, if that is later.
+    /// Keeps the later of this cause and `other`.
     pub(super) fn add(&mut self, other: ChangedBy) {
         *self = other.max(*self);
     }

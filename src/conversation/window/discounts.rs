@@ -25,7 +25,7 @@ impl Discounts<'_> {
         }
     }
 
-    /// What is cleared from a part of the message at `seq`.
+    /// The tokens that clearing saves in one part of the message at `seq`.
     pub(super) fn saved(&self, seq: u64, part: &StoredPart) -> u32 {
         if seq < self.cleared_before && !self.pinned.contains(seq) { saved_of(part) } else { 0 }
     }
@@ -47,7 +47,7 @@ pub(super) fn saved_by_clearing(meta: &MessageMeta) -> u32 {
     meta.parts.listed().unwrap_or_default().iter().map(saved_of).fold(0, u32::saturating_add)
 }
 
-/// A small result stays whole, since clearing it would save too little.
+/// The tokens that clearing would save in a part. Small results stay whole, since they would save too little.
 fn saved_of(part: &StoredPart) -> u32 {
     if part.tokens > 2 * PART_TOKENS_MIN && is_result(part) { part.tokens - PART_TOKENS_MIN } else { 0 }
 }

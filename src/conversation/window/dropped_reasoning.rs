@@ -1,8 +1,9 @@
 //! Plans for a model that drops unsigned reasoning once the user has spoken again.
 //!
-//! Only bodies show that reasoning, so the caller plans with a [`History`] whose counts lack it before the
-//! [`newest_user_message`], and removes it from the bodies that the plan names. The replay of
-//! [`auto`](super::auto) adds it back for as long as the model has read it, so that a cut stays where it is.
+//! Unsigned reasoning is visible only in message bodies. So the caller plans with a [`History`] whose counts
+//! exclude it before the [`newest_user_message`], and then removes it from the bodies that the plan lists.
+//! The replay of [`auto`](super::auto) counts the reasoning for as long as requests contained it, so that
+//! cuts do not move.
 
 use super::assemble::merged;
 use super::discounts::Discounts;
@@ -30,7 +31,8 @@ pub fn newest_user_message(
     Ok(turns.skip_to_user_message()?.map_or(0, |line| line.seq))
 }
 
-/// Names the messages that lose their reasoning, and leaves out those that have nothing else.
+/// Lists the messages that lose their reasoning in `without_reasoning`, and removes messages that have no
+/// other content from the plan.
 pub(super) fn leave_out(plan: &mut WindowPlan, log: Log<'_>, explain: bool) -> Result<(), HistoryError> {
     let loses_reasoning = |message: &PlannedMessage| {
         message.to_seq.is_none() && log.history.dropped_reasoning(message.seq).is_some()
@@ -65,7 +67,8 @@ pub(super) fn leave_out(plan: &mut WindowPlan, log: Log<'_>, explain: bool) -> R
     Ok(())
 }
 
-/// The newest user message that has removed reasoning which earlier requests had: that of a tool round.
+/// The seq of the newest user message that caused the reasoning of a tool round to be dropped. Only that
+/// reasoning was part of earlier requests.
 fn last_dropped_by(messages: &[PlannedMessage], log: Log<'_>) -> Result<Option<u64>, HistoryError> {
     let mut events = log.events();
     let mut user_seq = None;

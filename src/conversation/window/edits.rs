@@ -25,8 +25,8 @@ use crate::messages::message::{CallRef, MessageMeta, StoredPart, ToolLink};
 use crate::messages::side::{Side, user_speaks};
 use crate::record::runs::HistoryError;
 
-/// Tokens of a text that is made up: one that replaces a missing result, or one that names the call of a late
-/// result.
+/// Tokens of a synthetic text: the substitute for a missing result, or the label that names the call of a
+/// late result.
 pub const MADE_UP_TOKENS: u32 = 12;
 
 /// A part, by the seq of its message and its position there.
@@ -45,7 +45,7 @@ pub(super) struct Edited {
 }
 
 impl Edited {
-    /// Leaves out the result at this position, as its call is.
+    /// Leaves out the result at this position, because its call is left out.
     fn drop_result(&mut self, index: usize) {
         self.parts[index] = PartEdit::Drop;
         self.reason = self.reason.or(Some(Reason::PartsSkipped));
@@ -63,11 +63,11 @@ impl Edited {
 /// Where a round is in the log.
 #[derive(Clone, Copy)]
 pub(super) struct RoundPosition {
-    /// Nothing follows it.
+    /// Whether nothing follows the round.
     pub(super) is_newest: bool,
-    /// A summary follows it.
+    /// Whether a summary follows the round.
     pub(super) is_cut_off: bool,
-    /// The policy's rules apply to it.
+    /// Whether the policy's rules apply to the round.
     pub(super) is_ruled: bool,
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Editor<'a> {
     pub(super) edits: Vec<Edited>,
     /// Positions of the lines with signed reasoning, which is bound to everything before it.
     pub(super) signed: Vec<usize>,
-    /// Positions of the lines with interrupted calls, and the tokens that were made up for these.
+    /// Positions of the lines with interrupted calls, and the tokens of their synthetic results.
     pub(super) interrupted: Vec<(usize, u32)>,
     /// Positions of the rounds in which a result came after the user spoke, and the seq of the newest result.
     pub(super) resumed: Vec<(usize, u64)>,
@@ -100,7 +100,7 @@ struct RoundFacts {
     user_follows: bool,
     /// Seq of the newest message with a result, if it comes after the current one.
     newest_result: Option<u64>,
-    /// Seq of that result, once the user is known to have spoken before it.
+    /// The value of `newest_result`, once a user message is found before that result.
     resumed_by: Option<u64>,
     /// Whether anything is left of the next message, if that is the assistant's.
     next_is_left: Option<bool>,
@@ -198,7 +198,8 @@ impl<'a> Editor<'a> {
                 made_up += self.edit_result(turns, at, part, index, &mut edited, known)?;
             }
         }
-        // Such a result is an item of its own.
+        // The result of an asynchronous call is a separate item. It is kept as a result, unless
+        // `detach_late_results` finds that the window lacks the call.
         if let ([PartEdit::Text], [call]) = (&edited.parts[..], &edited.calls[..])
             && self.is_async_call(turns, *call)?
         {
@@ -249,7 +250,7 @@ impl<'a> Editor<'a> {
         Ok(())
     }
 
-    /// Edits a result. Returns the tokens of the text that is made up for it.
+    /// Edits a result. Returns the tokens of the synthetic text that it needs.
     fn edit_result(
         &self,
         turns: &mut Turns<'_>,
@@ -275,8 +276,8 @@ impl<'a> Editor<'a> {
                 return Ok(0);
             }
             if self.for_request && !is_replaced {
-                // The request decides: some providers accept a late result, and the others get its images
-                // too.
+                // Leave the decision to the code that builds the request. Some providers accept a late
+                // result, and for the others the conversion keeps the result's images too.
                 return Ok(MADE_UP_TOKENS);
             }
             edited.parts[index] = PartEdit::Text;
@@ -311,7 +312,7 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// Edits a call, unless its result is kept. Returns the tokens of the text that is made up for it.
+    /// Edits a call, unless its result is kept. Returns the tokens of its synthetic result, if it needs one.
     fn edit_call(&self, call: PartAt, edited: &mut Edited, known: &RoundFacts) -> u32 {
         let reason = match known.resolved.get(&call) {
             Some(true) => return 0,
@@ -381,7 +382,7 @@ impl<'a> Editor<'a> {
 }
 
 impl RoundFacts {
-    /// Begins in the middle of a round: the lines before `position`, which are newer, list no parts.
+    /// The facts for editing from the middle of a round. The newer lines, before `position`, are plain texts.
     fn before(
         turns: &Turns<'_>,
         round: &Round,

@@ -1,8 +1,9 @@
 //! Makes room in a manifest whose window has left out many reasoning items.
 //!
-//! In OpenAI Responses, reasoning is a message of its own, so each item takes two stretches. Those are
-//! *folded* into the sent ones, and only a digest of their positions remains. The reader finds the messages
-//! that have nothing but reasoning in the log. If they do not have that digest, the stretches are unknown.
+//! In OpenAI Responses, reasoning is a message of its own, so each omitted item takes two stretches. These
+//! stretches are *folded* into the sent ones, and only a digest of their positions remains. To unfold them,
+//! the reader searches the log for messages that contain only reasoning. If their positions have another
+//! digest, the fate of the stretches is unknown.
 
 use super::Reason;
 use super::manifest::{Fate, Manifest, Reductions, Stretch, check};
@@ -54,7 +55,7 @@ pub fn folded(stretches: &[Stretch], mut seq: u64) -> (Vec<Stretch>, u32) {
     (folded.stretches, positions.finish())
 }
 
-/// Divides the folded ranges, which must be in order and without gaps.
+/// Splits folded ranges back into sent and skipped ranges. `ranges` must be in order and without gaps.
 pub(super) fn unfolded(
     ranges: Vec<(u64, u64, Fate)>,
     digest: Option<u32>,
@@ -90,7 +91,7 @@ pub(super) fn unfolded(
     Ok(ranges)
 }
 
-/// Also true of a note, which no model is shown.
+/// Whether a message has only reasoning and parts that no model is shown. So this is also true of a note.
 fn has_only_reasoning(meta: &MessageMeta) -> bool {
     let is_unread = |part: &StoredPart| is_reasoning(&part.kind) || is_silent(&part.kind);
     meta.parts.listed().is_some_and(|parts| parts.iter().all(is_unread))

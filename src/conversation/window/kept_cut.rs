@@ -14,15 +14,15 @@ use super::view::View;
 use super::{ChangedBy, PlanError, WindowQuery, cut_seq};
 use crate::record::log::version_of_event;
 
-/// Names an earlier request.
+/// Identifies an earlier request, whose cut is to be kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeptCut {
-    /// Where its reply begins.
+    /// The seq at which the request's reply begins.
     pub reply_seq: u64,
     pub budget_tokens: u64,
 }
 
-/// What that request has left out, cleared and shortened.
+/// What the earlier request left out, cleared and shortened. The new window omits at least as much.
 pub(super) struct Floor {
     cut: StableCut,
     cleared_before: u64,
@@ -55,7 +55,7 @@ impl Floor {
         let cleared_before = parts.turns.discounts.cleared_before;
         let cut = match stable_cut {
             Some(cut) => cut,
-            // Such a policy edits each round as soon as it is finished.
+            // A policy without stable cuts edits each round as soon as the round is finished.
             None => StableCut {
                 reason: parts.selection.cut,
                 moved_by: if planner.keeps_all_parts() {
@@ -73,7 +73,8 @@ impl Floor {
         Ok(Some(Floor { cut, cleared_before, smaller_rooms }))
     }
 
-    /// Returns the cut of a window whose policy has chosen `own`, and adds the rest to `auto`.
+    /// Returns the later of this cut and `own`, the policy's cut. Merges the cleared and shortened rounds
+    /// into `auto`.
     pub(super) fn apply(&self, own: Option<StableCut>, auto: &mut AutoCut) -> StableCut {
         let cut = match own {
             Some(own) if own.seq > self.cut.seq || auto.cleared_before > self.cleared_before => StableCut {

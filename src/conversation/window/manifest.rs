@@ -5,7 +5,8 @@
 //!
 //! - Gaps belong to the stretch before them, so that many regenerated replies take no room. Gaps only grow,
 //!   so the reader repeats the rewinds and removals until the log has the manifest's `check`.
-//! - That also covers the newest events. So a receipt that was copied into another log describes nothing.
+//! - The `check` also covers the newest events. So a receipt that was copied into another log does not
+//!   resolve.
 //! - Each summary is found by its own digest, among all that the log has had.
 
 use serde::{Deserialize, Serialize};
@@ -38,9 +39,9 @@ pub enum Fate {
     Overflow,
     /// Left out by the fallback's step `half`.
     Halved,
-    /// Another step of the fallback has left nothing of it.
+    /// Emptied by a fallback step other than `half`.
     Emptied,
-    /// The manifest had no room for it.
+    /// The fate was not recorded, because the manifest had no room for it.
     Unknown,
 }
 
@@ -61,7 +62,7 @@ impl Reductions {
     pub const PARTS_SKIPPED: Reductions = Reductions(4);
     pub const FILES_REPLACED: Reductions = Reductions(8);
     pub const REWRITTEN: Reductions = Reductions(16);
-    /// The others apply only to some messages of the stretch.
+    /// The other reductions apply only to some messages of the stretch.
     pub const APPROXIMATE: Reductions = Reductions(32);
     /// The stretch is [folded](super::folds). A [`Resolved`] manifest has no such range.
     pub const FOLDED: Reductions = Reductions(64);
@@ -93,7 +94,8 @@ pub struct Manifest {
     pub stretches: Vec<Stretch>,
 }
 
-/// What a manifest needs from the stored records. The planner may only see recounted ones.
+/// The data that a manifest takes from the stored records. It is read separately, because the planner may
+/// only see recounted records.
 #[derive(Clone, Debug)]
 pub struct ManifestBase {
     pub version: u64,
@@ -105,8 +107,8 @@ pub struct ManifestBase {
 }
 
 impl ManifestBase {
-    /// `None` for an empty log. Unless the read `names_a_call`, also if the newest replies lack receipts,
-    /// since the client evidently does not store them.
+    /// Reads the base as of a version. `None` for an empty log. Unless `names_a_call` is set, also `None` if
+    /// the newest replies lack receipts, since the client evidently does not store them.
     pub fn at(
         conversation: &Conversation,
         id: &ConversationId,
@@ -161,7 +163,8 @@ impl Manifest {
         let left_out = plan.left_out.iter().map(|range| {
             let fate = match range.reason {
                 Reason::OverBudget | Reason::OverMaxTokens if plan.is_cut_by_overflow => Fate::Overflow,
-                // If the window lacks such a message, nothing was left of it.
+                // A message with one of these reasons is missing from the window only if edits have emptied
+                // it.
                 Reason::PartsSkipped | Reason::ResultsCleared => Fate::LeftOut(Reason::MessageSkipped),
                 reason => Fate::LeftOut(reason),
             };
@@ -287,7 +290,7 @@ impl Manifest {
     }
 }
 
-/// A manifest, as a log explains it.
+/// A manifest whose gaps and summaries have been found in a log.
 #[derive(Clone, Debug)]
 pub struct Resolved {
     /// The first and last seq and the fate of all events up to the request, in order.
@@ -344,7 +347,7 @@ fn reductions(plan: &WindowPlan, message: &PlannedMessage) -> Reductions {
 fn newest_events(log: Log<'_>, last_seq: u64) -> Result<Digest, HistoryError> {
     let mut digest = Digest::new(last_seq);
     let mut events = log.events();
-    // A new fork may not have the run before this one yet.
+    // Stay within the run of `last_seq`, because a new fork may not have copied the previous run yet.
     for seq in (last_seq + 1).saturating_sub(CHECKED_EVENTS).max(run_of(last_seq))..=last_seq {
         let meta = events.get(seq)?;
         digest.add(u64::from(meta.token_count) << 8 | u64::from(meta.role.ordinal()));
@@ -352,7 +355,8 @@ fn newest_events(log: Log<'_>, last_seq: u64) -> Result<Digest, HistoryError> {
     Ok(digest)
 }
 
-/// The weights of adjacent gaps add up to that of their union, so it does not matter how they came about.
+/// A gap's contribution to the digest. The weights of adjacent gaps add up to the weight of their union, so
+/// the sum does not depend on which changes created the gaps.
 fn weight((from_seq, to_seq): (u64, u64)) -> u64 {
     let at = |edge: u64| xxh3_64(&edge.to_le_bytes());
     at(to_seq + 1).wrapping_sub(at(from_seq))

@@ -14,7 +14,8 @@
 //! - After the fallback's `half`, an agent's window has a [`kept_cut`].
 //! - Signed [`reasoning`] stays while the [`prefix`] before it is unchanged.
 //! - Unsigned reasoning takes no room once the model has [dropped](dropped_reasoning) it.
-//! - `max_tokens` is a wish of the policy. What it leaves out does not call for compaction.
+//! - `max_tokens` is a preference of the policy. Messages that it leaves out do not make compaction
+//!   necessary.
 //! - With `"pairing": "off"`, a window is the newest messages that fit, by `first_rules`.
 
 mod assemble;
@@ -73,7 +74,7 @@ use super::record::history::Log;
 use super::record::runs::{History, HistoryError};
 use super::{Conversation, ConversationId};
 
-/// An overflow with this limit is a *reset*: it ends the limits and the steps of the fallback before it.
+/// An overflow with this limit is a *reset*: it cancels all earlier overflow limits and fallback steps.
 pub const NO_LIMIT: u64 = (1 << 53) - 1;
 
 /// Which window is asked for.
@@ -95,8 +96,8 @@ pub struct WindowQuery {
     /// The request is for OpenAI Responses, which reads only the first rows of a CSV in an `input_file`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub for_responses: bool,
-    /// For the budget of a whole request: the tokens of its instructions and tools. `budget_tokens` is what
-    /// they leave.
+    /// Set if the client's budget is for the whole request: the tokens of the instructions and tools.
+    /// `budget_tokens` is then the remainder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_tokens: Option<u64>,
     /// A digest of what the model reads before the window, such as its instructions and tools.
@@ -108,7 +109,7 @@ pub struct WindowQuery {
     /// Whether the model has the recall tool. Markers and placeholders then name it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names_recall: bool,
-    /// The window leaves out at least what this request has. Only a served window obeys it.
+    /// An earlier request whose omissions this window keeps. Only [`plan_served_window`] uses this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_cut: Option<KeptCut>,
 }
@@ -136,7 +137,8 @@ pub struct WindowPlan {
     pub needs_compaction: bool,
     /// A message that must be in the window, but does not fit the budget: a pinned one, the newest user
     /// message, the leading system message, or the largest one of a round that the model has to continue.
-    /// In a request also the reply that ends the log, since the model would be asked the same again.
+    /// For a request, also the reply that ends the log, since the model would otherwise answer the same
+    /// message again.
     pub over_budget: Option<OverBudget>,
     /// Where the window was last cut. Only known for requests, and for windows with signed reasoning.
     pub cut: Option<Cut>,
@@ -168,8 +170,8 @@ pub struct WindowPlan {
     pub receipt: Option<Receipt>,
     /// The policy's `cut_to`, for limits that are applied after planning.
     pub cut_to: Option<f64>,
-    /// For requests: whether the policy removes the tool calls of finished rounds, and their files. A message
-    /// may have some outside its parts, which no edit reaches.
+    /// For requests: whether the policy removes tool calls from finished rounds. `removes_files` is the same
+    /// for files. A message may have calls or files outside its parts, where edits do not apply.
     pub removes_calls: bool,
     pub removes_files: bool,
     /// For requests: how many more tokens the budget, the policy and an overflow allow.
@@ -191,8 +193,8 @@ pub struct Shortened {
 }
 
 impl Shortened {
-    /// The parts of one message, out of a list that is sorted by seq. A summary has none, although it may
-    /// have the seq of the task.
+    /// The entries of `all`, which is sorted by seq, that belong to `message`. A summary has none, even if
+    /// its seq equals the task's.
     pub fn of_message<'a>(all: &'a [Shortened], message: &PlannedMessage) -> &'a [Shortened] {
         let seq = if message.to_seq.is_none() { message.seq } else { 0 };
         let rest = &all[all.partition_point(|part| part.seq < seq)..];
@@ -219,15 +221,15 @@ pub struct OverBudget {
     pub budget_tokens: u64,
 }
 
-/// From where on the window shows the log without gaps, and since when.
+/// The seq from which the window shows the log without gaps, and the version since which that has been so.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Cut {
     /// The first message after everything that is left out.
     pub seq: u64,
     /// Since this version, nothing that was shown has been removed or changed.
     pub version: u64,
-    /// Signed reasoning that is left up to this message is bound to messages that have changed. Only a turn
-    /// that the model has to continue has some. 0 if there is none.
+    /// The newest message that still has signed reasoning although the messages before it have changed, or 0.
+    /// This occurs only in a turn that the model has to continue.
     pub rebound: u64,
 }
 
@@ -267,7 +269,7 @@ impl From<SentSegment> for Segment {
 pub struct PlannedMessage {
     /// The message's own seq. For a marker or a message of a summary, the first seq that it stands for.
     pub seq: u64,
-    /// The last seq that it stands for. `None` for any other message.
+    /// For a marker or a message of a summary, the last seq that it stands for. Otherwise `None`.
     pub to_seq: Option<u64>,
     pub location: Location,
     /// Tokens after the edit.
@@ -399,8 +401,8 @@ pub fn plan_window(
     Ok(Planner::new(&view, *query, messages_max)?.window(false)?.0)
 }
 
-/// Plans a window for a response, and reports on its summaries. If the caller changes the bodies of older
-/// messages as `changed_by` says, the cut and signed reasoning take that into account.
+/// Plans a window for a response, and reports on its summaries. `changed_by` is the last change that the
+/// caller makes to the bodies of older messages. The cut and signed reasoning take that change into account.
 pub fn plan_served_window(
     conversation: &Conversation,
     id: &ConversationId,
@@ -458,8 +460,8 @@ fn cut_seq(segments: &[Segment], last_seq: u64) -> u64 {
     }
 }
 
-/// Seq of the oldest message that the current window shows itself, not by a summary. Pinned messages and the
-/// leading system message do not count. `by_first_rules`: in the window as the first release planned it.
+/// Seq of the oldest live message in the current window. Pinned messages and the leading system message do
+/// not count. With `by_first_rules`, the window is planned as the first release planned it.
 pub(super) fn first_shown(log: Log<'_>, by_first_rules: bool) -> Result<u64, HistoryError> {
     let Log { conversation, id, history } = log;
     let query = WindowQuery::default();

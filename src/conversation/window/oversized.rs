@@ -5,7 +5,8 @@
 //! first, and under the `auto` policy its texts. That size depends only on the round and on what must be
 //! shown with it, so later windows show the same text and prompt caches stay valid.
 //!
-//! Some results are useless in part. As many of those as fit stay whole, and the others become placeholders.
+//! Some results are useless if truncated. As many of them as fit stay whole, and the others become
+//! placeholders.
 //!
 //! A call of the newest round that has no result is never shortened. Frameworks run an approved call with the
 //! arguments that the window has.
@@ -24,7 +25,7 @@ use crate::messages::kinds::{
 use crate::messages::message::{StoredPart, ToolLink};
 use crate::record::runs::HistoryError;
 
-/// The results of a shortened round get one part in this many of the room. The rest is for the task, the next
+/// The results of a shortened round get the room divided by this number. The rest is for the task, the next
 /// rounds and the next turns.
 const SHARE: u64 = 4;
 /// No part is shortened to fewer tokens. It needs them for its id, the marker and a few words.
@@ -169,7 +170,8 @@ struct LongPart {
     /// Position of its line, and its index among the parts.
     at: (usize, u32),
     tokens: u32,
-    /// Whether a later step of the same message follows it, as in a `UIMessage`.
+    /// Whether the model has already read the part: a later step of the same message follows, as in a
+    /// `UIMessage`.
     is_read: bool,
     is_all_or_nothing: bool,
 }

@@ -28,11 +28,11 @@ const OPENING_MESSAGES_MAX: usize = 16;
 /// The task must leave this many tokens: enough for a shortened user message and round.
 const ROOM_AFTER_TASK_MIN: u64 = 256;
 
-/// No tokenizer makes a text this many times as long as its count. A task that is a smaller part of the
-/// budget cannot cause an overflow alone.
+/// An upper bound on the ratio of a text's real tokens to its stored count. A task whose count times this
+/// factor fits the budget cannot cause an overflow alone.
 const UNDERCOUNT_MAX: u64 = 4;
 
-/// How a log begins.
+/// The task and the first billed input, which are found at the beginning of a log.
 #[derive(Default)]
 pub(super) struct Opening {
     /// The first user message, and those that directly follow it.
@@ -66,7 +66,7 @@ pub(super) struct Task<'a> {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Displacement {
     pub(super) seq: u64,
-    /// How many more tokens the pinned messages had before that message.
+    /// The tokens that were freed by replacing the task's files with placeholders.
     pub(super) tokens: u64,
 }
 
@@ -92,14 +92,14 @@ pub(super) struct Pinned {
     /// The files that the task still has.
     kept_files: Vec<Shortened>,
     pub(super) displacement: Displacement,
-    /// The message after a shortened task, before which the task was whole.
+    /// The message whose arrival caused the task to be shortened.
     pub(super) shortened_by: ChangedBy,
     pub(super) changed_by: ChangedBy,
     /// Set if the pinned messages do not fit the budget. The window then treats no message as pinned.
     pub(super) over_budget: Option<OverBudget>,
 }
 
-/// Reads the transcript at a version, including those that a summary covers.
+/// Reads the transcript at a version, including the messages that a summary covers.
 pub(super) struct TranscriptReader<'a> {
     events: Events<'a>,
     rewound: Cow<'a, Gaps>,
@@ -126,7 +126,8 @@ impl<'a> TranscriptReader<'a> {
                 break;
             }
             let meta = self.events.get(seq)?;
-            // By role, so that no later message becomes the task if this one is redacted.
+            // Check the role instead of the side, so that no later message becomes the task if this one is
+            // redacted.
             has_user_spoken |= meta.role == RoleKind::User;
             is_task_complete |= has_user_spoken && meta.role == RoleKind::Other;
             if !is_task_complete && meta.side() == Some(Side::User) {
@@ -334,7 +335,8 @@ impl Pinned {
             }
             if u64::from(message.token_count) + ROOM_AFTER_TASK_MIN > left {
                 let next_seq = transcript.rewound.at_or_after(seq + 1);
-                // The model has yet to read it, so the selection takes it whole if it can.
+                // If the task is the newest message, the model has yet to read it. It stays unpinned, so that
+                // the selection takes it whole if possible.
                 if next_seq > transcript.last_seq && !is_limited || left / 2 < ROOM_AFTER_TASK_MIN {
                     continue;
                 }

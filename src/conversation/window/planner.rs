@@ -63,7 +63,8 @@ pub(super) struct Planner<'p> {
     system: Option<PlannedMessage>,
     pinned: Pinned,
     opening: Opening,
-    /// For the replay: the newest message when the beginning last changed, and an overflow since then.
+    /// For the replay: the newest seq at the time when the window's beginning last changed. `overflow` is any
+    /// overflow reported since.
     changed_after: u64,
     overflow: Option<Overflow>,
 }
@@ -179,7 +180,7 @@ impl<'p> Planner<'p> {
         Ok(limits.into_iter().flatten().min().map_or(u64::MAX, |limit| limit.saturating_sub(taken)))
     }
 
-    /// The window, and whether a summary is due if `tell_due` asks for that.
+    /// Plans the window. With `tell_due`, also returns whether a summary is due.
     pub(super) fn window(mut self, tell_due: bool) -> Result<(WindowPlan, bool), PlanError> {
         let (plan, is_due, crowded) = self.window_as_pinned(tell_due)?;
         match crowded {
@@ -243,7 +244,7 @@ impl<'p> Planner<'p> {
         };
         let oldest = plan.messages.iter().find(is_recent).map_or(view.last_seq, |message| message.seq);
         plan.reset_after = view.reset_after(oldest)?;
-        // Until here, versions were those of the record.
+        // Convert the record's internal versions to those that clients see.
         let conversation = view.log.conversation;
         plan.version = conversation.outer(plan.version);
         plan.cut = plan.cut.map(|cut| Cut { version: conversation.outer(cut.version), ..cut });
@@ -328,7 +329,8 @@ impl<'p> Planner<'p> {
         } else {
             None
         };
-        // The caller of a whole request has stated the model's context, so the conversation's budget is moot.
+        // With `reserved_tokens`, the caller has stated the model's context size, which replaces the
+        // conversation's budget.
         let budget = if query.reserved_tokens.is_some() { caps.budget } else { view.settings.token_budget };
         let is_full = parts.selection.taken.tokens + auto.in_budget
             > caps.budget.min(view.settings.trigger_tokens(budget));
@@ -456,10 +458,11 @@ impl<'p> Planner<'p> {
         let changed = view.last_change()?;
         let is_replayed = matches!(self.behaviour.cuts, Cuts::ByReplay(_));
         if !is_replayed && let Some(overflow) = self.overflow_since(changed.last_seq)? {
-            // The budget returns with the next message.
+            // The overflow lowers the budget only until the next message, so that message changes the window
+            // again.
             of_selection.add(ChangedBy::Message(overflow.after_seq + 1));
         }
-        // These change only what comes after the reasoning of their round.
+        // Late and shortened results change only what comes after the reasoning of their round.
         let within_rounds = selection.resolved_by(editor).max(selection.shortened_by);
         let appended = match of_selection.max(self.changed_by).max(within_rounds).seq(view.last_seq) {
             None => 0,
@@ -468,9 +471,11 @@ impl<'p> Planner<'p> {
         let mut dropped = Dropped { version: appended.max(changed.version), rebound: 0, digest: None };
         if !editor.signed.is_empty() {
             let is_cut = of_selection != ChangedBy::Nothing || !parts.markers.is_empty();
-            // Instructions have a breakpoint now, so the packages do not join them with the summaries.
+            // Instructions have a cache breakpoint, so the packages do not join them with the summaries, as
+            // releases without receipts did.
             let has_other_system = self.query.preamble.is_some() && !parts.summaries.is_empty();
-            // A reset ends the steps of the fallback, which have changed what earlier reasoning is bound to.
+            // A reset cancels the fallback steps. Earlier reasoning is bound to the requests that those steps
+            // changed.
             let reset_after = match (self.query.reasoning, turns.lines.last()) {
                 (Some(ReasoningRule::Bound), Some(oldest)) => view.reset_after(oldest.seq)?,
                 _ => 0,

@@ -54,7 +54,7 @@ impl Digest {
         parts.iter().for_each(|edit| self.add(*edit as u64));
     }
 
-    /// As a [`Receipt`](crate::Receipt) has it.
+    /// The digest in the form that a [`Receipt`](crate::Receipt) stores: 32 bits, and never 0.
     pub(super) fn finish(self) -> u32 {
         ((self.0 >> 32) as u32).max(1)
     }
@@ -84,7 +84,7 @@ impl WindowParts<'_> {
         let room = self.selection.caps.tokens().saturating_sub(self.selection.taken.tokens);
         let most = markers_max.min((room / u64::from(token_count)) as usize);
         let mut extras = self.extras().into_iter().peekable();
-        // Where the window has come to, and whether it ends with a round.
+        // The last seq shown so far, and whether that message belongs to a round.
         let mut shown_upto = 0;
         let mut follows_round = false;
         for position in (0..self.turns.lines.len()).rev() {
@@ -97,7 +97,8 @@ impl WindowParts<'_> {
                 shown_upto = shown_upto.max(extra.to_seq);
                 follows_round = false;
             }
-            // To Claude, words of the user between two rounds would begin a new turn.
+            // Add no marker between two rounds. A marker is user text, which Claude would treat as a new
+            // turn.
             if shown_upto + 1 < seq && (side == Side::User || !follows_round) {
                 self.mark_gap(shown_upto, seq, most)?;
             }
@@ -251,7 +252,8 @@ impl WindowParts<'_> {
     }
 }
 
-/// The text that is left depends on both counts. With the recall tool, its placeholder has the seq.
+/// Adds a shortened part to a digest. The remaining text depends on both token counts. With the recall tool,
+/// the placeholder also contains the seq.
 fn add_shortened(digest: &mut Digest, part: &Shortened, names_recall: bool) {
     let seq = if names_recall { part.seq } else { 0 };
     [part.part.into(), part.tokens.into(), part.whole.into(), seq]

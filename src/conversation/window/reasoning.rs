@@ -5,13 +5,13 @@
 //!
 //! - A reply with a [`Receipt`] is *intact* if the window has the same [prefix](super::prefix) before it as
 //!   the request that produced it.
-//! - A reply without one is assumed to have been written at the version of the message that it answers. It
-//!   is intact unless the window's beginning has changed since, or a later receipt shows a change.
-//!   Nor is it intact if an edit or a sync has moved it after other messages.
+//! - A reply without a receipt is assumed to have been written at the version of the message that it answers.
+//!   The reply is intact unless the window's beginning has changed since, a later receipt shows a change, or
+//!   an edit or a sync has moved the reply after other messages.
 //! - A reply is not intact if a later summary moves to the front of the request, and so comes before it.
 //! - A reply that was edited is never intact: its reasoning may be bound to its own earlier parts.
-//! - A reply of a release without receipts is not intact either if the window has anything that was different
-//!   then: a cut of `auto`, its summaries after instructions, or the recall tool.
+//! - A reply from a release without receipts is not intact if the window has a feature that those releases
+//!   rendered differently: a cut of `auto`, its summaries after instructions, or the recall tool.
 //!
 //! The newest unbroken run of intact replies keeps its reasoning:
 //!
@@ -24,7 +24,8 @@
 //! When 5 was written, the same rule had kept 4. So each kept block follows the one that it followed then.
 //! That is the rule if the window names no model. If it does, the prompt cache decides the rest:
 //!
-//! - A model that checks loses 4 and 5 too. Its next reply would end their run, and the cache with it.
+//! - A model that checks prefixes loses 4 and 5 too. Its next reply would end their run, and invalidate the
+//!   cache.
 //! - A model that does not check accepts a gap, so it also keeps 1 and 2.
 
 use serde::{Deserialize, Serialize};
@@ -41,16 +42,16 @@ use crate::record::runs::HistoryError;
 /// What the model that reads a window does with signed reasoning whose prefix has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum ReasoningRule {
-    /// It rejects the request, and accepts one without that reasoning.
+    /// The model rejects the request, but accepts a request without that reasoning.
     Bound,
-    /// It does not check. But it rejects a turn with open tool calls that lacks its reasoning.
+    /// The model does not check the prefix, but rejects a turn with open tool calls that lacks its reasoning.
     NeededInOpenTurn,
 }
 
 /// The changes that a receipt cannot show, or that must be inferred for a reply without one.
 pub(super) struct Changes<'a> {
     pub(super) relations: &'a Relations,
-    /// The caller changes bodies after planning.
+    /// The last change that the caller makes to message bodies after planning.
     pub(super) of_bodies: ChangedBy,
     /// The last cut or edit.
     pub(super) of_selection: ChangedBy,
@@ -61,9 +62,9 @@ pub(super) struct Changes<'a> {
 }
 
 impl WindowParts<'_> {
-    /// Removes the signed reasoning that the model would reject. Without a `rule`, the open turn keeps all of
-    /// it, and the request decides. Returns the digest of the window, and the newest message that is left for
-    /// the request to decide, or 0.
+    /// Removes the signed reasoning that the model would reject. Without a `rule`, the open turn keeps all
+    /// its reasoning, and the code that builds the request decides. Returns the window's digest, and the seq
+    /// of the newest reply that needs that decision, or 0.
     pub(super) fn unbind(
         &mut self,
         preamble: Digest,

@@ -11,12 +11,12 @@ use crate::messages::tool_use::ToolUse;
 pub(super) struct Regular {
     /// The message with the calls that the results so far belong to.
     call_seq: u64,
-    /// One bit for each of these calls. 0 once that message is reached.
+    /// One bit for each call of that message that has a result. Reset to 0 when the message is reached.
     resolved: u8,
 }
 
 impl Regular {
-    /// Whether the lines are still regular with the next older one.
+    /// Takes the next older line, and returns whether the lines so far are still regular.
     #[inline]
     pub(super) fn accepts(&mut self, line: &Line) -> bool {
         match (line.tool_use, line.side) {

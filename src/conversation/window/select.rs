@@ -82,9 +82,10 @@ impl Selector<'_, '_> {
         {
             self.shorten_pair(&mut newest, user_message)?;
         }
-        // Claude's tool rounds since the user message are one turn, and older models want back what they
-        // thought in it. Newer ones reject that if anything before it has changed. Only a request or the name
-        // of the model tells them apart, so other windows keep only the reasoning of the newest round.
+        // Claude treats all tool rounds since the user message as one turn. Older models require that turn's
+        // reasoning, and newer models reject it if anything before it has changed. The model is known only
+        // for a request or if the query names it, so other windows keep only the reasoning of the newest
+        // round.
         let knows_model = self.editor.for_request || self.editor.is_stored_for_claude;
         let first = if is_open && knows_model { finished.last() } else { None };
         if is_open {
@@ -107,8 +108,8 @@ impl Selector<'_, '_> {
         self.choose_turns()
     }
 
-    /// Reads the newest turn. Returns its finished rounds, newest first, and its user message. Once there are
-    /// more rounds than fit, it goes on with the first one.
+    /// Reads the newest turn. Returns its finished rounds, newest first, and its user message. Once more
+    /// rounds were read than can fit, skips ahead to the turn's first round.
     fn read_turn(&mut self, newest: &Round) -> Result<(Vec<Round>, Option<Round>), PlanError> {
         let mut finished = Vec::new();
         if newest.begins_turn() {
@@ -143,8 +144,9 @@ impl Selector<'_, '_> {
         Ok((finished, None))
     }
 
-    /// A system message or a late result may come between the user message and the assistant's first words.
-    /// It stays or goes with these, since the turn must begin with their reasoning.
+    /// Merges a system message or late result that directly follows the user message into the assistant's
+    /// first round. They are kept or left out together, since the turn must begin with that round's
+    /// reasoning.
     fn join_first_rounds(&self, finished: &mut Vec<Round>) {
         let is_spoken = |line: &Line| line.side == Side::Assistant;
         if let [.., first, before] = &mut finished[..]
@@ -199,7 +201,7 @@ impl Selector<'_, '_> {
         let Some(oldest) = self.shortener.shorten(self.turns, self.editor, round, room)? else {
             return Ok(());
         };
-        // Whatever a round gains after a result takes from that result's share.
+        // Each message that joins a round after a result reduces the tokens that the result may keep.
         let newest = round.lines.start;
         let changed_by = if self.editor.interrupted.iter().any(|(position, _)| round.lines.contains(position))
         {
@@ -332,8 +334,8 @@ impl Selector<'_, '_> {
         }
     }
 
-    /// Takes the summaries and the finished rounds of the newest turn. `first` is the first one, if it may be
-    /// needed for its signed reasoning. Returns whether the window may contain anything older.
+    /// Takes the summaries and the finished rounds of the newest turn. `first` is the turn's first round, if
+    /// its signed reasoning may be needed. Returns whether the window may contain anything older.
     fn choose_finished(&mut self, newest: &Round, finished: &[Round], first: Option<&Round>) -> bool {
         let first = first.filter(|first| self.has_signed(first));
         let before = first.map(|first| (first, self.selection.clone()));
@@ -397,7 +399,7 @@ impl Selector<'_, '_> {
         true
     }
 
-    /// Notes that something was shown until the next message came. `newest` is its newest round.
+    /// Records that a round or turn was shown until the next message arrived. `newest` is its newest round.
     fn drop_after(&mut self, newest: &Round) {
         self.selection.dropped_by.add(self.next_after(newest));
     }
@@ -418,8 +420,8 @@ impl Selector<'_, '_> {
         self.behaviour.divides_turns && self.stable_cut.is_some_and(|cut| oldest < cut.seq)
     }
 
-    /// Ends the window with the turn that the cut divides: its user message, and the rounds after the cut.
-    /// `before` is the round before those.
+    /// Ends the window with the turn that the cut divides: its user message, and the `rounds` after the cut.
+    /// `before` is the last round before the cut.
     fn choose_divided(&mut self, rounds: &[Round], before: Round) -> Result<(), HistoryError> {
         self.is_before_stable_cut(&before);
         let (Some(newest), Some(oldest)) = (rounds.first(), rounds.last()) else { return Ok(()) };
@@ -459,7 +461,7 @@ impl Selector<'_, '_> {
         self.selection.beyond = beyond;
         self.selection.beyond_at = newest.lines.start;
         if self.stable_cut.is_some() {
-            // The cut points left too much in, so the window loses messages between them.
+            // The stable cut kept more than fits, so the window's beginning may move with any message.
             self.selection.dropped_by = ChangedBy::Newest;
         }
     }

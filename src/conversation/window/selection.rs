@@ -71,7 +71,8 @@ pub(super) struct Selection {
     pub(super) cut: Option<Reason>,
     /// Size of what did not fit when the window ended.
     pub(super) beyond: Size,
-    /// Position of its newest line. Every newer line was appended later.
+    /// Position of the newest line of the round or turn that did not fit. Every newer line was appended
+    /// later.
     pub(super) beyond_at: usize,
     /// How many rounds and turns were skipped as too large for any window.
     skipped: u32,
@@ -89,8 +90,8 @@ pub(super) struct Selection {
     /// Positions of the lines that keep their signed reasoning, because the model has to continue them. Empty
     /// if it has nothing to continue.
     pub(super) open: Range<usize>,
-    /// The seqs of the replies with reasoning in the open turn, newest first, if the model needs the turn to
-    /// begin with one.
+    /// The seqs of the replies with reasoning in the open turn, newest first. Empty unless the model requires
+    /// that turn to begin with reasoning.
     pub(super) needed_reasoning: Vec<u64>,
 }
 
@@ -158,8 +159,8 @@ impl Selection {
         newest_edit.map_or(ChangedBy::Nothing, |edit| editor.edits[edit as usize].changed_by)
     }
 
-    /// The message that moved the cut to its position: the first one with which there was no room for what
-    /// did not fit.
+    /// The message whose arrival moved the cut to its position, by leaving no room for the round or turn
+    /// before the cut.
     fn cut_by(&self, turns: &Turns<'_>, editor: &Editor<'_>) -> ChangedBy {
         if self.cut.is_none() {
             return ChangedBy::Nothing;

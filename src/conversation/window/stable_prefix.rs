@@ -56,7 +56,7 @@ pub(super) struct StableBounds {
 struct Start {
     seq: u64,
     rest: Size,
-    /// How many of these tokens are cut from oversized results.
+    /// How many of the tokens in `rest` are saved by shortening oversized results.
     saved: u64,
 }
 
@@ -111,8 +111,9 @@ pub(super) fn cut(
     Ok(StableCut::default())
 }
 
-/// Size of what is shown of a turn before the rounds that are left: its user message, and perhaps its first
-/// round. That one gets at most half of the room, or else the others would be cut all the time.
+/// Size of what a divided turn keeps before its remaining rounds: the user message, and perhaps the first
+/// round. The first round counts only if it takes at most half of the room, because otherwise the other
+/// rounds would be cut constantly.
 fn kept_of(
     turns: &mut Turns<'_>,
     user_message: Option<&Round>,
@@ -130,7 +131,7 @@ fn kept_of(
     Ok(if first.is_signed && gets_half { kept.plus(first.size) } else { kept })
 }
 
-/// The beginning of the next older turn. `saved` is that of the turn after it.
+/// The beginning of the next older turn. `saved` is [`Start::saved`] of the turn after it.
 fn next_turn(
     turns: &mut Turns<'_>,
     cut_points: &CutPoints<'_>,
@@ -152,7 +153,7 @@ fn next_turn(
     Ok(start)
 }
 
-/// The position before a round. `saved` is that of the position after it.
+/// The position before a round. `saved` is [`Start::saved`] of the position after the round.
 fn start_of(
     turns: &mut Turns<'_>,
     round: &Round,

@@ -1,7 +1,7 @@
 //! Finds recent calls whose billed input has grown much less than their requests.
 //!
-//! That has many innocent causes, such as files that the model reads cheaply. The records cannot tell them
-//! apart, so the caller judges a [`Stall`] by the bodies. This changes no window.
+//! Such a stall has many harmless causes, such as files that the model reads cheaply. The records cannot
+//! distinguish them, so the caller judges a [`Stall`] by the message bodies. A stall never changes a window.
 
 use super::{PlannedMessage, WindowPlan};
 use crate::messages::hints::{Hints, Receipt};
@@ -15,12 +15,14 @@ const MESSAGES_MAX: usize = 32;
 /// How many replies in a row must have been billed for less than [`BILLED_PERCENT_MAX`] of their request.
 pub const STALLED_REPLIES_MIN: usize = 3;
 pub const BILLED_PERCENT_MAX: u64 = 95;
-/// An earlier reply that was billed for more has the usage of several requests.
+/// An earlier reply that was billed for more than this percentage of its request is assumed to report the
+/// usage of several requests.
 const SUM_PERCENT_MIN: u64 = 160;
 /// The requests must have grown by this many tokens, and twice as much as the billed input.
 const GROWTH_MIN: u64 = 256;
 
-/// The newest calls, newest first, while each had fewer messages than the next.
+/// The newest model calls, newest first. The list ends at the last cut: each request had fewer messages than
+/// the next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stall {
     pub calls: Vec<StalledCall>,
@@ -31,11 +33,11 @@ type SeqAndLocation = (u64, Location);
 /// A request that has led to a reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StalledCall {
-    /// The message that has its usage.
+    /// The message that carries the call's usage.
     pub reply: SeqAndLocation,
-    /// What the next call's request has added to it. Empty for the newest call.
+    /// The messages that the next call's request added to this call's. Empty for the newest call.
     pub followed_by: Vec<PlannedMessage>,
-    /// Whether it may have had reasoning that the newest request lacked.
+    /// Whether this call's request may have had reasoning that the newest request lacked.
     pub has_dropped_reasoning: bool,
 }
 
@@ -51,7 +53,8 @@ struct Call {
     has_dropped_reasoning: bool,
 }
 
-/// `reserved` are the tokens of the instructions and tools.
+/// Finds a stall among the window's newest calls. `reserved` is the token count of the instructions and
+/// tools.
 pub(super) fn find(plan: &WindowPlan, log: Log<'_>, reserved: u64) -> Result<Option<Stall>, HistoryError> {
     let calls = newest_calls(&plan.messages, log, reserved)?;
     let has_lagged = |older: &Call| {
@@ -70,7 +73,8 @@ pub(super) fn find(plan: &WindowPlan, log: Log<'_>, reserved: u64) -> Result<Opt
     Ok(Some(Stall { calls: calls.collect() }))
 }
 
-/// There are fewer than [`STALLED_REPLIES_MIN`] unless that many were billed too little.
+/// The newest calls, newest first. Returns fewer than [`STALLED_REPLIES_MIN`] unless that many in a row were
+/// billed for less than [`BILLED_PERCENT_MAX`] of their request.
 fn newest_calls(messages: &[PlannedMessage], log: Log<'_>, reserved: u64) -> Result<Vec<Call>, HistoryError> {
     let mut events = log.events();
     let mut calls = Vec::<Call>::new();
@@ -106,8 +110,8 @@ fn newest_calls(messages: &[PlannedMessage], log: Log<'_>, reserved: u64) -> Res
     Ok(calls)
 }
 
-/// The message at `seq` if it has a usage. Otherwise an item of the same response that has one, among those
-/// after `shown_before`, which the window leaves out: a response may begin with its reasoning.
+/// Finds the message that carries the usage of the response at `seq`. It may be an earlier item of the
+/// response, after `shown_before`, that the window leaves out: a response may begin with its reasoning.
 fn with_usage(
     events: &mut Events<'_>,
     seq: u64,

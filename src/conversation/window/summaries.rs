@@ -13,12 +13,12 @@ pub(super) struct PlannedSummary {
     pub(super) tokens: u64,
     /// Whether the summary begins the transcript and its first message is a system message.
     pub(super) leads: bool,
-    /// Whether requests have a part of it before all other messages, wherever its range is.
+    /// Whether requests move a part of the summary before all other messages, wherever its range is.
     pub(super) moves_to_front: bool,
 }
 
-/// The summaries of this version by position, with those of their messages that `is_shown` admits, edited by
-/// the policy. Ranges that were rewound are not among them.
+/// The summaries in force, in the order of the log. Each has the messages that `is_shown` accepts, edited by
+/// the policy. Rewound ranges are not included.
 pub(super) fn plan_summaries(
     view: &View<'_>,
     is_shown: fn(&MessageMeta) -> bool,
@@ -60,8 +60,8 @@ fn plan_summary(
     })
 }
 
-/// Whether requests have this message of a summary before the conversation: a system message joins the system
-/// prompt, and Claude's compaction block must come first. `formats/request/` moves these, and no others.
+/// Whether requests move this message of a summary before the conversation. A system message joins the system
+/// prompt, and Claude's compaction block must come first. `formats/request/` moves exactly these two kinds.
 fn moves_to_front(meta: &MessageMeta) -> bool {
     let parts = meta.parts.listed().unwrap_or_default();
     meta.role == RoleKind::System || parts.iter().any(|part| part.kind.as_str() == "compaction")

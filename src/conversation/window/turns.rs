@@ -54,7 +54,7 @@ pub(super) struct Line {
     pub(super) read_tokens: u64,
     /// Tokens after its edit.
     pub(super) tokens: u32,
-    /// Position of its edit. [`Line::WHOLE`] if it is not edited.
+    /// Index into the editor's `edits`. [`Line::WHOLE`] if the message is not edited.
     pub(super) edit: u32,
     /// Whether it has a billed input among its [`Hints`](crate::Hints).
     pub(super) is_billed: bool,
@@ -103,13 +103,13 @@ pub(super) fn is_hosted_search_output(meta: &MessageMeta) -> bool {
 pub(super) struct Round {
     /// Positions of its lines, the newest first.
     pub(super) lines: Range<usize>,
-    /// Size of what is left of it after its edit.
+    /// The round's size after its edits.
     pub(super) size: Size,
-    /// Whether it is more than single texts.
+    /// Whether any of its messages has listed parts, and so is more than a single text.
     pub(super) is_listed: bool,
     pub(super) is_user_message: bool,
-    /// Whether it begins the log, or follows a summary that ends a turn. Without a user message, it begins a
-    /// turn that has none.
+    /// Whether the round begins the log, or follows a summary that ends a turn. If it is not a user message,
+    /// it then begins a turn that has no user message.
     pub(super) is_first: bool,
 }
 
@@ -201,8 +201,8 @@ impl<'a> Turns<'a> {
         if self.position.next_seq < self.first_seq { 0 } else { self.position.next_seq }
     }
 
-    /// Returns the next older user message or round. Also reads the next older line: the segments of the
-    /// window show whether one is left out there.
+    /// Returns the next older user message or round. Also reads one line ahead, because the window's segments
+    /// must show whether a message is left out there.
     pub(super) fn next_round(&mut self) -> Result<Option<Round>, HistoryError> {
         let start = self.position.returned;
         if !self.reach(start)? {
@@ -310,7 +310,7 @@ impl<'a> Turns<'a> {
         Ok(None)
     }
 
-    /// Passes everything up to the next older user message, and returns that.
+    /// Skips to the next older user message, and returns it.
     pub(super) fn skip_to_user_message(&mut self) -> Result<Option<Line>, HistoryError> {
         while let Some(line) = self.lines.get(self.position.returned).copied() {
             self.position.returned += 1;
@@ -350,7 +350,8 @@ impl<'a> Turns<'a> {
     }
 
     fn ends_turn(&mut self, summary: &Summary) -> Result<bool, HistoryError> {
-        // A pinned user message stays without its turn. So the long runs of an agent need no search.
+        // A pinned user message stays in the window without its turn. So a summary directly after it ends the
+        // turn, which avoids searching an agent's long history.
         let before = self.view.live_at_or_below(summary.from_seq - 1);
         if self.discounts.pinned.contains(before) && self.events.get(before)?.side() == Some(Side::User) {
             return Ok(true);

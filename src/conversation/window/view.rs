@@ -10,7 +10,7 @@ use crate::record::history::Log;
 use crate::record::in_force::InForce;
 use crate::record::runs::{ChangeKind, HistoryError, Summary};
 
-/// Versions here are those of the record.
+/// A conversation as of one version. Versions are the record's internal ones, which count from 0.
 pub(super) struct View<'a> {
     pub(super) log: Log<'a>,
     pub(super) version: u64,
@@ -22,11 +22,12 @@ pub(super) struct View<'a> {
 
 /// The last change of what is shown, other than by new messages.
 pub(super) struct Changed {
-    /// The newest change of any kind.
+    /// The version of the newest change of any kind.
     pub(super) version: u64,
-    /// Seq of the newest message when something changed that comes before messages that are still shown.
+    /// The log's last seq at the newest change to the window's beginning, that is, before messages that are
+    /// still shown.
     pub(super) last_seq: u64,
-    /// The newest message when that change was made, by its newest seq.
+    /// The last message at the time of that change, identified by the seq of its newest copy or edit.
     pub(super) made_after: u64,
 }
 
@@ -40,8 +41,8 @@ pub(super) struct Overflow {
 }
 
 impl<'a> View<'a> {
-    /// `version` is as clients know it. One of an earlier generation counts as the creation. `None`: the
-    /// current one.
+    /// The view at `version`, as clients count versions, or at the current version for `None`. A version of
+    /// an earlier generation counts as the creation.
     pub(super) fn at(version: Option<u64>, log: Log<'a>) -> Result<View<'a>, PlanError> {
         let conversation = log.conversation;
         let current = log.conversation.version;
@@ -89,9 +90,9 @@ impl<'a> View<'a> {
 
     /// The last change up to this version. If there is none, the creation.
     ///
-    /// When the newest events are rewound, nothing changes that comes before the others. That also holds
-    /// if this lifts a summary, since all messages that are left were there before it. But a copy that a
-    /// switch has appended is as old as its original, which may also have seen the lifted summary.
+    /// Rewinding the newest events changes nothing before the remaining messages. That holds even if the
+    /// rewind lifts a summary, since all remaining messages are older than the summary. But a copy that a
+    /// switch has appended is as old as its original, which may have been generated with the lifted summary.
     pub(super) fn last_change(&self) -> Result<Changed, HistoryError> {
         let mut newest = 0;
         let mut upto_seq = u64::MAX;
@@ -127,8 +128,8 @@ impl<'a> View<'a> {
         Ok(Changed { version: newest, last_seq: 0, made_after: 0 })
     }
 
-    /// The newest overflow that was reported since the message at `since_seq`. A report follows its message
-    /// to that message's newest copy.
+    /// The newest overflow that was reported since the message at `since_seq`. If the message that an
+    /// overflow followed was copied, the overflow applies to the newest copy.
     pub(super) fn overflow(&self, since_seq: u64) -> Result<Option<Overflow>, HistoryError> {
         Ok(self.newest_report(since_seq, |_| true)?.filter(|report| report.max_tokens != NO_LIMIT))
     }
@@ -191,7 +192,8 @@ impl<'a> View<'a> {
             return Ok(None);
         }
         let first = match seq {
-            // The record has this one, so that most windows read no old run.
+            // The record keeps the first message if it is a system message, so that most windows read no old
+            // run.
             1 => self.log.conversation.leading_system.as_deref().map(Cow::Borrowed),
             _ => Some(Cow::Owned(self.log.events().get(seq)?.clone())),
         };
@@ -248,7 +250,7 @@ impl<'a> View<'a> {
         self.last_seq - self.summaries.iter().map(|range| range.to_seq + 1 - range.from_seq).sum::<u64>()
     }
 
-    /// The seq of the `n`th of these messages.
+    /// The seq of the `n`th message that is neither rewound nor summarised.
     pub(super) fn nth_live(&self, n: u64) -> u64 {
         let passed = |seq, range: &Summary| {
             seq + u64::from(range.from_seq <= seq) * (range.to_seq + 1 - range.from_seq)

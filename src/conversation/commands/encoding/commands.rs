@@ -3,8 +3,8 @@
 //! A command without a guard, whose id and action the first release knew, is written in format 1. All
 //! others are in format 2, which has a guard before the action.
 //!
-//! `Pin`, `Unpin`, `Fork` and `Fill` are about a conversation of another group, too. An empty id says that
-//! they do not name it.
+//! `Pin`, `Unpin`, `Fork` and `Fill` also refer to a conversation in another group. An empty id means that
+//! they identify that conversation by its group or pin instead.
 //!
 //! Formats 3 to 5 have the layout of format 2, and stand for newer [`Rules`].
 
@@ -43,7 +43,7 @@ const FORMAT_GUARDED: u8 = 2;
 const FORMAT_OF_PROTOCOL_8: u8 = 3;
 const FORMAT_OF_PROTOCOL_15: u8 = 4;
 const FORMAT_OF_PROTOCOL_16: u8 = 5;
-/// As the previous format, followed by the latest clock. It came with peer protocol 17.
+/// The layout of `FORMAT_OF_PROTOCOL_16`, followed by `latest_clock_ms`. Added in peer protocol 17.
 const FORMAT_WITH_CLOCK: u8 = 6;
 /// Ends with a flag that says whether the latest clock follows.
 const FORMAT_OF_PROTOCOL_18: u8 = 7;
@@ -399,7 +399,8 @@ impl Command {
         input.id().ok()
     }
 
-    /// Whether an encoded entry begins a reply. Reads only its first bytes, since every write is looked at.
+    /// Whether an encoded entry begins a reply. Reads only the first bytes, since this is checked for every
+    /// write.
     pub fn begins_reply(encoded: &Bytes) -> bool {
         let ordinal = || {
             let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_PROTOCOL_18)?;

@@ -18,7 +18,7 @@ const ABANDON: u8 = 2;
 const FINISH: u8 = 3;
 const PACK: u8 = 4;
 const FORGET: u8 = 5;
-/// The steps of an end, followed by a note.
+/// This ordinal and the next have the layouts of `END` and `FINISH`, followed by a note.
 const END_WITH_NOTE: u8 = 6;
 const FINISH_WITH_NOTE: u8 = 7;
 

@@ -13,10 +13,10 @@ use crate::replies::{
 use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Rejection};
 
 impl ChangeTo<'_> {
-    /// The locations of the entry are those of [`BeginReply::bodies`].
+    /// Begins a reply, or takes it over. The entry's locations are those of [`BeginReply::bodies`].
     pub(crate) fn begin_reply(&mut self, begin: &BeginReply) -> Result<Effects, Stopped> {
         let entry = self.entry;
-        // A repetition is recognised before the guard is judged, so that it stops nothing.
+        // Recognise a retry before checking the preconditions, so that the retry does not stop any reply.
         if let Some(at) = self.conversation.replies.position(&begin.reply) {
             let reply = &mut self.conversation.replies.list[at];
             if begin.take_over {
@@ -46,12 +46,13 @@ impl ChangeTo<'_> {
         if self.conversation.open_replies() >= MAX_OPEN_REPLIES {
             return Err(Rejection::TooManyReplies.into());
         }
-        // Only a restore leaves messages in the queue that nothing holds.
+        // After a restore, the queue may have messages that nothing holds. Let them join before the reply.
         let mut joined = self.wrote(0, false);
         if self.conversation.queue_state() == Some(QueueState::Due) {
             self.join(&mut joined)?;
         }
-        // The end of a continued message replaces the events after it, but must spare those that were queued.
+        // Finishing a reply that continues a message replaces the events after that message. It must keep
+        // those that joined from the queue, so the reply counts as begun before the join.
         let began_at =
             if begin.continues.is_some() { self.conversation.joined().map(|it| it.first_at) } else { None };
         let info = ReplyInfo {

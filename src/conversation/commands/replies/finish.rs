@@ -1,7 +1,7 @@
 //! Appends the events of a reply.
 //!
-//! Nobody can correct and repeat this write, so nothing rejects it. It loses neither the reply's messages nor
-//! what others wrote while the reply was open.
+//! No client can correct and retry this write, so it is never rejected. It loses neither the reply's messages
+//! nor what others wrote while the reply was open.
 
 use crate::commands::apply::{ChangeTo, Effects};
 use crate::commands::plan::Plan;
@@ -52,7 +52,8 @@ impl ChangeTo<'_> {
         if status != ReplyStatus::Completed {
             self.conversation.interrupt_calls(self.conversation.last_seq);
         }
-        // If a writer dies before it has said anything, the reply to joined messages is due again.
+        // An abandoned reply does not count as an answer. So if its writer dies without output, the reply to
+        // joined messages is due again.
         if status != ReplyStatus::Abandoned {
             self.conversation.unanswered().into_iter().for_each(Unanswered::answer);
             self.conversation.forget_joined();
@@ -78,9 +79,10 @@ impl ChangeTo<'_> {
         Ok(self.repeating(redacted, Effects { outcome, changed, ..appended }))
     }
 
-    /// Appends each message, whoever else has its ID, so that redacting by that ID reaches it. There are two
-    /// exceptions for a client that stores the message itself: it is not stored twice, and it does not come
-    /// back if it was redacted while the reply was open. Also returns the seq of such a redacted event.
+    /// Appends each message, even if another event has its ID, so that redacting by that ID reaches it. There
+    /// are two exceptions for a client that stores the message itself: it is not stored twice, and it does
+    /// not come back if it was redacted while the reply was open. Also returns the seq of such a redacted
+    /// event.
     fn append_reply(
         &mut self,
         events: &Write,
@@ -143,7 +145,8 @@ impl ChangeTo<'_> {
         Ok((redacted, effects))
     }
 
-    /// The first event after `last_before`, if all of those are from other replies that began there, too.
+    /// The first event after `last_before`, if all events after it are from other replies that also began
+    /// after `last_before`.
     fn first_alternative(&self, last_before: u64, rewound: &Gaps) -> Result<Option<u64>, Stopped> {
         let conversation = &*self.conversation;
         if !conversation.annotations.as_ref().is_some_and(|annotations| annotations.has_replies_side_by_side)

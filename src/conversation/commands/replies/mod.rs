@@ -46,24 +46,25 @@ pub struct EndReply {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ChangeReply {
     pub reply: ReplyId,
-    /// If set, a later reply with the same id is not meant. See [`ReplyInfo::begun`].
+    /// If set, the command applies only to the reply that began at this index, and not to a later one with
+    /// the same id. See [`ReplyInfo::begun`].
     pub begun: Option<u64>,
     pub step: ReplyStep,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum ReplyStep {
-    /// Closes the reply for its writer.
+    /// Closes the reply at the request of its writer.
     End(EndReply),
-    /// Closes the reply for anybody.
+    /// Closes the reply at the request of any client.
     Stop,
-    /// Closes the reply, unless its writer was heard after the entry with this index.
+    /// Closes the reply, unless its writer has been active since the entry with the index `heard`.
     Abandon { heard: u64 },
     /// Appends the events of a closed reply. Only the messages of the write and their ids count. The
     /// report says how the reply ended, and is kept with the outcome.
     Finish { status: ReplyStatus, events: Write, report: Option<Bytes> },
     /// Stores chunks again in one piece, so that the record needs one location for them instead of many.
     Pack { from: u64, chunks: Chunks },
-    /// Drops the chunks of an ended reply, or all of it, if their time is over.
+    /// Drops the chunks of an ended reply, and later its outcome, once their retention times have passed.
     Forget,
 }

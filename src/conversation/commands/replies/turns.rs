@@ -1,9 +1,10 @@
-//! One turn at a time: nothing that begins or rewinds a turn lands while a reply is open.
+//! Enforces one turn at a time: a command that begins or rewinds a turn is not applied while a reply is open.
 //!
-//! Apply only rejects. For `if_replying: "stop"`, it does so once everything else about the command holds,
-//! and names the version. The proposer stops the replies and proposes the command again with that version in
-//! [`Guard::stopped_at`](crate::Guard::stopped_at). The second attempt is judged by the log at that version,
-//! so the events of the stopped replies do not change what the command means.
+//! Applying a command never stops a reply, but only rejects the command. For `if_replying: "stop"`, that
+//! rejection comes after all other checks have passed, and includes the version. The proposer stops the
+//! replies and proposes the command again with that version in
+//! [`Guard::stopped_at`](crate::Guard::stopped_at). The second attempt is checked against the log at that
+//! version, so the events of the stopped replies do not change what the command means.
 
 use crate::commands::apply::ChangeTo;
 use crate::messages::kinds::{is_silent, is_whole_exchange};
@@ -11,17 +12,17 @@ use crate::record::rejection::Stopped;
 use crate::record::transcript::Transcript;
 use crate::{Action, Command, Conversation, NewMessage, Rejection, Revisions, RoleKind, ToolRef};
 
-/// What a beginning, a rewind or a message of the user does while a reply is open. The ordinals are
-/// persisted.
+/// What a new reply, a rewind or a user message does while a reply is open. The ordinals are persisted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IfReplying {
     #[default]
     Reject = 0,
     Stop = 1,
-    /// Counts as `Reject` for rewinds. An edit passes one reply, whose writer corrects its own turn.
+    /// Applies the command despite open replies. Rewinds are still rejected. An edit proceeds only if a
+    /// single reply is open, so that its writer can correct its own turn.
     Proceed = 2,
-    /// As `Proceed`, for a reply that becomes a version of the others. Proposers choose it for
-    /// every reply that proceeds.
+    /// Begins a reply despite open replies, and makes it a message version of theirs. Proposers use this
+    /// instead of `Proceed` for every new reply.
     Beside = 3,
 }
 
@@ -32,12 +33,12 @@ impl IfReplying {
 }
 
 impl ChangeTo<'_> {
-    /// Rejects while a reply is open. For rewinds and for closing the conversation. `keeps` is the last event
+    /// Rejects a rewind, or the closing of the conversation, while a reply is open. `keeps` is the last event
     /// that the command relies on, if it names one.
     pub(crate) fn check_no_reply(&self, keeps: Option<u64>) -> Result<(), Rejection> {
         let command = self.entry.command;
         let open = || self.conversation.replies.unfinished();
-        // The events of a reply end its turn, whatever they are.
+        // A reply may always append its own events, whatever they are, because they end its turn.
         if open().next().is_none() || matches!(command.action, Action::ChangeReply(_)) {
             return Ok(());
         }
@@ -96,7 +97,8 @@ impl Conversation {
     }
 }
 
-/// Whether the user says something. Some providers put tool results into messages with the user's role.
+/// Whether a message begins a turn. The role is not enough, because some providers put tool results into
+/// messages with the user's role.
 pub(crate) fn begins_turn(message: &NewMessage) -> bool {
     let mut says = false;
     let mut has_result = false;

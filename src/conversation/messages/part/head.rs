@@ -58,8 +58,8 @@ impl<'a> PartHead<'a> {
         match &*self.kind {
             "tool_call" | "tool_use" | "tool-call" | "function_call" => Role::Call,
             "tool_result" | "tool-result" | "function_call_output" => Role::Result,
-            // An entry of `tool_calls`. Without the wrapped object, the part only shares the name of the
-            // type.
+            // An entry of `tool_calls`. Without the wrapped object, the part is not a call, although it has
+            // the same `type`.
             "function" | "custom" if self.wrapped.is_some() => Role::Call,
             "functionCall" | "toolUse" | "server_tool_use" | "mcp_tool_use" | "server_tool_call" => {
                 Role::Call
@@ -81,7 +81,7 @@ impl<'a> PartHead<'a> {
             | "mcp_approval_response" => Role::Result,
             // These refer to a call that is another part of the message.
             "tool-approval-request" | "tool-approval-response" if self.state.is_none() => Role::Plain,
-            // Only what stands for a call names it, also by `null`.
+            // A placeholder stands for a call only if it has an id field, even one that is `null`.
             REDACTED_PART if !self.name.ids.iter().any(Option::is_some) => Role::Plain,
             other if matches!(other, "dynamic-tool" | REDACTED_PART) || other.starts_with("tool-") => {
                 if self.has_result() { Role::Exchange } else { Role::Call }

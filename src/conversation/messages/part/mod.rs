@@ -240,9 +240,9 @@ impl PartFacts {
     /// Marks the parts of a `tool` message as the result of a call, if none of them says so itself. Does
     /// nothing for other messages, so it can be called for every message.
     ///
-    /// Many SDKs name the call outside the parts, in `tool_call_id`, and some in the metadata. With a name,
-    /// every part is a result of that call. Without one, only the first part is a result, and it resolves the
-    /// next unresolved call.
+    /// Many SDKs put the call's id outside the parts, in `tool_call_id`, and some in the metadata. With an
+    /// id, every part is a result of that call. Without one, only the first part is a result, and it resolves
+    /// the next unresolved call.
     pub fn link_to_call<P: AsMut<PartFacts>>(
         parts: &mut [P],
         role: &str,

@@ -20,12 +20,12 @@ const LABEL_TOKENS: u64 = 4;
 const TOOL_LABEL_TOKENS: u64 = 12;
 /// A single text counts at least one token for this many bytes, whatever count its client has sent.
 const TEXT_BYTES_PER_TOKEN_MAX: u64 = 8;
-/// That ratio for other messages, which may have media. It bounds the bytes that one step reads.
+/// The same bound for all other messages, which may contain media. It limits the bytes that one step reads.
 const BYTES_PER_TOKEN_MAX: u64 = 1_024;
 /// How many messages after a user message are searched for the result of an earlier call.
 const RESULT_REACH: usize = 64;
 
-/// What begins with an entry. A range may end before it.
+/// The unit that begins with an entry. A summary's range may end before such an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Boundary {
     /// A user message that does not interrupt a tool round, or a summary that follows another.
@@ -38,7 +38,7 @@ pub(super) enum Boundary {
 pub(super) enum End {
     /// Its last entry begins a turn that stays live.
     Turn,
-    /// It has more than a summary input can hold.
+    /// The backlog has more tokens than a summary input can hold.
     Full,
     Log,
 }
@@ -80,7 +80,7 @@ struct Entry {
     side: Option<Side>,
     is_plain: bool,
     boundary: Option<Boundary>,
-    /// Of all entries before this one.
+    /// The totals of all entries before this one.
     before: Totals,
 }
 
@@ -93,12 +93,13 @@ pub(super) struct Backlog {
     totals: Totals,
     /// Position of the entry that begins the last turn with rounds in the backlog.
     turn: usize,
-    /// Whether that turn has anything but plain texts, so that a call may wait for its result.
+    /// Whether the last turn has tool parts, so that a call may still be waiting for its result.
     may_wait: bool,
 }
 
 impl Backlog {
-    /// With `any_gain`, it ends with the first turn before which a summary gains something.
+    /// Reads the backlog. With `any_gain`, stops at the first turn boundary at which a summary would be
+    /// worthwhile.
     pub(super) fn read(compactor: &Compactor<'_>, any_gain: bool) -> Result<Backlog, HistoryError> {
         let view = compactor.planner.view;
         let limits = compactor.limits;
@@ -140,7 +141,7 @@ impl Backlog {
         Ok(backlog)
     }
 
-    /// Whether a step can be taken without reading beyond the last entry, which is this boundary.
+    /// Whether a step can be planned without reading beyond the last entry. `boundary` is that entry's kind.
     fn has_step(&self, compactor: &Compactor<'_>, boundary: Boundary) -> bool {
         let last = self.entries.len() - 1;
         let limits = compactor.limits;
@@ -202,7 +203,7 @@ impl Backlog {
         boundary
     }
 
-    /// Finds rounds and turns as `turns` does.
+    /// Adds a live message, and returns the boundary that it begins. Follows the rules of the `turns` module.
     fn add_message(
         &mut self,
         seq: u64,

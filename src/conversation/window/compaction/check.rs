@@ -1,7 +1,7 @@
 //! Finds the harm that a summary would do, before it is proposed.
 //!
-//! These rules are not part of apply: they depend on how windows are planned, which may change between
-//! versions. So restores, forks and old log entries never meet them.
+//! These rules are not checked when a command is applied, because they depend on how windows are planned,
+//! which may change between releases. So they never affect restores, forks or old log entries.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,9 +20,9 @@ pub struct SummaryDraft {
     from_seq: u64,
     to_seq: Option<u64>,
     tokens: u64,
-    /// Whether it has nothing that a model is shown.
+    /// Whether the summary has no part that a model is shown.
     pub is_blank: bool,
-    /// Whether it comes with a `read_version`. Then apply tells whether its range has changed.
+    /// Whether the summary has a `read_version`. If so, applying the command detects a changed range.
     is_guarded: bool,
 }
 
@@ -53,8 +53,8 @@ pub enum Harm {
     Repeated { from_seq: u64, to_seq: u64 },
 }
 
-/// The harm that a summary would do to the conversation as it is now. An invalid range does none: apply
-/// rejects it.
+/// The harm that a summary would do to the conversation as it is now. `None` for an invalid range, which is
+/// rejected when the command is applied.
 pub fn check_summary(
     conversation: &Conversation,
     id: &ConversationId,

@@ -1,7 +1,7 @@
 //! Plans summaries: whether one is due, which range it replaces, and how long it may be. No body is read.
 //!
 //! A plan is one step. It begins with the oldest part of the log and takes as much as a summariser can read.
-//! Each step removes a message from the live ones or a summary from those in force, so the steps end.
+//! Each step reduces the number of live messages or of summaries in force, so the sequence terminates.
 //!
 //! ```text
 //! system  summary  user  reply  user  call  result  call  result  reply
@@ -27,9 +27,9 @@ use crate::record::history::Log;
 use crate::record::runs::{History, HistoryError};
 use crate::{Conversation, ConversationId, Status};
 
-/// A summary gets the room that the system message leaves, divided by this number.
+/// A summary's target size is the room beside the system message and pinned messages, divided by this number.
 const SUMMARY_SHARE: u64 = 8;
-/// Bounds of that size. Every model can write as much as the upper one in a single reply.
+/// Bounds of a summary's target size. Every model can write the maximum in a single reply.
 const SUMMARY_TOKENS_MIN: u64 = 24;
 const SUMMARY_TOKENS_MAX: u64 = 4_096;
 /// Tokens of a summary's message other than its text.
@@ -47,7 +47,7 @@ pub struct CompactionQuery {
     pub keep_tokens: Option<u64>,
     /// Most tokens of the summary input. By default the budget.
     pub input_tokens: Option<u64>,
-    /// As for a window.
+    /// Tokens of the request's instructions and tools. See [`WindowQuery::reserved_tokens`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_tokens: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,7 +71,7 @@ pub struct CompactionPlan {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SummaryInputLimits {
     pub whole: u64,
-    /// The arguments of one tool call, or one result.
+    /// The limit for the arguments of one tool call, or for one result.
     pub tool: u64,
     pub task: u64,
 }
@@ -119,14 +119,15 @@ pub fn plan_compaction(
     Ok(compactor.step(&backlog).map(|step| compactor.plan(&backlog, &step)))
 }
 
-/// Whether a plan with the default sizes has a step. Reads only until that is certain.
+/// Whether a summary is due with the default sizes. Reads only as much of the log as it needs to decide.
 pub(super) fn is_due(planner: &Planner<'_>, window: &Planned<'_>) -> Result<bool, HistoryError> {
     let Some(compactor) = Compactor::new(planner, window, &CompactionQuery::default()) else {
         return Ok(false);
     };
     match Backlog::read(&compactor, true) {
         Ok(backlog) => Ok(compactor.step(&backlog).is_some()),
-        // The window of a new fork does not wait for the oldest records. There is enough to summarise.
+        // A new fork has not copied its oldest records yet, and its window does not wait for them. Such a log
+        // is long enough to summarise.
         Err(HistoryError::NotCopied) => Ok(true),
         Err(error) => Err(error),
     }
@@ -192,8 +193,8 @@ impl<'c> Compactor<'c> {
         kept.last().map_or(self.planner.view.last_seq + 1, |line| line.seq)
     }
 
-    /// Whether a summary of a range gains anything. Unless it `is_urgent`, it must replace more tokens than
-    /// it may take itself.
+    /// Whether summarising `range` is worthwhile. Unless `is_urgent`, the range must have more tokens than
+    /// its summary may have.
     fn gains(&self, range: Totals, is_urgent: bool) -> bool {
         let is_large = |tokens: u64| tokens > self.summary_tokens;
         is_large(range.live_tokens)
@@ -224,7 +225,8 @@ impl<'c> Compactor<'c> {
         let taken_tokens = task_tokens + 2 * self.summary_tokens;
         let kept_from = self.kept_from(self.keep_tokens.min(self.room.saturating_sub(taken_tokens)));
         let mut chosen = None;
-        // A summary is the user's text, so to the model a new turn begins after it.
+        // A summary is sent as user text, so the model sees a new turn after it. The range must therefore end
+        // where that turn begins with any reasoning that the model needs.
         let needed = &self.window.parts.selection.needed_reasoning;
         let may_begin = |seq: u64| needed.last().is_none_or(|first| seq <= *first) || needed.contains(&seq);
         for end in backlog.boundaries(Boundary::Round, start).filter(|end| may_begin(backlog.seq(*end))) {
@@ -243,15 +245,15 @@ impl<'c> Compactor<'c> {
         self.sized(task, start, end, reserved)
     }
 
-    /// Tokens of the summaries that begin at these seqs. If they take more than one should, a later step
-    /// makes them smaller.
+    /// Tokens of the summaries whose first seq satisfies `begins`. The sum is capped at the target size of
+    /// one summary, because a later step shrinks larger summaries.
     fn summaries_tokens(&self, begins: impl Fn(u64) -> bool) -> u64 {
         let summaries = self.window.parts.summaries.iter().filter(|summary| begins(summary.from_seq));
         summaries.map(|summary| summary.tokens).sum::<u64>().min(self.summary_tokens)
     }
 
-    /// `None` if the newest messages leave too little room. A summary that is squeezed in now would lose
-    /// details for good, so it waits for the next turn.
+    /// Builds a step, and chooses the size of its summary. `None` if the newest messages leave too little
+    /// room: a very short summary would lose details permanently, so the step waits for the next turn.
     fn sized(&self, task: Option<usize>, start: usize, end: usize, reserved: u64) -> Option<Step> {
         let free = self.window.parts.selection.room_for_summaries().saturating_sub(reserved);
         // The next summary input has this summary, and needs room for new messages too.

@@ -29,7 +29,7 @@ pub(super) struct Candidate {
 
 const PLAIN: u32 = u32::MAX;
 
-/// More about a message that is edited or tied to others.
+/// The details of a message that is edited, or tied to other messages.
 #[derive(Default)]
 struct Fate {
     edit: Edit,
@@ -61,7 +61,7 @@ pub(super) struct Candidates<'a> {
     first_seq: u64,
     /// The first message of the log, if it is a system message that stays in the window.
     pub(super) leading: Option<Candidate>,
-    /// The newest first.
+    /// The candidates read so far, newest first.
     scanned: Vec<Candidate>,
     fates: Vec<Fate>,
     /// The next seq to read. 0 if there is none.
@@ -123,7 +123,7 @@ impl<'a> Candidates<'a> {
         self.fate(candidate).and_then(|fate| fate.reason)
     }
 
-    /// The message as the window shows it. Takes the edit away, so it can only be called once.
+    /// The message as the window shows it. Moves the edit out, so call this only once for each candidate.
     pub(super) fn planned(&mut self, candidate: Candidate) -> Result<PlannedMessage, HistoryError> {
         let meta = self.events.get(candidate.seq)?;
         let fate = self.fates.get_mut(candidate.fate as usize);
@@ -277,7 +277,7 @@ struct Around<'a> {
     rules: Rules<'a>,
     /// Live calls whose results were compacted away, by seq and part.
     resolved: BTreeSet<(u64, u32)>,
-    /// Compacted messages from this seq on were searched for such results.
+    /// Compacted messages from this seq on were already searched for the results of live calls.
     looked_down_to: u64,
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Selection {
     /// Number of live messages taken.
     pub(super) messages: u64,
     pub(super) leading: Choice,
-    /// Sorted by position.
+    /// The choice for each summary, in the order of the log.
     pub(super) summaries: Vec<Choice>,
     /// One for each candidate, the newest first. Candidates that are open or missing here are older than the
     /// cut.
@@ -80,8 +80,8 @@ impl Selection {
         Ok(selection)
     }
 
-    /// Summaries are chosen right after the first live message that is taken, so that they cannot keep it
-    /// out.
+    /// Chooses live messages, newest first. The summaries are chosen right after the first message is taken,
+    /// so that they cannot displace that message.
     fn choose_live(
         &mut self,
         candidates: &mut Candidates<'_>,
@@ -90,8 +90,8 @@ impl Selection {
     ) -> Result<(), PlanError> {
         let mut position = 0;
         while self.tokens <= give_up_above {
-            // Within the budget, the selection is the same with and without it. So this bound may reject it
-            // here.
+            // A selection that fits the budget is the same with and without the budget. So `messages_max` can
+            // already reject it here.
             if self.messages > self.caps.messages_max {
                 return Err(PlanError::TooManyMessages { max: self.caps.messages_max });
             }
