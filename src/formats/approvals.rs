@@ -1,5 +1,6 @@
-//! Takes out of a stored message what could run a tool again, for a copy that somebody else continues.
-//! An SDK runs an approved call as soon as it gets the approval. A refusal stays, since it runs nothing.
+//! Removes tool approvals from a stored message, for a copy that another user continues. An SDK runs an
+//! approved call as soon as it receives the approval, so the copy could run the tool again. Denials are kept,
+//! since they run nothing.
 
 use std::borrow::Cow;
 
@@ -31,7 +32,7 @@ fn with_parts<'a>(body: &str, kept: &[Cow<'_, str>]) -> Option<Cow<'a, str>> {
     Some(message[1..message.len() - 1].to_owned().into())
 }
 
-/// `None` if the part is nothing but an approval.
+/// Returns the part without its approval. `None` if the whole part is an approval.
 fn unapproved(part: &str) -> Option<Cow<'_, str>> {
     let is_true = |object, name| get_field(object, name) == Some("true");
     match &*kind(part) {

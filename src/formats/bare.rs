@@ -14,7 +14,7 @@ use fastpaca_conversation::MAX_KIND_BYTES;
 /// The `type` that a part was sent with, or `null`.
 pub(super) const SENT_TYPE: &str = "sent_type";
 
-/// Fields that hold the content of a part in Gemini. They decide if a part has several.
+/// Fields that hold the content of a Gemini part. If a part has several fields, one of these names its type.
 const GEMINI: [&str; 9] = [
     "text",
     "inlineData",
@@ -48,7 +48,7 @@ pub(super) fn bedrock(part: &str) -> Cow<'_, str> {
     given.find(|name| name == "text").unwrap_or_else(|| usable(first))
 }
 
-/// The name of a field, if it can be written as a `type` without escapes.
+/// Returns a field's name if it can be written as a `type` without escapes, and `unknown` otherwise.
 fn usable(name: Cow<'_, str>) -> Cow<'_, str> {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if is_plain && (1..=MAX_KIND_BYTES).contains(&name.len()) { name } else { Cow::Borrowed("unknown") }

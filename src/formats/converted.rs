@@ -1,4 +1,4 @@
-//! Hides what an application keeps from its model.
+//! Hides the tool outputs that an application withholds from its model.
 //!
 //! A tool of the AI SDK may return a whole record for the page, and convert it for the model with
 //! `toModelOutput`. Only the application can run that function, and it does so for each request. Text that
@@ -54,7 +54,8 @@ impl ConvertedTools {
         let output = get_field(part, "output")?;
         let stored = get_field(part, "toolMetadata").and_then(|metadata| get_field(metadata, "modelOutput"));
         let shown = match stored.and_then(content) {
-            // A window shortens only the output, and has no more room for its conversion.
+            // The window has shortened the output but not its conversion, so shorten the conversion to the
+            // same size.
             Some(text) if text.len() > output.len() && output.contains(" characters omitted") => {
                 literal(&ends(&text, output.len(), None))
             }

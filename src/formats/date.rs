@@ -19,11 +19,11 @@ const RANGE_MS: RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_999;
 /// Larger numbers are milliseconds. As seconds they would be after the year 5000.
 const SECONDS_MAX: f64 = 1e11;
 
-/// The date that a JSON value says. `None` if it says none.
+/// Parses a JSON value as a date. `None` if the value is not a date.
 pub fn date(json: &str) -> Option<Timestamp> {
     let in_utc = |text: &str| Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
     let date = match string(json) {
-        // Only digits would be a day in the basic form of ISO 8601, but are more likely an id.
+        // A string of only digits is a valid date in ISO 8601's basic format, but is more likely an ID.
         Some(text) => text.parse().ok().or_else(|| in_utc(&text).filter(|_| text.contains('-')))?,
         None => {
             let number: f64 = json.parse().ok()?;
@@ -37,8 +37,8 @@ fn from_ms(ms: f64) -> Option<Timestamp> {
     Timestamp::from_millisecond(ms.round() as i64).ok()
 }
 
-/// Whether a date has a form that digests leave out: with an offset, or in seconds. Released versions knew no
-/// other, and stored digests must never change.
+/// Whether digests omit this date: a string with an offset, or a number of seconds. Earlier releases
+/// recognised only these forms as dates, and stored digests must never change.
 pub(super) fn is_left_out_of_digests(json: &str) -> bool {
     match string(json) {
         Some(text) => text.parse::<Timestamp>().is_ok(),
@@ -46,7 +46,7 @@ pub(super) fn is_left_out_of_digests(json: &str) -> bool {
     }
 }
 
-/// Whether a field of a message is its date. `null` says that it has none.
+/// Whether a field of a message is its date. A `created_at` of `null` also counts, and means "no date".
 pub(super) fn is_date(field: &Field<'_>) -> bool {
     field.name == NAME && (field.value == "null" || date(field.value).is_some())
 }

@@ -60,7 +60,7 @@ fn with_flags(own: &str, old: &str) -> String {
     metadata
 }
 
-/// What an edit from `old` to `new` would change, although it must not.
+/// Names the protected property that an edit from `old` to `new` would change. `None` if the edit is allowed.
 pub fn lost(old: &Message<'_>, new: &Message<'_>) -> Option<&'static str> {
     let speaker = |message: &Message<'_>| Speaker::of(message.role.as_bytes());
     if old.role != new.role && (speaker(old).is_none() || speaker(old) != speaker(new)) {
@@ -81,7 +81,8 @@ fn id_of(message: &Message<'_>) -> Option<String> {
     own_id(&Stored::read(str::from_utf8(&body).ok()?)?).map(Cow::into_owned)
 }
 
-/// A result may have any number of parts.
+/// Lists the tool calls and results of a message. Adjacent parts of one result count once, since an edit may
+/// change their number.
 fn tools(message: &Message<'_>) -> Vec<ToolRef> {
     let tools = message.parts.iter().map(|part| part.facts.tool);
     let mut tools = Vec::from_iter(tools.filter(|tool| *tool != ToolRef::None));
@@ -89,7 +90,7 @@ fn tools(message: &Message<'_>) -> Vec<ToolRef> {
     tools
 }
 
-/// The digests of the parts on which it depends whether a tool runs.
+/// The digests of the parts that decide whether a tool runs: approvals and pending calls.
 fn decisions(message: &Message<'_>) -> Vec<u64> {
     let parts = message.parts.iter().filter(|part| part.facts.kind.decides_a_call());
     parts.map(|part| digest(&part.json)).collect()

@@ -1,4 +1,4 @@
-//! The id that a message brings from its SDK, and a digest of everything that it says.
+//! The ID that a message's SDK has given it, and a digest of the message's content.
 //!
 //! Both are kept in the log and in the archive, so they must never change.
 
@@ -29,7 +29,7 @@ pub fn id_digest(body: &[u8]) -> Option<u64> {
 
 pub(super) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
     let id = match (stored.sent_as, stored.parts.as_slice()) {
-        // A reference has the id of another item.
+        // The `id` of an `item_reference` belongs to the item that it refers to.
         (Some(SentAs::Item), [item]) if kind(item) != "item_reference" => get_field(item, "id"),
         (Some(SentAs::Item), _) => None,
         _ => stored.extra_field("id"),
@@ -37,9 +37,9 @@ pub(super) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
     id.and_then(string).filter(|id| !PLACEHOLDERS.contains(&&**id))
 }
 
-/// The digest of the message as one object. Where it had its parts makes no difference, and neither does what
-/// belongs to the server: its token count, its date in the usual forms, the report of its reply, its
-/// receipt, and whether it is timed.
+/// The digest of the message as one object. It does not depend on which field held the parts, nor on the data
+/// that the server owns: the token count, a date in the usual forms, the reply's report, the receipt and the
+/// `timed` flag.
 fn content(stored: &Stored<'_>) -> u64 {
     let parts = of_array(stored.sent_parts().iter().map(|part| digest(part)));
     let metadata = timed::without_flag(receipt::removed_from(stored.metadata));

@@ -38,8 +38,8 @@ impl<'a> Object<'a> {
         object
     }
 
-    /// Replaces the fields by those of the next value, and passes it. False if that is not an object; then it
-    /// is still next.
+    /// Replaces the fields with those of the walk's next value, and advances past that value. If the value is
+    /// not an object, returns false without advancing.
     pub(super) fn refill(&mut self, walk: &mut Walk<'a>) -> bool {
         self.0.clear();
         let is_object = walk.enter(b'{');
@@ -119,7 +119,7 @@ pub(super) fn is_spelling(one: &str, other: &str) -> bool {
     one == other || letters(one).eq(letters(other))
 }
 
-/// Whether a value says nothing, so that leaving it out loses nothing.
+/// Whether a value is `null`, `false` or empty, so that omitting it loses nothing.
 pub(super) fn is_empty(json: &str) -> bool {
     matches!(json, "null" | "false" | "\"\"" | "[]" | "{}")
 }
@@ -165,15 +165,15 @@ pub(super) fn content(json: &str) -> Option<Cow<'_, str>> {
 
 /// A text as a literal.
 pub(super) fn literal(text: &str) -> String {
-    // Ids and names need no escapes.
+    // Fast path for IDs and names, which rarely need escapes.
     if text.len() <= 64 && text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
         return ["\"", text, "\""].concat();
     }
     serde_json::to_string(text).expect("writing text to memory cannot fail")
 }
 
-/// JSON as a literal, for a model to read. Python writes all but ASCII as escapes, and PHP slashes too. They
-/// take many tokens and are hard to read, so they become characters again.
+/// JSON as a literal, for a model to read. Python escapes all non-ASCII characters, and PHP escapes slashes
+/// too. Escapes cost many tokens and are hard to read, so they are decoded.
 pub(super) fn json_as_text(json: &str) -> String {
     if !json.contains("\\u") && !json.contains("\\/") {
         return literal(json);

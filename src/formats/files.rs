@@ -34,27 +34,27 @@ pub(crate) const MEDIA_TYPE: [&str; 4] = ["media_type", "mediaType", "mimeType",
 pub(crate) const NAME: [&str; 5] = ["filename", "displayName", "display_name", "name", "title"];
 /// Fields with the arguments of a tool call. Whatever they hold is the model's text.
 const ARGUMENTS: [&str; 3] = ["input", "args", "arguments"];
-/// How much of a string tells whether it is a file.
+/// How many leading bytes of a string are examined to decide whether it is a file.
 const HEAD_BYTES: usize = 256;
 
 /// A string in a field that may hold a file.
 #[derive(Debug)]
 pub struct Slot<'a> {
-    /// Where it is in the JSON text, with its quotes.
+    /// The string's byte range in the JSON text, including its quotes.
     pub at: Range<usize>,
     pub json: &'a str,
-    /// As its object or the one around that declares it.
+    /// The media type declared in the slot's object, or else in the enclosing object.
     media_type: Option<Cow<'a, str>>,
-    /// As a JSON string, from the same objects.
+    /// The file's name as a JSON string, from the slot's object or else the enclosing object.
     name: Option<&'a str>,
 }
 
 /// The content of a file.
 #[derive(PartialEq, Eq, Debug)]
 pub struct File {
-    /// In lowercase, and without parameters.
+    /// The media type in lowercase, without parameters.
     pub media_type: Option<String>,
-    /// What its message calls it. A title gets the extension of the media type.
+    /// The file's name in its message. A name without an extension gets the extension of the media type.
     pub name: Option<String>,
     pub bytes: Vec<u8>,
 }
@@ -63,12 +63,13 @@ pub struct File {
 #[derive(Default)]
 struct Object<'a> {
     media_type: Option<Cow<'a, str>>,
-    /// By their position in [`NAME`].
+    /// The values of the name fields, in the order of [`NAME`].
     names: [Option<&'a str>; NAME.len()],
-    /// Anthropic has the text of a document in `data`.
+    /// Whether the object's `type` is `text`. Anthropic puts a document's plain text in `data`, which is no
+    /// file.
     is_text: bool,
     is_arguments: bool,
-    /// Positions in the list of slots: its own, and those of the objects directly in it.
+    /// The indexes of this object's slots. `nested` has those of the objects directly inside it.
     own: Vec<usize>,
     nested: Vec<usize>,
 }
@@ -125,14 +126,14 @@ pub fn files(json: &str) -> impl Iterator<Item = Slot<'_>> {
     slots(json).into_iter().filter(Slot::is_file)
 }
 
-/// The files, each with the digest that names it within its message. Nobody can guess that without knowing
-/// the content.
+/// The files, each with the digest that identifies it within its message. The digest cannot be guessed
+/// without knowing the content.
 pub fn files_by_digest(json: &str) -> impl Iterator<Item = (u128, Slot<'_>)> {
     let mut first_names = BTreeMap::new();
     files(json).map(move |file| {
         let media_type = file.media_type.as_deref().unwrap_or_default();
         let mut digest = xxh3_128_with_seed(file.json.as_bytes(), xxh3_64(media_type.as_bytes()));
-        // The same content under a second name is another download.
+        // The same content under a second name is a separate download, so it needs its own digest.
         if *first_names.entry(digest).or_insert(file.name) != file.name {
             digest ^= xxh3_128(file.name.unwrap_or_default().as_bytes());
         }
@@ -145,7 +146,7 @@ pub fn find_file(json: &str, digest: u128) -> Option<Slot<'_>> {
     files_by_digest(json).find_map(|(own, file)| (own == digest).then_some(file))
 }
 
-/// The text with other JSON in some of its slots, which must be in order.
+/// Replaces the given byte ranges of a JSON text with other JSON. The ranges must be in order.
 pub fn replaced<'a>(
     json: &'a str,
     with: impl Iterator<Item = (Range<usize>, impl AsRef<str>)>,
@@ -172,13 +173,13 @@ impl Slot<'_> {
         Base64::of_data_url(&head).is_some() || is_typed && !head.is_empty() && Base64::of(&head).is_some()
     }
 
-    /// The media type in its object or its `data:` URL. Empty if there is none.
+    /// The media type declared in the slot's object or its `data:` URL. Empty if there is none.
     pub(crate) fn declared_type(&self) -> &str {
         let in_url = || self.json.strip_prefix("\"data:")?.split(';').next();
         self.media_type.as_deref().or_else(in_url).unwrap_or_default()
     }
 
-    /// Whether a request treats it as a file of text.
+    /// Whether requests treat this file as a text file.
     pub(crate) fn is_text(&self) -> bool {
         let content = &self.json[1..];
         let (in_url, Base64(base64)) = Base64::of_data_url(content).unwrap_or(("", Base64(content)));

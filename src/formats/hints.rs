@@ -1,4 +1,4 @@
-//! Reads what the metadata of a message tells the planner of windows.
+//! Reads the hints for the window planner from a message's metadata.
 
 use fastpaca_conversation::Hints;
 

@@ -143,8 +143,8 @@ impl<'a> Iterator for Items<'a> {
     }
 }
 
-/// A position in JSON text, which only moves forwards. With it, nested values are read in one pass: each
-/// value is either entered or passed.
+/// A position in JSON text, which only moves forwards. Nested values are read in one pass: each value is
+/// either entered or skipped.
 #[derive(Clone, Debug)]
 pub struct Walk<'a> {
     text: &'a str,
@@ -156,19 +156,20 @@ impl<'a> Walk<'a> {
         Walk { text, at: 0 }
     }
 
-    /// Passes `text` if exactly that is next.
+    /// Advances past `text` if the input continues with exactly that text. Returns whether it does.
     pub fn pass(&mut self, text: &str) -> bool {
         let is_next = self.text.as_bytes()[self.at..].starts_with(text.as_bytes());
         self.at += if is_next { text.len() } else { 0 };
         is_next
     }
 
-    /// Passes the next field, if it begins with exactly `name` and a colon. Returns its value.
+    /// Advances past the next field if it begins with exactly `name`, which includes the quotes and the
+    /// colon. Returns the field's value.
     pub fn get_field(&mut self, name: &str) -> Option<&'a str> {
         self.pass(name).then(|| self.value())
     }
 
-    /// Everything that was not passed yet.
+    /// The text after the current position.
     pub fn rest(&self) -> &'a str {
         self.text.get(self.at..).unwrap_or_default()
     }
@@ -180,7 +181,8 @@ impl<'a> Walk<'a> {
         is_next
     }
 
-    /// The name of the next field. Its value is next. `None` at the end of the object, which is then left.
+    /// Reads the name of the next field, and stops at its value. At the end of the object, skips the closing
+    /// brace and returns `None`.
     pub fn name(&mut self) -> Option<Cow<'a, str>> {
         if self.skip(b',') != Some(b'"') {
             self.leave();
@@ -205,7 +207,7 @@ impl<'a> Walk<'a> {
         string(self.value())
     }
 
-    /// Whether the array has another item, which is next. If not, leaves the array.
+    /// Whether the array has another item. Stops at that item, or else skips the closing bracket.
     pub fn has_item(&mut self) -> bool {
         let has_item = !matches!(self.skip(b','), None | Some(b']' | b'}'));
         if !has_item {
@@ -214,7 +216,7 @@ impl<'a> Walk<'a> {
         has_item
     }
 
-    /// Passes the next value.
+    /// Returns the next value, and advances past it.
     pub fn value(&mut self) -> &'a str {
         let start = self.at;
         match self.byte() {
@@ -252,7 +254,7 @@ impl<'a> Walk<'a> {
         Some(rest[len])
     }
 
-    /// Passes the bracket that ends a container.
+    /// Skips the bracket that closes an object or array.
     fn leave(&mut self) {
         self.at += usize::from(matches!(self.byte(), Some(b'}' | b']')));
     }

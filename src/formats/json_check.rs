@@ -20,8 +20,8 @@ pub enum TextFault {
     LoneSurrogate { escape: String, at: usize },
 }
 
-/// Checks a text, see the module. `wraps` is the number of levels that the body may have around the stored
-/// JSON. Also returns how deep the text is nested.
+/// Runs the checks that the module describes. `wraps` is the number of levels that the body may have around
+/// the stored JSON. Returns the text and its nesting depth.
 pub fn check(bytes: &[u8], wraps: usize) -> Result<(&str, usize), TextFault> {
     let depth_max = KEPT_DEPTH_MAX + wraps;
     let text = std::str::from_utf8(bytes).map_err(|error| TextFault::NotUtf8(error.valid_up_to()))?;
@@ -48,7 +48,8 @@ pub fn check(bytes: &[u8], wraps: usize) -> Result<(&str, usize), TextFault> {
     Ok((text, deepest))
 }
 
-/// From the byte after an opening quote to the closing quote, or to the end of the text.
+/// Returns the position of the closing quote, or the end of the text. `at` is the byte after the opening
+/// quote.
 fn skip_string(text: &str, mut at: usize) -> Result<usize, TextFault> {
     let bytes = text.as_bytes();
     while let Some(found) = memchr::memchr2(b'"', b'\\', &bytes[at..]) {
@@ -64,8 +65,7 @@ fn skip_string(text: &str, mut at: usize) -> Result<usize, TextFault> {
     Ok(bytes.len())
 }
 
-/// From the backslash of `\uXXXX` to the byte after it. For the first half of a pair, to the byte after the
-/// pair.
+/// Returns the position after the `\uXXXX` escape at `at`, or after both escapes of a surrogate pair.
 fn skip_unicode_escape(text: &str, at: usize) -> Result<usize, TextFault> {
     let lone = || TextFault::LoneSurrogate { escape: text[at..at + 6].to_owned(), at };
     match unicode_escape(text, at) {

@@ -50,7 +50,7 @@ fn pair(seed: u64, first: u64, second: u64) -> u64 {
     xxh3_64_with_seed([first, second].map(u64::to_le_bytes).as_flattened(), seed)
 }
 
-/// Reads the value at the beginning of `rest`, and takes it off.
+/// Returns the digest of the value at the beginning of `rest`, and advances past the value.
 fn value(rest: &mut &str) -> u64 {
     match peek_token(rest) {
         Some(b'{') => {
@@ -66,7 +66,7 @@ fn value(rest: &mut &str) -> u64 {
     }
 }
 
-/// The next item of an array. At the end, skips the bracket.
+/// The digest of an array's next item. At the end of the array, skips the bracket and returns `None`.
 fn item(rest: &mut &str) -> Option<u64> {
     match peek_token(rest)? {
         b']' | b'}' => {
@@ -77,7 +77,8 @@ fn item(rest: &mut &str) -> Option<u64> {
     }
 }
 
-/// Name and value of the next field of an object. At the end, skips the bracket.
+/// The digests of the name and value of an object's next field. At the end of the object, skips the brace and
+/// returns `None`.
 fn get_field(rest: &mut &str) -> Option<(u64, u64)> {
     if peek_token(rest)? != b'"' {
         *rest = rest.get(1..).unwrap_or_default();
@@ -112,7 +113,7 @@ fn string_len(text: &str) -> usize {
     bytes.len()
 }
 
-/// `null`, `true`, `false` or a number.
+/// The digest of `null`, `true`, `false` or a number.
 fn scalar(rest: &mut &str) -> u64 {
     let ends = [',', ']', '}', ' ', '\n', '\r', '\t'];
     let len = rest.find(ends).unwrap_or(rest.len());
@@ -135,7 +136,7 @@ fn plain(json: &str) -> Cow<'_, str> {
     }
     let (sign, number) = json.strip_prefix('-').map_or(("", json), |number| ("-", number));
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-    // Beyond 64 bits, no program reads the number anyway.
+    // An exponent beyond 64 bits is not normalised, since no program can read such a number.
     let Ok(exponent) = exponent.parse::<i64>() else { return Cow::Borrowed(json) };
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = format!("{whole}{fraction}");

@@ -34,17 +34,17 @@
 //! - [`sync`] compares a history that a caller holds with the log.
 //! - [`view`] reduces messages and chunks to what a browser may see.
 //! - [`search`] finds words in stored messages.
-//! - [`files`] finds the files in them, so that links can take their place.
+//! - [`files`] finds inline files in messages, so that links can take their place.
 //! - `media_type` decides the type of a file, for requests and token counts alike.
-//! - [`receipt`] spells which request produced a reply, and [`overflow`] reads that one was too long.
-//! - [`manifest`] spells which messages that request had.
-//! - [`steps`] reads what a reply of several calls has recorded of its last.
+//! - [`receipt`] encodes which request produced a reply, and [`overflow`] parses context-length errors.
+//! - [`manifest`] encodes which messages a reply's request contained.
+//! - [`steps`] reads what a reply of several model calls has recorded about the last call.
 //! - [`fallback`] makes plainer requests after a provider has rejected one.
-//! - [`converted`] hides the outputs of tools that the application keeps from its model.
+//! - [`converted`] hides the tool outputs that the application withholds from its model.
 //! - [`edit`] says what a message keeps when it is edited in place.
 //! - [`approvals`] takes the approvals of tool calls out of a message that somebody else continues.
-//! - [`recall`] writes what a model gets back of the messages that have left its window.
-//! - [`others`] writes what a model gets of the other chats of its user.
+//! - [`recall`] writes the results of a model's search in the messages that have left its window.
+//! - [`others`] writes the results of a model's search in its user's other chats.
 //! - [`tokens`] counts what a message costs in a model's context window.
 //! - `providers` has a folder for each format, with all that is particular to it.
 

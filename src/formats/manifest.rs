@@ -3,10 +3,10 @@
 //! The text is `:CHECK.BUDGET.INPUT.PREAMBLE.FORMAT.STEP.SUMMARIES.STRETCHES.MODEL`, with empty fields for
 //! what a request lacked. Messages store it, so its spelling must never change.
 //!
-//! A stretch is a letter for its fate, and its length unless that is 1. Capitals before `w` are the
-//! reductions of sent messages. `(...)N` repeats stretches. So in `wb20(Cww2)3`, the first message was sent,
-//! 20 were over the budget, and then every third of 9 had its results cleared. If stretches are
-//! [`folded`], their digest follows the last stretch.
+//! A *stretch* is a run of events with the same [`Fate`]. It is written as a letter for that fate, and its
+//! length unless that is 1. Capitals before `w` are the reductions of sent messages. `(...)N` repeats
+//! stretches. So in `wb20(Cww2)3`, the first message was sent, 20 were over the budget, and then every third
+//! of 9 had its results cleared. If stretches are [`folded`], their digest follows the last stretch.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -26,7 +26,7 @@ use crate::tokens::{BilledInput, usage};
 pub(crate) const START: char = ':';
 /// Most bytes of the text. Stretches are described less exactly until they fit.
 pub const BYTES_MAX: usize = 150;
-/// A long name of a model loses its beginning, so that this much is left for the stretches.
+/// The bytes reserved for the stretches. A long model name is truncated at its beginning to leave this room.
 const STRETCH_BYTES_MIN: usize = 40;
 /// Precedes the digest of folded stretches.
 const FOLDS: char = '=';
@@ -35,7 +35,7 @@ const FOLDED_BYTES: usize = 24;
 /// Only the newest summaries are recorded.
 const SUMMARIES_MAX: usize = 8;
 const CHECK_DIGITS: usize = CHECK_BITS as usize / 4;
-/// Most stretches that are repeated together, and most that a text may stand for.
+/// The maximum number of stretches in a repeated group. `STRETCHES_MAX` limits the stretches of a whole text.
 const PERIOD_MAX: usize = 8;
 const STRETCHES_MAX: usize = 1 << 16;
 
@@ -77,7 +77,7 @@ const FRAMEWORK_CACHE_READS: [&str; 2] = [
     "pydantic_ai.original.usage.cache_read_tokens",
 ];
 
-/// All that the text says.
+/// The decoded text of a manifest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recorded {
     pub manifest: Manifest,
@@ -140,7 +140,7 @@ impl Recorded {
 #[derive(Default, Debug)]
 pub struct StoredCall {
     pub receipt: Option<String>,
-    /// Whether it is an AI SDK message with the output of several calls.
+    /// Whether the message is an AI SDK message with the output of several model calls.
     pub has_later_steps: bool,
     pub billed_tokens: Option<u64>,
     pub cached_tokens: Option<u64>,
@@ -158,7 +158,7 @@ impl StoredCall {
         let of_usage = usage
             .and_then(|usage| count(usage, "cache_read_tokens").or(Usage::counts(usage).cache_read_tokens))
             .or_else(|| FRAMEWORK_CACHE_READS.iter().find_map(|path| count(metadata, path)))
-            // Otherwise the usage is a sum over several calls.
+            // With several steps, the usage is a sum over their calls, and does not describe this request.
             .filter(|_| !has_later_steps);
         let cached_tokens = count(metadata, "window.cached_tokens").or(of_usage);
         StoredCall {
@@ -170,7 +170,7 @@ impl StoredCall {
     }
 }
 
-/// A stored message whose receipt has no manifest. `None` if it had none.
+/// Removes the manifest from a stored message's receipt. `None` if the message has no manifest.
 pub fn without_manifest(body: &[u8]) -> Option<String> {
     memchr::memmem::find(body, b"receipt")?;
     let body = str::from_utf8(body).ok()?;
@@ -197,7 +197,7 @@ fn fitted(stretches: &[Stretch], room: usize) -> String {
     if bytes(&groups) <= room {
         return text_of(stretches);
     }
-    // The stretches before, in and after the middle, if that takes this many bytes.
+    // Splits the stretches into head, middle and tail, reserving `middle_bytes` for the middle.
     let divided = |middle_bytes: usize| {
         let room = room.saturating_sub(middle_bytes);
         let head = (0..groups.len()).take_while(|at| bytes(&groups[..=*at]) <= room / 3).count();
@@ -323,7 +323,7 @@ fn escaped(name: &str, room: usize) -> String {
     let mut text = String::from(if left > room { "..." } else { "" });
     for c in name.chars() {
         if text.len() + left > room {
-            // It belongs to the beginning.
+            // Skip the character: it is in the truncated beginning.
         } else if is_plain(c) {
             text.push(c);
         } else {

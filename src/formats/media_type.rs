@@ -111,8 +111,8 @@ pub(crate) fn is_text_type(media_type: &str) -> bool {
     media_type.starts_with("text/") || matches!(media_type, "application/json" | "application/xml")
 }
 
-/// Whether a file that has the media type of Excel's workbooks is a CSV. Windows gives it that type if Excel
-/// is installed.
+/// Whether a file with the media type of an Excel workbook is really a CSV file. Windows gives CSV files that
+/// type if Excel is installed.
 fn is_csv_typed_as_excel(media_type: &str, name: Option<&str>, base64: &str) -> bool {
     let is_csv = |name: &str| name.rsplit_once('.').is_some_and(|(_, end)| end.eq_ignore_ascii_case("csv"));
     // The first bytes of `.xls` and `.xlsx`.

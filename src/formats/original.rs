@@ -21,7 +21,7 @@ pub fn original(body: &str, format: Format) -> Option<String> {
 /// A message as [`original`] gives it, and what belongs to the server, as JSON.
 pub struct Original<'a> {
     pub message: String,
-    /// `None` if the message shows its metadata, or has none.
+    /// The metadata. `None` if `message` already includes it, or if there is none.
     pub metadata: Option<&'a str>,
     pub created_at: Option<&'a str>,
     /// Whether the message was redacted.
@@ -49,7 +49,7 @@ impl<'a> Original<'a> {
     }
 }
 
-/// A message that is not an item. `room` is about the number of its bytes.
+/// Writes a message that is not an OpenAI Responses item. `room` is its approximate size in bytes.
 fn message(stored: &Stored<'_>, format: Format, is_ui: bool, room: usize) -> String {
     let mut out = String::with_capacity(room + 16);
     out.push_str(r#"{"role":"#);

@@ -5,7 +5,7 @@
 
 use crate::receipt::RequestReceipt;
 
-/// One of these occurs in the error, in lower case.
+/// Lowercase phrases that identify an overflow error.
 const WORDINGS: [&str; 46] = [
     "prompt is too long",
     "prompt too long",
@@ -54,9 +54,10 @@ const WORDINGS: [&str; 46] = [
     "total tokens exceeds the model",
     "prompt is longer than the context length",
 ];
-/// Z.ai's code, whose message depends on the account's language.
+/// Z.ai's error code for an overflow. Its message cannot be matched, because it depends on the account's
+/// language.
 const GLM_OVERFLOW: &str = "1261";
-/// The words before the tokens of the input.
+/// Phrases that precede the number of input tokens.
 const BEFORE_INPUT: [&str; 17] = [
     "too long: ",
     "context limit: ",
@@ -76,9 +77,9 @@ const BEFORE_INPUT: [&str; 17] = [
     "n_keep (",
     "token count is ",
 ];
-/// The words before the tokens of input and output together.
+/// Phrases that precede the sum of input and output tokens.
 const BEFORE_TOTAL: [&str; 4] = ["you requested ", "requested about ", "a total of ", "(requested: "];
-/// The words before and after the tokens that were requested for the output.
+/// Phrases that precede the number of requested output tokens. Those of `AFTER_OUTPUT` follow it.
 const BEFORE_OUTPUT: [&str; 2] = [" + ", "is too large: "];
 const AFTER_OUTPUT: [&str; 4] =
     [" output tokens", " in the output", " in the completion", " tokens for the completion"];
@@ -105,10 +106,10 @@ const BEFORE_LIMIT: [&str; 20] = [
     "model's max of ",
 ];
 
-/// One part in this many of the context stays free, for the error of the newest messages' counts.
+/// The context size divided by this stays free, as a margin for errors in the newest messages' token counts.
 const MARGIN_SHARE: u64 = 20;
 const OUTPUT_TOKENS_DEFAULT_MAX: u64 = 4_096;
-/// No useful window is smaller.
+/// The size of the smallest useful window.
 const WINDOW_TOKENS_MIN: u64 = 128;
 
 /// The tokens that stay free in a context of this size.
@@ -134,10 +135,10 @@ pub(crate) fn has_number_as_code(error: &str, digits: &str) -> bool {
 pub struct Overflow {
     pub input_tokens: Option<u64>,
     pub context_tokens: Option<u64>,
-    /// What the request asked for, which may be more than its window had reserved.
+    /// The output tokens that the request asked for, which may be more than its window had reserved.
     pub output_tokens: Option<u64>,
-    /// Whether `context_tokens` is the account's limit for a minute. `input_tokens` then has all that counts
-    /// towards it.
+    /// Whether `context_tokens` is the account's limit of tokens per minute. `input_tokens` then includes all
+    /// tokens that count towards that limit.
     pub is_per_minute: bool,
 }
 
@@ -154,7 +155,7 @@ impl Overflow {
         let before = |words: &&str| {
             error.match_indices(words).find_map(|(at, _)| number(error[..at].rsplit(is_other).next()?))
         };
-        // Waiting does not help a request that alone exceeds the limit.
+        // Treat a rate limit as an overflow if this request alone exceeds it, since waiting would not help.
         if error.contains("tokens per min")
             && !error.contains("output tokens per min")
             && let Some((limit, requested)) = after(&"limit ").zip(after(&"requested "))
@@ -183,17 +184,19 @@ impl Overflow {
         })
     }
 
-    /// For a caller that can only shorten its request, which also helps against too many bytes.
+    /// Like [`Self::read`], but also accepts an error about too many bytes. For a caller whose only remedy is
+    /// a shorter request, which helps in both cases.
     pub fn read_with_bytes(error: &str) -> Option<Overflow> {
         Overflow::read(error).or_else(|| error.contains("request_too_large").then(Overflow::default))
     }
 
-    /// Most tokens that the request may have by our counts, with its instructions and tools. The caller has
-    /// `added` this many to those of its receipt. `None` if the call asks for so much output that no window
-    /// would fit.
+    /// The maximum size of the next request by the server's token counts, including instructions and tools.
+    /// `added` is the number of tokens that the caller has added to the rejected window. `None` if the call
+    /// asks for so much output that no window would fit.
     ///
-    /// The excess may be in the text, or in something that every request has. Removing all of it from the
-    /// window is enough in both cases. Without figures, the window is halved.
+    /// The excess may come from undercounted text, or from a fixed overhead of every request. Removing the
+    /// whole excess from the window is enough in both cases. If the error has no figures, the window is
+    /// halved.
     pub fn max_tokens(self, rejected: RequestReceipt, added: u64) -> Option<u64> {
         let window = u64::from(rejected.window.tokens) + added;
         let preamble = rejected.reserved.map_or(0, |reserved| reserved.preamble);
@@ -202,7 +205,7 @@ impl Overflow {
             let output = if self.is_per_minute { 0 } else { output.max(self.output_tokens.unwrap_or(0)) };
             context.saturating_sub(output + margin(context))
         });
-        // What no window explains, even if its count is half of the true one, is the output.
+        // A per-minute figure includes the output. Whatever exceeds twice the window's count must be output.
         let needed = match self.input_tokens.filter(|_| self.is_per_minute) {
             Some(input) => Some(input.saturating_sub(2 * window)),
             None => self.output_tokens.map(|_| preamble),
@@ -212,7 +215,8 @@ impl Overflow {
         }
         let kept = match (self.input_tokens, room) {
             (Some(input), Some(room)) if input > room => {
-                // If the text alone was undercounted that much, removing the excess would leave nothing.
+                // If the text was heavily undercounted, subtracting the excess would leave nothing. So keep
+                // at least a quarter of the proportionally scaled window.
                 let in_proportion = u128::from(window) * u128::from(room) / u128::from(input);
                 window.saturating_sub(input - room).max(in_proportion as u64 / 4)
             }

@@ -1,8 +1,8 @@
 //! Writes what the recall tool returns to a model: hits of a search in its conversation, or one message in
 //! pages. It also writes the marker that stands for left-out messages, since that may name the tool.
 //!
-//! The text of a message is the one that a summariser gets. So it has no reasoning, metadata or parts for
-//! user interfaces. The tool's own calls and results are left out, or each search would find the last one.
+//! A message's text is the same as in a summary input. So it has no reasoning, metadata or parts for user
+//! interfaces. The tool's own calls and results are left out, or each search would find the previous search.
 
 use std::collections::BTreeMap;
 
@@ -18,20 +18,20 @@ use crate::stored::Stored;
 
 /// The name of the tool.
 pub const TOOL: &str = "recall_conversation";
-/// Every result begins with this, and is recognised by it.
+/// The first line of every result. It identifies the tool's results, so that searches skip them.
 const HEADING: &str = "Recalled from this conversation:";
 /// An application may wrap a result in JSON. The heading must begin within this many bytes.
 const HEADING_OFFSET_MAX: usize = 40;
-/// A hit in a call or its result repeats the beginning of the call, which usually has the path or the query.
-/// That ends with the first argument after the lower of these sizes.
+/// A hit in a call or its result quotes the beginning of the call, which usually has the path or the query.
+/// The quote ends with the first argument that ends after `CALL_BYTES_MIN`, and has at most `CALL_BYTES_MAX`.
 const CALL_BYTES_MIN: usize = 40;
 const CALL_BYTES_MAX: usize = 150;
-/// With a day alone, an evening in America would seem to be the next day.
+/// The format of dates. It includes the time, since an evening in America is already the next day in UTC.
 pub(crate) const DATE: &str = "%a %Y-%m-%d %H:%M UTC";
 /// Room for the heading and the last lines.
 const FRAME_TOKENS: u64 = 90;
 
-/// The stored form of a marker. Requests that have been answered contain it, so a change of its text
+/// The stored form of the marker for omitted messages. Earlier requests contain it, so changing its text
 /// invalidates their prompt caches and signed reasoning.
 pub fn marker(names_tool: bool) -> String {
     let advice = if names_tool { format!(" The tool {TOOL} can search them.") } else { String::new() };
@@ -46,7 +46,7 @@ pub struct Recallable {
     seq: u64,
     written_at: Timestamp,
     text: String,
-    /// Where each of its labels begins.
+    /// The byte offset of each label in `text`, with the call or result that the label introduces.
     sections: Vec<(usize, Option<ToolPart>)>,
 }
 
@@ -81,8 +81,8 @@ impl Recallable {
     }
 }
 
-/// The beginning of the call that each section of a call or result belongs to, by the position of its message
-/// and its start.
+/// Maps each section of a call or result to the beginning of that call's text. The key is the position of the
+/// section's message, and the section's byte offset.
 fn calls_of(messages: &[Recallable]) -> BTreeMap<(usize, usize), &str> {
     let mut by_id = BTreeMap::new();
     let mut by_section = BTreeMap::new();
@@ -102,7 +102,7 @@ fn calls_of(messages: &[Recallable]) -> BTreeMap<(usize, usize), &str> {
     by_section
 }
 
-/// Names the call that a hit in this section belongs to, unless the hit begins with it.
+/// Names the call that a hit in this section belongs to, unless the hit itself begins with the call.
 fn context(section: &(usize, Option<ToolPart>), hit_start: usize, call: &str) -> String {
     let call = call.trim_start_matches("[assistant calls ").replacen(']', "", 1).replace('\n', " ");
     let argument_end = call.match_indices("\",").map(|(at, _)| at + 1).find(|end| *end > CALL_BYTES_MIN);
@@ -122,7 +122,7 @@ pub fn has_words(query: &str) -> bool {
 /// The part of a transcript that a search has read.
 #[derive(Default)]
 pub struct Searched {
-    /// The newest first.
+    /// The messages, newest first.
     pub messages: Vec<Recallable>,
     /// The search has not looked at the messages before this seq.
     pub before: Option<u64>,
@@ -213,7 +213,8 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
     }
 }
 
-/// The text, which is empty if a model is shown nothing of the message, and the tool part of each label.
+/// Returns a message's text, and the call or result that each of its labels introduces. The text is empty if
+/// a model is shown nothing of the message.
 fn text_of(seq: u64, body: &[u8], converted: &ConvertedTools) -> Option<(String, Vec<Option<ToolPart>>)> {
     let unlimited = u64::from(u32::MAX);
     let limits = SummaryInputLimits { whole: unlimited, tool: unlimited, task: 0 };

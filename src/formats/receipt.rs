@@ -1,8 +1,8 @@
 //! The text of a receipt, which a client gets with a window and stores with the reply.
 //!
-//! It is the digest in hexadecimal and the sizes in decimal, separated by dots: `5c1e09aa.12.840`. A window
-//! for a whole request adds what it has reserved for the instructions and tools, and for the output. Its
-//! [manifest](crate::manifest) follows. After a rejection, it ends with an
+//! The text is the window's digest in hexadecimal and its sizes in decimal, separated by dots:
+//! `5c1e09aa.12.840`. A window for a whole request adds the tokens reserved for the instructions and tools,
+//! and for the output. The [manifest](crate::manifest) follows. After a rejection, the receipt ends with an
 //! [`Attempt`](crate::fallback::Attempt). Messages store this text, so its spelling must never change.
 
 use std::borrow::Cow;
@@ -18,7 +18,7 @@ use crate::stored::Stored;
 
 /// The field of a chunk with which a writer records the request of a streamed reply.
 const CHUNK_FIELD: &str = "fastpaca_receipt";
-/// No receipt is longer.
+/// The maximum length of a receipt.
 const BYTES_MAX: usize = 106 + manifest::BYTES_MAX;
 
 /// All that a receipt says about a request.
@@ -61,8 +61,8 @@ impl fmt::Display for RequestReceipt {
     }
 }
 
-/// The receipt in the metadata of a message. Any other text there stands for a request that the server has
-/// not made.
+/// The receipt in the metadata of a message. A text that cannot be parsed counts as the receipt of a request
+/// that this server has not made.
 pub(crate) fn in_metadata(metadata: &str) -> Option<RequestReceipt> {
     let text = text_in(metadata)?;
     Some(RequestReceipt::parse(&text).unwrap_or(RequestReceipt { window: Receipt::FOREIGN, reserved: None }))
@@ -72,8 +72,8 @@ pub(crate) fn text_in(metadata: &str) -> Option<Cow<'_, str>> {
     string(get_field(get_field(metadata, "window")?, "receipt")?)
 }
 
-/// The metadata without a receipt and the `reserved_tokens` that come with it. They do not make a message
-/// another one: a job that stores its reply again may no longer have them.
+/// The metadata without the receipt and its `reserved_tokens`. Neither may affect a message's identity, since
+/// a job that stores its reply again may no longer have them.
 pub(crate) fn removed_from(metadata: &str) -> Cow<'_, str> {
     let window = get_field(metadata, "window").filter(|window| get_field(window, "receipt").is_some());
     let Some(window) = window else { return metadata.into() };
@@ -81,8 +81,8 @@ pub(crate) fn removed_from(metadata: &str) -> Cow<'_, str> {
     with_field(metadata, &["window"], Some(&*window).filter(|window| *window != "{}")).into()
 }
 
-/// A stored message for another conversation, whose requests differ from those that have led to it. If it
-/// has signed reasoning or the ID of one of OpenAI's items, it gets a receipt that matches none of them.
+/// Prepares a stored message for another conversation, whose requests differ from the one that produced it. A
+/// message with signed reasoning or an OpenAI item ID gets a receipt that matches no request.
 pub fn without_request(body: &str) -> Cow<'_, str> {
     let is_signed = |part: &&str| inspect_part(part).is_ok_and(|facts| facts.kind.is_signed());
     if !names_an_item(body) && !Stored::read(body).is_some_and(|stored| stored.parts.iter().any(is_signed)) {
@@ -98,7 +98,8 @@ pub(crate) fn names_an_item(message: &str) -> bool {
     has_own_id && get_field(message, "role") == Some(r#""assistant""#) || message.contains("\"itemId\"")
 }
 
-/// A message as an object, with the receipt of one that is no longer what its provider has returned.
+/// Returns the message as an object with the receipt `foreign`, which marks a message that is no longer what
+/// its provider returned.
 pub(crate) fn as_foreign(message: &str) -> String {
     with_field(message, &["metadata", "window", "receipt"], Some(r#""foreign""#))
 }
@@ -108,7 +109,7 @@ pub(crate) fn is_foreign(body: &[u8]) -> bool {
     memchr::memmem::find(body, br#""receipt":"foreign""#).is_some()
 }
 
-/// The receipt as a JSON string, if that is what this chunk of a reply has.
+/// The receipt in a reply's chunk, as a JSON string. `None` if the chunk is not a receipt.
 pub fn in_chunk(chunk: &[u8]) -> Option<&str> {
     let fields = chunk.trim_ascii().strip_prefix(b"{")?.trim_ascii_start();
     fields.strip_prefix(b"\"")?.strip_prefix(CHUNK_FIELD.as_bytes())?;

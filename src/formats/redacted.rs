@@ -35,7 +35,8 @@ pub fn placeholder(body: &str) -> Option<NewMessage> {
     let stored = Stored::read(body)?;
     let tools = stored.parts.iter().map(|part| inspect_part(part).map_or(ToolRef::None, |facts| facts.tool));
     let tools: Vec<ToolRef> = tools.collect();
-    // The parts of such a message are together the result of the call that it names.
+    // In a `tool` message without result parts, all parts together are the result of the call that the
+    // message names.
     let speaker = Speaker::of(stored.role.as_bytes());
     let is_result = speaker == Some(Speaker::Tool)
         && tools.iter().all(|tool| *tool == ToolRef::None)
@@ -43,7 +44,8 @@ pub fn placeholder(body: &str) -> Option<NewMessage> {
     let speaks = !matches!(speaker, Some(Speaker::Tool | Speaker::User));
     let parts = stored.parts.iter().zip(tools).map(|(part, tool)| match tool {
         ToolRef::None if is_result => format!(r#"{{"type":"text","text":{REDACTED_CONTENT}}}"#),
-        // The provider ran this tool. The placeholder of its call is hidden from models, so this one is too.
+        // The provider ran this tool. The placeholder of the call is hidden from models, so hide the result
+        // too.
         ToolRef::Result(_) if speaks => redacted_part(part, ToolRef::None),
         tool => redacted_part(part, tool),
     });
@@ -89,7 +91,7 @@ pub fn placeholder_for_lost(meta: &MessageMeta) -> Option<NewMessage> {
     placeholder(&format!(r#""role":"{role}","parts":[{}],"metadata":{{}}"#, parts.join(",")))
 }
 
-/// A string or a number, as ids are.
+/// Returns the JSON value if it can be an ID: a string or a number.
 fn id(json: &str) -> Option<&str> {
     json.starts_with(|first: char| first == '"' || first.is_ascii_digit()).then_some(json)
 }
@@ -104,7 +106,7 @@ fn redacted_part(part: &str, tool: ToolRef) -> String {
             format!(r#"{{"type":"{REDACTED_PART}","toolCallId":{},"state":"output-available"}}"#, json(id))
         }
         (ToolRef::Result(_), (None, Some(name))) => {
-            // Then the name tells which call this is the result of.
+            // Without an ID, the tool's name pairs the result with its call.
             format!(r#"{{"type":"tool_result","name":{},"content":{REDACTED_CONTENT}}}"#, json(Some(name)))
         }
         (ToolRef::Result(_), (None, None)) => {

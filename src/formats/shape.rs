@@ -1,8 +1,8 @@
 //! Recognises the format of a message by its shape.
 //!
-//! The tables here list what *shows* a format, not what a format allows. A part or a field that they lack is
-//! no error: it belongs to the format that the client named, or that the rest of the message shows. So they
-//! do not have to follow each release of an SDK.
+//! The tables here list what *identifies* a format, not what a format allows. An unlisted part or field is
+//! not an error: it belongs to the format that the client named, or that the rest of the message identifies.
+//! So the tables need not follow each release of an SDK.
 
 use std::ops::{BitAnd, BitOr};
 
@@ -36,12 +36,12 @@ impl Formats {
         Formats(1 << format as u8)
     }
 
-    /// Whether a request of this format is among them.
+    /// Whether the set contains this format's request messages. The AI SDK's `UIMessage` does not count.
     pub(super) fn has(self, format: Format) -> bool {
         self & Formats::of(format) != NONE
     }
 
-    /// Whether a message of this format is among them.
+    /// Whether the set contains any kind of message of this format, including the AI SDK's `UIMessage`.
     pub(super) fn admits(self, format: Format) -> bool {
         self.has(format) || format == Format::AiSdk && self & UI != NONE
     }
@@ -81,7 +81,7 @@ pub(super) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
         "refusal" => CHAT | RESPONSES,
         "input_text" | "output_text" | "input_image" | "input_file" | "input_audio" => RESPONSES,
         "image" | "document" | "search_result" if has("source") && !has(kind) => ANTHROPIC,
-        // Mistral has a list of texts here.
+        // Mistral's `thinking` is a list of texts.
         "thinking" if part.iter().any(|(name, value)| name == kind && value.starts_with('[')) => CHAT,
         "thinking" | "redacted_thinking" | "container_upload" | "fallback" => ANTHROPIC,
         "tool_addition" | "tool_removal" | "mcp_tool_listing" | "output_config" => ANTHROPIC,
@@ -96,7 +96,7 @@ pub(super) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
         "tool-approval-request" | "tool-approval-response" if has("approvalId") => MODEL,
         "step-start" | "steering-message" | "dynamic-tool" | REDACTED_PART => UI,
         _ if ["tool-", "data-", "source"].iter().any(|prefix| kind.starts_with(prefix)) => UI,
-        // These got their `type` when they were stored.
+        // Gemini's and Bedrock's parts received their `type` when they were stored.
         "thought" | "functionCall" | "functionResponse" | "inlineData" | "fileData" => GEMINI,
         "executableCode" | "codeExecutionResult" => GEMINI,
         "toolUse" | "toolResult" | "reasoningContent" | "cachePoint" | "guardContent" => BEDROCK,
@@ -129,13 +129,13 @@ fn of_text(part: &Object<'_>) -> Option<Formats> {
 /// What an extra field of a message is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
-    /// The provider reads it.
+    /// The provider reads the field.
     Request,
-    /// It identifies an item of OpenAI Responses.
+    /// The field identifies an item of OpenAI Responses.
     Envelope,
-    /// It has content, but no request format has a field for it.
+    /// The field has content, but no request format has a place for it.
     Unsendable,
-    /// It repeats the parts, or describes a response.
+    /// The field repeats the parts, or describes a response.
     Bookkeeping,
 }
 
@@ -214,7 +214,7 @@ pub(super) struct Shape {
     /// The formats that have all of its known parts and fields.
     formats: Formats,
     has_unknown_part: bool,
-    /// An unknown role counts too.
+    /// Whether the message has an unknown extra field or an unknown role.
     has_unknown_field: bool,
 }
 
@@ -261,7 +261,7 @@ impl Shape {
     }
 }
 
-/// The formats that keep the parts of a message where this one had them.
+/// The formats that put a message's parts in the field in which this message was sent with them.
 fn of_layout(stored: &Stored<'_>) -> Formats {
     // An item or a whole response has `"type": "message"` alongside its ID. Without that it is a `UIMessage`.
     let has_own_id = stored.extra_field("id").is_some() && stored.extra_field("type").is_none();
@@ -278,7 +278,7 @@ fn of_layout(stored: &Stored<'_>) -> Formats {
         None if has_own_id => UI,
         Some(_) if has_own_id => NONE,
         None if stored.parts.is_empty() => Formats(ALL.0 & !UI.0),
-        // Each of the two formats with this role needs more than a text.
+        // Both formats with the role `tool` need more than a text: a `tool_call_id`, or result parts.
         _ if stored.role == "tool" && stored.extra_field("tool_call_id").is_some() => CHAT,
         _ if stored.role == "tool" && is_text_and_calls(&stored.parts) => NONE,
         _ => Formats(TYPED.0 & !UI.0),

@@ -1,8 +1,8 @@
 //! What the adapters record of a reply's model calls in `metadata.window`, beside its receipt.
 //!
-//! An AI SDK message has the output of several calls, its *steps*. Its receipt is that of the first, and
-//! `steps.last` has the receipt and the bill of the last. Only `sent` reads these records: no window depends
-//! on them.
+//! An AI SDK message has the output of several calls, its *steps*. The message's receipt is that of the first
+//! call, and `steps.last` has the receipt and the billed input of the last call. Only the `sent` endpoint
+//! reads these records: no window depends on them.
 
 use crate::fields::with_field;
 use crate::json::{get_field, string};
@@ -13,8 +13,8 @@ use crate::stored::{Stored, kind};
 /// The fields of `metadata.window` that a guest never reads.
 const RECORDS: [&str; 2] = ["steps", "cached_tokens"];
 
-/// The last call of a stored message. `None` if that is not recorded apart from the first, or if a writer
-/// that keeps no record has added steps since.
+/// The last model call of a stored message. `None` if that call has no record of its own, or if a writer that
+/// keeps no records has added steps since.
 pub fn last_call(body: &[u8]) -> Option<StoredCall> {
     let Stored { metadata, parts, .. } = Stored::read(str::from_utf8(body).ok()?)?;
     let record = get_field(get_field(metadata, "window")?, "steps")?;

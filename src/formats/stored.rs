@@ -60,7 +60,7 @@ pub(super) const NULL_METADATA: &str = "{  }";
 pub struct Stored<'a> {
     pub role: Cow<'a, str>,
     pub role_json: &'a str,
-    /// Each is an object with a `type`.
+    /// The parts, each an object with a `type`.
     pub parts: Vec<&'a str>,
     pub metadata: &'a str,
     pub sent_as: Option<SentAs>,
@@ -129,7 +129,8 @@ impl<'a> Stored<'a> {
     }
 }
 
-/// The texts that a model is shown of these extra fields, each of which has name and value.
+/// The texts that a model is shown among these extra fields. Each field is given as written, with name and
+/// value.
 pub(crate) fn extra_text<'a>(
     fields: impl Iterator<Item = &'a str>,
     sent_as: Option<SentAs>,

@@ -38,7 +38,7 @@ pub(crate) fn line<'a>(
     Some(sent.strftime("[Sent %A %Y-%m-%d %H:%M %:z]").to_string())
 }
 
-/// Returns the metadata without the flag, for digests. A page sends a message again without it.
+/// Returns the metadata without the `timed` flag, for digests. A page resends its messages without the flag.
 pub(crate) fn without_flag(metadata: Cow<'_, str>) -> Cow<'_, str> {
     if !is_timed(&metadata) {
         return metadata;
@@ -50,7 +50,7 @@ pub(crate) fn without_flag(metadata: Cow<'_, str>) -> Cow<'_, str> {
 /// Returns the JSON of a message without its date if it is timed, for the digest of an idempotency key. A
 /// client that retries a request dates the message again.
 pub fn without_date(message: &str) -> Cow<'_, str> {
-    // A sync passes its whole history, and a search is much cheaper than reading the fields.
+    // A sync passes its whole history, and a substring search is much cheaper than parsing the fields.
     if message.contains(r#""timed""#) && get_field(message, "metadata").is_some_and(is_timed) {
         with_field(message, &["created_at"], None).into()
     } else {

@@ -1,11 +1,13 @@
-//! Judges why the billed input lags behind the requests of a [`Stall`](fastpaca_conversation::Stall).
+//! Diagnoses why the billed input grows more slowly than the requests, in a
+//! [`Stall`](fastpaca_conversation::Stall).
 //!
-//! - It stands still while text is added: the model's server cuts requests without an error, as Ollama does
-//!   beyond its context size.
-//! - It grows with the text, but not with the reasoning: the model does not read its old reasoning.
+//! - The billed input stays constant while text is added: the model's server truncates requests without an
+//!   error, as Ollama does beyond its context size.
+//! - The billed input grows with the text, but not with the reasoning: the model does not read its old
+//!   reasoning.
 //!
-//! A missed warning is better than a false one. So only text counts, which every model reads, and only calls
-//! are compared that went to the same model, without a step of the fallback that rewrites messages.
+//! A missed warning is better than a false one. So only text counts, which every model reads. Calls are
+//! compared only if they went to the same model, and no fallback step rewrote their messages.
 
 use fastpaca_conversation::{BILLED_PERCENT_MAX, STALLED_REPLIES_MIN};
 use serde::{Deserialize, Serialize};
@@ -16,7 +18,7 @@ use crate::manifest::{Recorded, StoredCall};
 use crate::reduce::without_reasoning;
 use crate::tokens::{BilledInput, text_tokens};
 
-/// No server has a smaller context.
+/// The smallest context size that any server has.
 const CONTEXT_TOKENS_MIN: u64 = 1_024;
 /// A server that cuts requests keeps at least this share of its context full.
 const FULL_PERCENT_MIN: u64 = 60;
@@ -25,7 +27,8 @@ const TEXT_TOKENS_MIN: u64 = 256;
 const GROWTH_FACTOR: u64 = 4;
 /// What a chat template may add to the text between two calls.
 const FRAMING_TOKENS_MAX: u64 = 64;
-/// Fewer billed inputs may follow the text by chance.
+/// The minimum number of calls that shows unread reasoning. With fewer, the billed input may follow the text
+/// by chance.
 const REASONING_CALLS_MIN: usize = 5;
 /// Less unread reasoning is not worth a warning.
 const REASONING_TOKENS_MIN: u64 = 1_024;
@@ -49,7 +52,8 @@ pub struct Call {
     recorded: Option<Recorded>,
     /// Whether it may have had reasoning that the newest request lacked.
     has_dropped_reasoning: bool,
-    /// Of the messages that the next request has added: their text, and their unsigned reasoning.
+    /// The text tokens of the messages that the next request has added. `reasoning` counts their unsigned
+    /// reasoning.
     text: u64,
     reasoning: u64,
 }
@@ -86,12 +90,12 @@ impl Call {
     }
 }
 
-/// Calls that can be compared with the first one, which is the newest.
+/// A run of comparable calls, newest first.
 #[derive(Clone, Copy)]
 struct Series<'c>(&'c [Call]);
 
 impl<'c> Series<'c> {
-    /// One for each call that may be the oldest, the shortest first.
+    /// Every series that begins with the newest call, shortest first.
     fn all(calls: &'c [Call]) -> impl Iterator<Item = Series<'c>> {
         let model = |call: &'c Call| call.recorded.as_ref().map(|it| (&it.model, it.format));
         let is_rewritten =
@@ -119,7 +123,8 @@ impl<'c> Series<'c> {
         self.most_billed() - self.0[self.0.len() - 1].billed
     }
 
-    /// How much growth other instructions may have hidden. `None` if they have changed, and were not posted.
+    /// How much growth a change of the instructions may have hidden. `None` if they have changed, and their
+    /// size is unknown because they were not posted.
     fn hidden_growth(self) -> Option<u64> {
         let preamble = |call: &Call| (call.reserved, call.recorded.as_ref().and_then(|it| it.preamble));
         if self.steps().all(|(call, before)| preamble(call) == preamble(before)) {
@@ -136,7 +141,7 @@ impl<'c> Series<'c> {
         // Some servers report only what was not cached, which is about what a request has added.
         let is_whole_input =
             |(call, before): (&Call, &Call)| 2 * call.billed > 3 * call.sent.saturating_sub(before.sent);
-        // One such step may be a file that the model has read only once.
+        // A single lagging step may come from a file that the model has read only once, so two are required.
         let has_lagged = |(call, before): &(&Call, &Call)| {
             GROWTH_FACTOR * call.billed.saturating_sub(before.billed) < before.text
         };
@@ -150,7 +155,8 @@ impl<'c> Series<'c> {
 
     fn unread_reasoning(self) -> Option<u64> {
         let (text, reasoning) = (self.sum(|call| call.text), self.sum(|call| call.reasoning));
-        // A usage without the cached tokens rises and falls with each turn's size instead.
+        // Require steady growth. A usage that omits cached tokens rises and falls with each turn's size
+        // instead.
         let follows_text = |(call, before): (&Call, &Call)| {
             let growth = call.billed.saturating_sub(before.billed);
             2 * growth > before.text && growth <= 2 * before.text + FRAMING_TOKENS_MAX

@@ -1,4 +1,5 @@
-//! Ends steps within a turn. An agent may call its model a hundred times before the user writes again.
+//! Ends fallback steps within a turn. An agent may call its model a hundred times before the user writes
+//! again.
 //!
 //! - **The limit of `half` is lifted** on the next call. The window keeps its cut and grows from there, so
 //!   the prompt cache and bound reasoning stay valid. If a call fails twice, the limit is held once more,
@@ -15,18 +16,19 @@ use crate::request::Shown;
 
 /// A turn with this many tool rounds is an agent's.
 const AGENT_ROUNDS_MIN: usize = 4;
-/// A limit is lifted whenever the number of calls under it is a power of this. Under a lasting limit, each
-/// lift costs two rejections.
+/// A limit is lifted whenever the number of calls made under it is a power of this base. If the provider's
+/// limit is permanent, each lift costs two rejections.
 const LIFT_BASE: u32 = 8;
 const LIFT_BASE_AFTER_OUTAGE: u32 = 2;
 
 /// A turn whose next call follows a tool round.
 pub(super) struct OpenTurn<'m, 'a> {
     messages: &'m [Shown<'a>],
-    /// The seq of its user message, or 0.
+    /// The seq of the turn's user message, or 0 if the window does not contain it.
     pub(super) began_at: u64,
     rounds: usize,
-    /// Where each response in the window begins that followed [`AGENT_ROUNDS_MIN`] rounds of its turn.
+    /// The first seq of each reply in the window that follows at least [`AGENT_ROUNDS_MIN`] rounds of its
+    /// turn.
     late_replies: Vec<u64>,
 }
 
@@ -61,7 +63,7 @@ impl<'m, 'a> OpenTurn<'m, 'a> {
     pub(super) fn is_probe_due(&self, recorded: &Recorded) -> bool {
         let Some(Origin::Recorded(origin)) = recorded.in_force.origin_besides_limit else { return false };
         let calls = 1 + self.late_replies.iter().filter(|seq| **seq > origin).count();
-        // If the last call has needed a further step, the cause has not passed.
+        // If the last call needed a further fallback step, the cause of the rejections persists.
         let newest = recorded.before_newest.as_ref().map(|(seq, _)| seq).filter(|seq| **seq > origin);
         let has_recurred = newest.is_some() && newest == self.late_replies.last();
         self.rounds >= AGENT_ROUNDS_MIN && calls.is_power_of_two() && !has_recurred

@@ -1,4 +1,4 @@
-//! Finds the messages whose files a step hides.
+//! Finds the messages whose files a fallback step hides.
 
 use std::ops::Range;
 

@@ -1,7 +1,8 @@
 //! The *steps in force*: those that replies have recorded, and that no probe has ended.
 //!
-//! `clean`, `files` and `text` answer old messages, so they last while their reply is in the window. The
-//! other steps answer a rule of the provider, so each reply [passes them on](PassedOn) to the next.
+//! `clean`, `files` and `text` work around a problem in old messages, so they last while their reply is in
+//! the window. The other steps work around a rule of the provider, so each reply [passes them on](PassedOn)
+//! to the next.
 
 use fastpaca_conversation::KeptCut;
 use memchr::memmem::Finder;
@@ -14,7 +15,8 @@ use crate::stored::Stored;
 
 /// A budget of [`Step::Half`] grows only while it is smaller than this.
 const GROWING_BUDGET_MAX: u32 = 8_192;
-/// The rejected window had twice the budget. The rest is a margin, since providers limit bytes.
+/// A limit is outgrown once the provider accepts a window of more than this multiple of its budget. The
+/// rejected window had twice the budget. The rest is a margin, since providers limit bytes, not tokens.
 const OUTGROWN_FACTOR: u64 = 3;
 
 /// The budget of [`Step::Half`], and what it means for later windows.
@@ -80,7 +82,7 @@ impl Origin {
     }
 }
 
-/// A set of steps.
+/// A set of fallback steps that apply together.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InForce {
     /// The recipes that rewrite messages, each with the seq before which it does so.
@@ -95,7 +97,8 @@ pub(super) struct InForce {
 impl InForce {
     pub(super) fn add_rewrite(&mut self, recipe: Recipe, before_seq: u64) {
         if recipe.step.rewrites() {
-            // Most steps cover all that the same step has covered before.
+            // A new step replaces an earlier one of the same kind, whose messages it also covers.
+            // `Files::Recent` covers different messages each time, so those steps accumulate.
             let kind = |of: Recipe| (of.step, of.files, of.keeps_reasoning);
             self.rewrites
                 .retain(|(earlier, _)| kind(*earlier) != kind(recipe) || recipe.files == Files::Recent);
@@ -111,11 +114,11 @@ pub struct Recorded {
     pub(super) in_force: InForce,
     /// If several replies have recorded steps: the seq of the newest, and the steps before it.
     pub(super) before_newest: Option<(u64, InForce)>,
-    /// The replies that have recorded a limit.
+    /// The seqs of the replies that have recorded a limit.
     halved_at: Vec<u64>,
     /// How many replies have held the limit, if the first of them is in the window.
     pub(super) held_calls: Option<u32>,
-    /// Whether an outage, and no rejection, has last brought the limit back.
+    /// Whether the limit was last reinstated after an outage, rather than after a rejection.
     pub(super) is_held_after_outage: bool,
     /// The seq and the receipt of the last reply that has held a limit.
     last_held: Option<(u64, String)>,
@@ -130,7 +133,8 @@ impl Recorded {
         reset_after: u64,
     ) -> Recorded {
         let mut recorded = Recorded { model, ..Recorded::default() };
-        // Every window is searched, and few have such a receipt.
+        // This runs for every window, and few contain a receipt with an attempt, so search the bytes before
+        // parsing.
         let ending = format!(".{model}\"");
         let finder = Finder::new(&ending);
         let mut previous = None;
@@ -142,7 +146,8 @@ impl Recorded {
                 if attempt.probe != Probe::None || Origin::of(attempt, seq).is_some() {
                     recorded.marks.push(at);
                 }
-                // All items of one response have its receipt, and the step ends before the first.
+                // All items of one reply carry the same receipt. Only the first counts, so that the step
+                // covers only the messages before the reply.
                 if text != previous && seq > reset_after {
                     recorded.end_steps(attempt.probe);
                     recorded.add(attempt, seq);
@@ -212,7 +217,7 @@ impl Recorded {
     /// The cut of the last request that has held the limit, if its reply follows the message at `after_seq`.
     pub(super) fn kept_cut(&self, after_seq: u64) -> Option<KeptCut> {
         let (reply_seq, receipt) = self.last_held.as_ref().filter(|(seq, _)| *seq > after_seq)?;
-        // The window may have needed more than the limit, which only its manifest says.
+        // The window's budget may have exceeded the limit. Only the manifest records the actual budget.
         let planned = manifest::Recorded::in_receipt(receipt).map(|of| of.manifest.budget_tokens);
         let limit = || Some(Attempt::in_receipt(receipt)?.passed_on.limit.budget()?.into());
         Some(KeptCut { reply_seq: *reply_seq, budget_tokens: planned.or_else(limit)? })
@@ -222,9 +227,10 @@ impl Recorded {
         self.in_force.origin.is_some()
     }
 
-    /// Lets a small budget double with the conversation. `half` may have helped by cutting one old message,
-    /// which stays out as long as the budget is below `tokens_since` the step. If the provider rejects such a
-    /// window too, the size is the cause, and the second budget stays as it is.
+    /// Doubles a small budget as the conversation grows. `half` may have helped only by cutting one old
+    /// message, which stays out of the window while the budget is at most the tokens added since that step
+    /// (`tokens_since`). If the provider also rejects a grown window, size is the cause, and the second
+    /// budget does not grow.
     pub fn grow_budget(&mut self, tokens_since: impl FnOnce(u64) -> u64) {
         let (Limit::Held(budget), &[seq]) = (&mut self.in_force.passed_on.limit, &self.halved_at[..]) else {
             return;

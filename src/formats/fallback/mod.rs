@@ -9,8 +9,8 @@
 //! 4. At growing intervals, a client that can retry gets a [`Probe`] instead, which omits steps in force. The
 //!    receipt of an accepted probe ends them. An [agent] gets probes within its turn too.
 //!
-//! The server keeps nothing else, except which probes were announced. `tests/calls.txt` has examples, call by
-//! call.
+//! The server stores no other state, except which probes were announced. `tests/calls.txt` has examples, call
+//! by call.
 
 mod agent;
 mod files;
@@ -39,8 +39,8 @@ pub(crate) use self::spelling::SEPARATOR;
 use crate::converted::ConvertedTools;
 use crate::request::Shown;
 
-/// Most steps with [`Files::Recent`] in a window. If new files are rejected time and again, their number is
-/// the cause, and the old ones must go.
+/// The maximum number of [`Files::Recent`] steps in a window. If new files are rejected repeatedly, the total
+/// number of files is the cause, and older files must be hidden instead.
 const RECENT_FILES_STEPS_MAX: usize = 2;
 
 /// How a request was made, as the end of its receipt records it.
@@ -143,8 +143,8 @@ impl Fallback {
         recipe.files != Files::Recent || hides_recent.count() < RECENT_FILES_STEPS_MAX
     }
 
-    /// Adds the step that is being tried, for all messages of the window. The `limit` is that of `half`, or
-    /// holds a lifted one again.
+    /// Adds the step that is being tried, for all messages of the window. `limit` is either the new budget of
+    /// `half`, or a lifted limit that applies again.
     pub fn trying(mut self, recipe: Recipe, limit: Limit) -> Fallback {
         self.steps.passed_on.keeps_roles |= recipe.step == Step::Strict;
         self.steps.passed_on.is_uncached |= recipe.step == Step::Uncached;
@@ -183,7 +183,7 @@ impl Fallback {
         self.steps.passed_on.is_uncached
     }
 
-    /// Whether the model reads any message differently than the planner has seen it.
+    /// Whether the steps change any message, so that the model's input differs from what the planner saw.
     pub fn changes_messages(&self) -> bool {
         self.steps.passed_on.keeps_roles || !self.steps.rewrites.is_empty()
     }

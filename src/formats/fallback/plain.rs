@@ -1,8 +1,8 @@
 //! Rewrites stored messages of any format in the plainest form that every provider accepts.
 //!
 //! The result is again a stored message. It has only the AI SDK's parts for texts, files, calls and results,
-//! which requests translate and adapters understand. Since it is written from the neutral form, whatever the
-//! server does not know is gone too.
+//! which requests translate and adapters understand. It is written from the format-neutral representation, so
+//! parts and fields that the server does not know are dropped too.
 
 use std::borrow::Cow;
 use std::mem;
@@ -22,12 +22,12 @@ use crate::stored::Stored;
 const GUARDED: [&str; 2] = ["\"guardContent\"", "\"guard_content\""];
 /// Strings that identify the user's decision on a call, in a `UIMessage` and in a `ModelMessage`.
 const DECIDED: [&str; 2] = ["\"approval-responded\"", "\"tool-approval-response\""];
-/// Most calls of one round whose results are looked for, which keeps the cost linear.
+/// The maximum number of calls in one round that are matched with results. The bound keeps the cost linear.
 const WAITING_MAX: usize = 1_024;
-/// Some providers reject an empty result.
+/// Replaces an empty tool result, which some providers reject.
 const NO_OUTPUT: &str = "(no output)";
 
-/// What becomes of a message.
+/// The changes to apply to one message.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Rewrite {
     /// Whether the message loses everything that is particular to its provider.
@@ -39,11 +39,11 @@ pub(super) struct Rewrite {
 /// One message after a rewrite. A message of the window may become several, or none.
 #[derive(Debug)]
 pub struct Plain {
-    /// The position of the message that it comes from.
+    /// The position of the original message in the window.
     pub at: usize,
     /// The rewritten message. `None` if the original message stays as it is.
     pub body: Option<String>,
-    /// Whether a placeholder has replaced one of that message's files.
+    /// Whether a placeholder has replaced a file of the original message.
     pub lacks_files: bool,
 }
 
@@ -76,7 +76,7 @@ pub(super) fn rewrite(
             Some(body) => read(&mut reader, Shown { body: body.as_bytes(), ..*shown })
                 .filter(|(speaker, _)| *speaker != Speaker::System)
                 .map(|(speaker, parts)| writer.message(body, speaker, &parts, rewrites[at])),
-            // It keeps its reasoning and the IDs of its calls.
+            // Replace only the files, so that the message keeps its reasoning and the IDs of its calls.
             None if loses_files[at] => {
                 str::from_utf8(shown.body).ok().and_then(without_files).map(|it| vec![it])
             }
@@ -118,8 +118,8 @@ pub(super) fn parts_of<'a>(shown: &Shown<'a>) -> Option<(Speaker, Vec<MessagePar
     read(&mut reader(), *shown).filter(|_| shown.to_seq.is_none())
 }
 
-/// How many of these messages may be rewritten. If they end with the user's decision on a call, the AI SDK
-/// has yet to act on it, and needs that turn as it is.
+/// How many of these messages may be rewritten. If the last one has the user's decision on a call, the AI SDK
+/// has yet to act on that decision, and needs the current turn unchanged.
 pub(super) fn before_approved_calls(messages: &[Shown<'_>]) -> usize {
     if messages.last().is_some_and(|last| has_any(last.body, DECIDED)) {
         newest_user_message(messages).map_or(0, |at| at + 1)
@@ -132,7 +132,7 @@ fn has_any(body: &[u8], needles: [&str; 2]) -> bool {
     needles.iter().any(|needle| memchr::memmem::find(body, needle.as_bytes()).is_some())
 }
 
-/// With this target, the reader interprets the most parts instead of copying them.
+/// A reader for Chat Completions, the target for which the most parts are interpreted instead of copied.
 fn reader<'a>() -> Reader<'a> {
     Reader::new(Format::OpenaiChat.into(), 0)
 }
@@ -184,12 +184,13 @@ struct Waiting {
 
 #[derive(Default)]
 struct Writer {
-    /// Calls are numbered in their order. So their IDs depend on no seq, and suit the strictest provider.
+    /// Calls are numbered consecutively, so their IDs do not depend on seqs, and suit the strictest provider.
     call_count: usize,
     waiting: Vec<Waiting>,
     /// Whether another speaker has followed the assistant, whose next call then begins a new round.
     has_round_ended: bool,
-    /// The speaker's own parts in the current step, and its results or records.
+    /// The speaker's own parts in the current step. `results` has the step's tool results, or their text
+    /// records.
     said: Parts,
     results: Parts,
     /// The role and the parts of each message that the current one has become.
@@ -249,7 +250,8 @@ impl Writer {
         let mut said = self.said.take();
         let results = (if rewrite.rounds_as_text { "user" } else { "tool" }, self.results.take());
         if said.first().is_some_and(|part| part.starts_with(r#"{"type":"tool-call""#)) {
-            // Chat Completions then has an empty `content` in place of `null`, which some servers reject.
+            // With an empty text, Chat Completions gets an empty `content` instead of `null`, which some
+            // servers reject.
             said.insert(0, text_part(""));
         }
         let messages = match speaker {
@@ -282,7 +284,8 @@ impl Writer {
         let name = &call.name;
         let input = input_object(&call.input);
         if rewrite.rounds_as_text {
-            // As the assistant's text, a model would imitate the record instead of calling its tools.
+            // The record goes into a user message. In an assistant message, the model would imitate it
+            // instead of calling its tools.
             let label = format!("Record: the assistant called the tool {} with this input", one_line(name));
             self.results.add_text(&record(&label, &unquoted(&json_as_text(&input))), false);
         } else {

@@ -1,16 +1,18 @@
-//! Decides when the original request is tried again. A step is a guess, and its cause may have passed.
+//! Decides when the original request is tried again. A fallback step is a guess, and the problem that caused
+//! it may have gone away.
 //!
 //! Probes are due on the first call of the turns 1, 2, 4, 8 and so on after the reply that has recorded the
 //! oldest step in force. So a transient error costs a turn or two, and a lasting cause few rejections. The
 //! turns are counted in the window, and no counter is stored.
 //!
-//! Those probes cannot end a step that a transient error has added to a lasting one. So the turn after a
-//! further step tries the earlier ones alone.
+//! Those probes omit all steps, so they keep failing if one step is needed permanently, and cannot end a
+//! second step that a transient error has added. So the turn after a further step tries the earlier steps
+//! alone.
 //!
-//! A probe that fails in any way is retried with the steps in force, unless it was refused. If the client
-//! cannot do that, the log shows the failed turn, and the next one gets no probe. The log does not show that
-//! the same call is made again, as after a timeout. So a client announces each probe, and skips one that was
-//! announced before.
+//! A probe that fails in any way is retried with the steps in force, unless a content filter refused it. If
+//! the client cannot retry, the log shows the failed turn, and the next turn gets no probe. The log does not
+//! show when the same call is repeated, as after a timeout. So a client announces each probe, and skips a
+//! probe that was announced before.
 
 use super::Recorded;
 use super::in_force::{Origin, receipt_of};
@@ -21,7 +23,7 @@ use crate::request::Shown;
 /// after every this many events.
 const EVENTS_BETWEEN_PROBES: u64 = 128;
 
-/// Which steps in force a request omits. A reply to it ends them.
+/// Which of the steps in force a request omits. A stored reply to the request ends the omitted steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Probe {
     #[default]
@@ -60,8 +62,8 @@ pub(super) fn due(recorded: &Recorded, messages: &[Shown<'_>]) -> Probe {
     }
 }
 
-/// Whether the newest user message follows the last reply as closely as in the two turns before. After a call
-/// that has failed, the user's next message is further away, even if the first one was rewound. The usual
+/// Whether the newest user message is as many seqs after the last reply as in the two previous turns. After a
+/// failed call, the user's next message is further away, even if the failed one was rewound. The usual
 /// distance need not be 1: an application may add a note or a second message to every turn.
 fn is_first_try(messages: &[Shown<'_>]) -> bool {
     let mut asked_at = None;
@@ -95,7 +97,7 @@ fn scheduled(recorded: &Recorded, messages: &[Shown<'_>]) -> Probe {
     if is_due { Probe::All } else { Probe::None }
 }
 
-/// Where each turn after a reply begins. Empty if the newest has a reply already.
+/// The first seq of each turn after the reply at `reply_seq`. Empty if the newest turn already has a reply.
 fn turns_up_to_a_new_one(reply_seq: u64, messages: &[Shown<'_>]) -> Vec<u64> {
     let mut turns = Vec::new();
     let mut awaits_reply = false;

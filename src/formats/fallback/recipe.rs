@@ -12,14 +12,14 @@ pub enum Step {
     Strict,
     /// Only texts, files, tool calls and their results.
     Clean,
-    /// Placeholders for some [`Files`].
+    /// Placeholders replace the selected [`Files`].
     Files,
-    /// Tool rounds as records on the user's side.
+    /// Tool calls and results become text records in user messages.
     Text,
     /// The first request at half the size.
     Half,
-    /// The first request without the cache breakpoints that the server adds. It comes last, because it makes
-    /// every later request dearer.
+    /// The first request without the cache breakpoints that the server adds. This step comes last, because it
+    /// makes every later request more expensive.
     Uncached,
 }
 
@@ -83,7 +83,7 @@ impl Step {
 /// Which files a step hides, in the order in which they are tried. The newest user message keeps its files.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Files {
-    /// The files since the last reply. The provider has accepted all others before.
+    /// The files since the last reply. The provider has already accepted all earlier files.
     Recent,
     /// The files of earlier messages with a link or a file ID, which may have expired.
     Linked,
@@ -110,8 +110,7 @@ pub struct Recipe {
     pub keeps_reasoning: bool,
     /// Whether an earlier attempt of the same model call was too long.
     pub has_overflowed: bool,
-    /// Whether this attempt holds a lifted limit again because of an outage, which may have had nothing to do
-    /// with size.
+    /// Whether this attempt reinstates a lifted limit because of an outage, which may be unrelated to size.
     pub follows_outage: bool,
 }
 

@@ -6,7 +6,8 @@
 
 use crate::overflow::has_number_as_code;
 
-/// Z.ai's code, whose message depends on the account's language.
+/// Z.ai's error code for a refusal. Its message cannot be matched, because it depends on the account's
+/// language.
 const GLM_REFUSAL: &str = "1301";
 /// Words that indicate a refusal in the code or type of an error, or in the name of an exception.
 const WORDS: [&str; 6] = ["policy", "policies", "safety", "moderation", "guardrail", "content_filter"];
@@ -58,7 +59,7 @@ pub(super) fn mentions(error: &str, phrases: &[&str]) -> bool {
     phrases.iter().any(|phrase| error.match_indices(phrase).any(|(at, _)| !error[..at].ends_with('_')))
 }
 
-/// Whether a code or a type of the error speaks of a refusal.
+/// Whether the error's code, type or exception name indicates a refusal.
 pub(super) fn has_code(error: &str) -> bool {
     let is_exception = |word: &&str| word.ends_with("error") || word.ends_with("exception");
     let whole = error.trim_matches('"');
@@ -76,8 +77,9 @@ struct Object {
     has_code: bool,
 }
 
-/// Gateways and SDKs put a provider's error into a text, as JSON, as escaped JSON or as Python prints it, and
-/// may truncate it. So this is no parser: it looks at the pieces between quotes of either kind.
+/// Whether a code or type field of the provider's error indicates a refusal. Gateways and SDKs embed that
+/// error in a text, as JSON, as escaped JSON or as Python prints it, and may truncate it. So instead of
+/// parsing, this looks at the pieces between single or double quotes.
 fn has_code_in_a_field(error: &str) -> bool {
     let pieces: Vec<&str> = error.split(['"', '\'']).map(|piece| piece.trim_end_matches('\\')).collect();
     let mut open = Vec::<Object>::new();

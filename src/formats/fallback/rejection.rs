@@ -1,8 +1,8 @@
 //! Decides from a provider's status and error whether another request could succeed.
 //!
-//! Words only rule a retry out, or stand in for a status that says nothing. So an unknown wording costs a few
-//! rejected calls, and never a chat. An error may quote the request, so they must be specific. They come
-//! from the providers' documentation and public reports.
+//! The error's wording is used only to rule out a retry, or when the status is uninformative. So an unknown
+//! wording costs a few rejected calls, but never leaves a chat stuck. An error may quote the request, so the
+//! phrases must be specific. They come from the providers' documentation and public reports.
 
 use super::refusal::{self, mentions};
 use crate::overflow::Overflow;
@@ -43,8 +43,8 @@ const ACCOUNT: [&str; 30] = [
 /// Local model servers respond with 500 if the model's chat template rejects the messages.
 const TEMPLATE: [&str; 7] =
     ["template", "jinja", "while executing", "roles must", "system message", "tool call", "no user query"];
-/// An error inside a stream has no status, but says that it is of this kind. So does the error of an AI SDK
-/// provider that cannot convert a part, such as a type of file.
+/// Error codes that indicate an invalid request when there is no status: in an error inside a stream, or from
+/// an AI SDK provider that cannot convert a part, such as a type of file.
 const INVALID: [&str; 17] = [
     "invalid_request",
     "invalid_argument",
@@ -70,7 +70,7 @@ const INVALID: [&str; 17] = [
 pub enum Rejection {
     /// The request has more tokens than the model's context.
     Overflow(Overflow),
-    /// The request breaks a rule, which may be one for its history.
+    /// The request breaks one of the provider's rules, possibly a rule about its messages.
     Invalid,
     /// The request has too many bytes.
     TooLarge,

@@ -10,7 +10,8 @@ const HALVED_AGAIN_TOKENS_MIN: u32 = 2_000;
 /// What to try next: the first of these steps that changes the request. Clients treat its text as opaque.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
-    /// This recipe, even if it changes nothing. With a limit that is held, the window is not lifted.
+    /// Exactly this recipe, even if it changes nothing. A held limit applies to the window, and is not
+    /// lifted.
     Exactly(Recipe, Limit),
     FirstOf(Steps),
 }
@@ -20,7 +21,7 @@ pub enum Retry {
 pub struct Steps {
     pub(super) from: Step,
     pub(super) to: Step,
-    /// Where [`Step::Files`] begins.
+    /// The first selection of files that [`Step::Files`] tries.
     pub(super) files: Files,
     /// The size of the rejected window, if that was halved already. Otherwise 0.
     pub halved_tokens: u32,
@@ -28,8 +29,9 @@ pub struct Steps {
 }
 
 impl Retry {
-    /// `tokens` is the size of the rejected window. `None` if nothing is left to try. A call starts again at
-    /// most once each after a probe, a lifted limit and an overflow, so every sequence of attempts ends.
+    /// Chooses the retry after a rejected attempt. `tokens` is the size of the rejected window. `None` if
+    /// nothing is left to try. The steps restart at most once each after a probe, a lifted limit and an
+    /// overflow, so every sequence of attempts ends.
     pub fn after(attempt: Attempt, tokens: u32, rejection: Rejection) -> Option<Retry> {
         let Attempt { recipe: tried, passed_on, probe, .. } = attempt;
         let held = if let Limit::Held(_) = passed_on.limit { passed_on.limit } else { Limit::None };
@@ -44,7 +46,8 @@ impl Retry {
         };
         let (lowest, lowest_files, to) = match rejection {
             Rejection::Content => return None,
-            // A gateway may respond to a request that is far too large with any error.
+            // Retry a probe after any error, since a gateway may respond to an oversized request with any
+            // status.
             _ if probe != Probe::None => return Some(exactly(Step::First, false)),
             Rejection::Other if held_again.is_some() && tried.step == Step::First => {
                 return Some(exactly(Step::Same, tried.has_overflowed));
@@ -56,7 +59,8 @@ impl Retry {
                 return Some(exactly(Step::Same, tried.has_overflowed));
             }
             Rejection::Invalid => (Step::Strict, Files::Recent, Step::Uncached),
-            // Files are too large together, and the model needs the recent ones most.
+            // The files are too large in total. Hide older ones first, since the model needs the recent ones
+            // most.
             Rejection::TooLarge => (Step::Clean, Files::Linked, Step::Half),
             Rejection::Forbidden => (Step::Files, Files::Recent, Step::Files),
         };
@@ -64,7 +68,8 @@ impl Retry {
             return held_again;
         }
         let (next, files) = match (tried.step, tried.files.next()) {
-            // The reasoning that was kept may be bound to the hidden files.
+            // The kept reasoning may be bound to the hidden files, so hide the same files again and drop the
+            // reasoning.
             (Step::Files, _) if tried.keeps_reasoning && to != Step::Files => (Step::Files, tried.files),
             (Step::Files, Some(files)) => (Step::Files, files),
             (Step::Half, _) if held != Limit::None && tokens >= HALVED_AGAIN_TOKENS_MIN => {
@@ -98,10 +103,11 @@ impl Steps {
         steps.filter(|step| *step < Step::Half).flat_map(of_step)
     }
 
-    /// The earlier recipes that one of [`Self::recipes`] may equal.
+    /// The recipes that were already rejected, and that may yield the same request as one of
+    /// [`Self::recipes`].
     pub fn rejected(self) -> impl Iterator<Item = Recipe> {
         let previous = if self.is_for_files_only() { Step::First } else { self.from.previous() };
-        // `Files::Recent` may have been skipped.
+        // `Files::Recent` is not listed, because it may have been skipped.
         let earlier = [Files::Linked, Files::Earlier].into_iter();
         let earlier = earlier.filter(move |files| self.from == Step::Files && *files < self.files);
         earlier.map(move |files| self.recipe(Step::Files, files)).chain([self.recipe(previous, Files::All)])
@@ -111,8 +117,9 @@ impl Steps {
         (self.from..=self.to).contains(&step)
     }
 
-    /// Whether only files may be hidden, as after a 403. That status may be a refusal in unknown words, and a
-    /// provider may recognise a conversation that it has stopped by its reasoning.
+    /// Whether only files may be hidden, as after a 403. That status may be a content refusal in unknown
+    /// wording. The reasoning must then stay, since a provider may use it to recognise a conversation that it
+    /// has blocked.
     fn is_for_files_only(self) -> bool {
         self.to == Step::Files
     }

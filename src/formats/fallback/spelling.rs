@@ -10,10 +10,10 @@
 //! | passing it on | [`PROBES_NEWEST`] without [`IS_PROBE`] |
 //! | [`Recipe::follows_outage`] | `first`, with [`KEEPS_REASONING`] |
 //! | [`Limit::Lifted`] | a budget without [`HOLDS_LIMIT`], in any step but `half` |
-//! | [`Limit::Outgrown`] | the same, with the largest budget |
+//! | [`Limit::Outgrown`] | like a lifted limit, with the largest budget |
 //!
-//! A retry is `FROM.TO.OVERFLOWS`, and any further details in the form of an attempt. One that holds a
-//! limit is only an attempt.
+//! A retry is `FROM.TO.OVERFLOWS`, followed by any further details in the form of an attempt. A retry that
+//! holds a limit is written as an attempt alone.
 
 use std::fmt;
 
@@ -34,7 +34,8 @@ const FILES: [(Files, u8); 4] =
 const FILES_MASK: u8 = 48;
 const KEEPS_REASONING: u8 = 64;
 const PROBES_NEWEST: u8 = 128;
-/// A retry that has only [`Step::Uncached`] left asks to halve this many tokens, so release 0.5.0 gives up.
+/// The `halved_tokens` that encodes a retry with only [`Step::Uncached`] left. Release 0.5.0 does not know
+/// that step, and gives up because it cannot halve so few tokens.
 const TOO_FEW_TO_HALVE: u32 = 1;
 
 /// A digest of the model's name and the format in which it gets requests.
@@ -117,8 +118,8 @@ impl fmt::Display for Attempt {
 }
 
 impl Retry {
-    /// The receipt of a retry is a token too, for that very attempt. A client that stores a run only when it
-    /// ends reads its later windows with that.
+    /// Parses a retry token. The receipt of a retry is also a valid token, which repeats the same attempt. A
+    /// client that stores a run only when it ends uses that receipt to read the run's later windows.
     pub fn parse(token: &str) -> Option<Retry> {
         let details = Attempt::in_receipt(token);
         let Some((from, to, has_overflowed)) = token.split(SEPARATOR).next().and_then(parse_range) else {

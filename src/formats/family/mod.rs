@@ -83,9 +83,10 @@ pub(crate) enum Reasoning {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Breakpoints {
     Accepted,
-    /// The model may be Claude. A client that asks for breakpoints expects that.
+    /// Breakpoints are sent only if the client asks for them, which suggests that the model is Claude.
     IfAskedFor,
-    /// Only on Bedrock, for five minutes, in no message with tool results, and not directly after media.
+    /// Breakpoints are accepted only on Bedrock, with a five-minute lifetime, and neither in a message with
+    /// tool results nor directly after media.
     OnBedrock,
     Rejected,
 }
@@ -151,7 +152,7 @@ const FAMILIES: [(&str, &[&str], Rules); 13] = {
 };
 /// If no model is named, only the format's rules apply.
 const UNNAMED: Rules = rules(Roles::Any, Reasoning::Any, Breakpoints::IfAskedFor, Tools::Any);
-/// An unknown model may well have a strict chat template.
+/// The rules for a model of no known family, which may well have a strict chat template.
 const UNKNOWN: Rules = Rules { roles: Roles::Joined, ..UNNAMED };
 
 /// The model that gets a request, as far as the request depends on it. By default, none is named.
@@ -215,8 +216,8 @@ impl Model {
         Ok(model)
     }
 
-    /// The model of a read. A stated `family` overrides what its `name` shows. Claude without any version
-    /// then counts as the newest, and Qwen as Qwen 3.
+    /// The model for which a window is read. A stated `family` overrides the family that `name` indicates.
+    /// Claude without any version then counts as the newest, and Qwen as Qwen 3.
     pub fn of(name: Option<&str>, family: Option<Model>) -> Model {
         let named = name.map(Model::named).unwrap_or_default();
         let Some(family) = family else { return named };
@@ -227,7 +228,7 @@ impl Model {
         let binding = family.binding.or(named.binding).unwrap_or(ReasoningRule::Bound);
         Model {
             family: family.family,
-            // The name of a family alone says less than that of one of its models.
+            // A model's name gives more specific rules than the bare name of its family.
             rules: if is_refined_by_name { named.rules } else { family.rules },
             binding: family.is_claude().then_some(binding),
             is_on_bedrock: named.is_on_bedrock || family.is_on_bedrock,
@@ -304,7 +305,8 @@ fn family_of(name: &str) -> Option<(&'static str, Rules)> {
 
 /// The rules of a model, given those of its family.
 fn rules_of(name: &str, mut rules: Rules) -> Rules {
-    // Their templates keep only the last system message. Ollama names them by their size alone.
+    // The chat templates of distilled R1 models keep only the last system message. Ollama's names for these
+    // models have only a size, and no `distill`.
     if is_r1(name) && (name.contains("distill") || has_size(name) && !name.contains("671b")) {
         rules.roles = Roles::OneSystem;
     }
@@ -323,7 +325,7 @@ fn rules_of(name: &str, mut rules: Rules) -> Rules {
         if version.0 == 2 {
             rules.tools = Tools::OnlyIndexed;
         }
-        // Hosts of the models that do not think may reject the field.
+        // Hosts of the Kimi models that do not think may reject a reasoning field.
         if version >= (2, 5) || name.contains("thinking") {
             rules.reasoning = Reasoning::UnsignedWithCalls;
         }

@@ -1,7 +1,8 @@
 //! Which models drop the unsigned reasoning of earlier turns, by their published chat templates.
 //!
-//! A name that may stand for another template keeps everything. So do GLM, Kimi, MiniMax and DeepSeek V3,
-//! whose hosts differ. A client can [state](super::Model::with_stated) what its host does.
+//! If a name could belong to a model with another template, all reasoning is kept. The same applies to GLM,
+//! Kimi, MiniMax and DeepSeek V3, whose hosts differ. A client can [state](super::Model::with_stated) what
+//! its host does.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +10,7 @@ use super::names::{has_size, is_r1, version_after};
 
 /// Words in the names of Qwen models that do not think, or that have no published template.
 const OTHER_QWENS: [&str; 6] = ["coder", "instruct", "preview", "max", "plus", "flash"];
-/// Lines of Qwen 3 that have a thinking model and another one, with different templates.
+/// Qwen 3 series that come as a thinking and a non-thinking model, with different templates.
 const TWIN_QWENS: [&str; 4] = ["2507", "next", "vl", "omni"];
 
 /// What a model does with the unsigned reasoning before the newest user message.
@@ -63,7 +64,7 @@ impl Template {
     pub(super) const DROPS: Template =
         Template { old_reasoning: OldReasoning::Dropped, think_tags: ThinkTags::Reasoning, is_stated: false };
 
-    /// `None` if the name does not tell.
+    /// The template of the model with this name. `None` if the name does not identify it.
     pub(super) fn of(family: Option<&str>, name: &str) -> Option<Template> {
         let drops_fields = Template { think_tags: ThinkTags::Text, ..Template::DROPS };
         let dropping = match family {
@@ -79,7 +80,7 @@ impl Template {
     }
 }
 
-/// Qwen reads its old reasoning again since version 3.7.
+/// Whether a Qwen model drops old reasoning. From version 3.7 on, Qwen reads old reasoning again.
 fn qwen_drops(name: &str) -> Option<bool> {
     let has =
         |words: &[&str]| name.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| words.contains(&word));

@@ -18,8 +18,8 @@ pub struct Digests {
     pub by_first: Option<[u8; 16]>,
 }
 
-/// Delimits the fields that only some messages have. It cannot be mistaken for the length of a text, because
-/// no text is that long.
+/// Delimits the fields that only some messages have. The value cannot be mistaken for the length of a text,
+/// because no text is that long.
 const DELIMITER: u64 = u64::MAX;
 
 impl Digests {

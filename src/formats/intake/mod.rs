@@ -73,7 +73,7 @@ impl<'a> Message<'a> {
             Message::of_fields(&sent, format)?
         };
         message.token_count = sent.token_count()?;
-        // The counts no longer fit if somebody has edited the copy.
+        // Ignore the parts' token counts if they no longer match the message, as after an edit of the copy.
         let in_parts: u64 = sent.part_tokens.iter().map(|(tokens, _)| u64::from(*tokens)).sum();
         let fits = message.token_count.is_some_and(|total| in_parts <= total.into());
         if fits && sent.part_tokens.len() == message.parts.len() {
@@ -139,8 +139,8 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// The planner passes over a message without words. But one of AI SDK 4 may have files or calls outside
-    /// its parts, so it is recorded as a text.
+    /// Makes the planner keep an AI SDK 4 message that has files or calls outside its parts. The planner
+    /// skips a message without content, so the message's only part is recorded as a text.
     fn show_outside_to_planner(&mut self) {
         if self.extra_fields.is_empty() || self.parts.len() > 1 || self.outside().is_none() {
             return;
@@ -172,8 +172,8 @@ impl<'a> Message<'a> {
         Ok(())
     }
 
-    /// Finds the message's own id, also if it was read without a format. A copy of a redacted message stays
-    /// redacted: it equals any content.
+    /// Sets the message's own ID, even if the message was read without a format. A copy of a redacted message
+    /// stays redacted: its content digest matches any content.
     pub fn find_id(&mut self) {
         let mut body = String::with_capacity(self.body_bytes());
         self.write(|piece| body.push_str(piece));
@@ -225,7 +225,7 @@ impl<'a> Message<'a> {
         Outside::of(Speaker::of(self.role.as_bytes())?, is_one_text, extra_fields)
     }
 
-    /// The same as [`hints_of`](crate::hints::hints_of) its body.
+    /// The planner's hints. Equals the result of [`hints_of`](crate::hints::hints_of) for the message's body.
     pub fn hints(&self) -> Hints {
         if self.metadata == NO_METADATA && self.extra_fields.is_empty() {
             return Hints::NONE;

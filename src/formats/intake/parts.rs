@@ -28,7 +28,7 @@ pub(super) struct Found<'a> {
     /// The list as it was sent, if it is stored unchanged.
     pub(super) json: Option<&'a str>,
     pub(super) sent_as: Option<SentAs>,
-    /// See [`Message`](super::Message).
+    /// How many of the parts a node of version 0.1.0 would keep. `None` if it would reject the message.
     pub(super) kept_by_first: Option<usize>,
     /// `content` or `tool_calls` as sent, if they did not become parts.
     pub(super) extra_fields: Vec<&'a str>,
@@ -60,7 +60,8 @@ pub(super) fn find<'a>(sent: &Sent<'a>, role: &str, format: Option<Format>) -> R
         found.parts.push(one(part.into(), "", 0)?);
         found.sent_as = Some(SentAs::Beside);
     } else if sent.content.is_none() && !matches!(role, "assistant" | "model") {
-        // A model may have nothing to say. Anybody else has put the words into a field that nobody reads.
+        // A model's reply may be empty. For any other role, the content is probably in a field that the
+        // server does not read.
         return Err(must_be(".parts", "an array of objects"));
     }
     Ok(found)

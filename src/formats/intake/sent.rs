@@ -15,7 +15,7 @@ const EXTRA_FIELDS_MAX: usize = 64;
 /// Fields that the server adds when a message is read. They are ignored when it is sent again.
 const STAMPS: [&str; 4] = ["seq", "to_seq", "inserted_at", "taken_back"];
 
-/// A field by which a whole response of a provider is known, and what to append instead.
+/// Fields that identify a provider's whole response, each with what the client should append instead.
 const RESPONSES: [(&str, &str); 6] = [
     ("choices", "`choices[0].message`"),
     ("candidates", "`candidates[0].content`"),
@@ -127,7 +127,7 @@ impl<'a> Sent<'a> {
             return Ok(role);
         }
         if format == Some(Format::Gemini) && self.parts.is_some() && self.role.is_none() {
-            // Gemini's default.
+            // Gemini's default role is `user`.
             return Ok((r#""user""#, Cow::Borrowed("user")));
         }
         Err(match RESPONSES.iter().find(|(field, _)| self.extra_field(field).is_some()) {
@@ -183,8 +183,8 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// The OpenAI Agents SDK for JavaScript has items of its own, which resemble those of the API. No call
-    /// of theirs would find its result.
+    /// Rejects the items of the OpenAI Agents SDK for JavaScript. They resemble those of the Responses API,
+    /// but use `callId`, so their calls could not be paired with results.
     pub(super) fn check_item(&self, format: Option<Format>) -> Result<(), Rejected> {
         let is_of_agents = self.extra_field("callId").is_some() && self.extra_field("call_id").is_none();
         if is_of_agents && format == Some(Format::OpenaiResponses) && !self.is_stamped {
@@ -211,7 +211,7 @@ impl<'a> Sent<'a> {
         }
     }
 
-    /// The message's own date, with its name.
+    /// The message's date field as written, including the field's name.
     pub(super) fn date(&self) -> Option<&'a str> {
         self.extra_fields.iter().find(|field| is_date(field)).map(|field| field.text)
     }

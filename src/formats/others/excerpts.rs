@@ -8,8 +8,8 @@
 //! [assistant] …so renew it before you apply for the visa.
 //! ```
 //!
-//! Requests that have been answered contain it, so a change of the text invalidates their prompt caches and
-//! signed reasoning. It never grows when a hit is lost, except by the lines that say so.
+//! Earlier requests contain this text, so changing its format invalidates their prompt caches and signed
+//! reasoning. When a hit becomes unavailable, the text grows by no more than the lines that report the loss.
 
 use std::fmt::Write;
 
@@ -23,15 +23,16 @@ use crate::recall::DATE;
 const HEADING: &str = "Excerpts of the user's other chats:";
 const GONE: &str = "[no longer available]";
 const UNREACHABLE: &str = "[not available at the moment]";
-/// What those two lines may add.
+/// The tokens reserved for the [`GONE`] and [`UNREACHABLE`] lines.
 pub(super) const LOSS_TOKENS: u64 = 16;
 /// Hits of a chat share a heading while their seqs and times are at most this far apart.
 const SEQ_GAP_MAX: u64 = 4;
 const TIME_GAP_MS_MAX: u64 = 3_600_000;
-/// Reading on from a heading begins with the whole message, unless the hit is this far into it.
+/// The `at` position in a heading points to the start of the message, unless the hit is at least this many
+/// bytes into the message.
 const FAR_BYTES: usize = 2_000;
 
-/// What has become of a hit.
+/// The result of looking up a hit in its chat.
 #[derive(Clone, Debug)]
 pub enum Source {
     Found(Quote),

@@ -1,4 +1,4 @@
-//! Recall across chats: what a model gets of the other chats of its user.
+//! Recall across chats: lets a model search and read its user's other chats.
 //!
 //! A search returns only a [`Reference`] to its hits, which the calling chat stores. Before each model call,
 //! the reference is expanded from the sources as they are then. Decision 033 has the reasons.
@@ -6,7 +6,7 @@
 //! - [`scope`] compares a chat's metadata with what the application has stated.
 //! - [`said`] extracts what user and assistant said in a message, and quotes parts of that.
 //! - [`page`] chooses the hits of a search, and writes the tool's result.
-//! - [`reference`] spells those hits, and finds a reference in a stored message.
+//! - [`reference`] encodes those hits, and finds a reference in a stored message.
 //! - [`excerpts`] writes the text that replaces a reference.
 
 mod excerpts;

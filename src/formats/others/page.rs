@@ -9,9 +9,9 @@ use super::said::Said;
 use crate::search::rank::{Query, Text};
 use crate::tokens::Estimator;
 
-/// What a passage of the assistant counts. Its replies are long, and repeat what the user has said.
+/// The ranking weight of the assistant's passages. Its replies are long, and repeat what the user has said.
 const ASSISTANT_WEIGHT: f32 = 0.7;
-/// How much of a chat's first message stands for the chat.
+/// How many bytes of a chat's first message represent the chat in a list of chats.
 const OPENING_BYTES: usize = 300;
 /// Room for the advice that follows the reference.
 const ADVICE_TOKENS: u64 = 40;
@@ -19,24 +19,25 @@ const ADVICE_TOKENS: u64 = 40;
 /// What a search has read of a chat.
 pub struct Chat {
     pub key: ChatKey,
-    /// The oldest first.
+    /// The chat's messages, oldest first.
     pub messages: Vec<Said>,
 }
 
 /// What a search has not read.
 #[derive(Clone, Copy, Default)]
 pub struct Coverage {
-    /// It has reached a limit. The other chats last changed at this time or before.
+    /// Set if the search has reached a limit. The unsearched chats last changed at or before this time.
     pub older_ms: Option<u64>,
     pub is_partial: bool,
 }
 
-/// Where to read on. A model gets it as `CHAT.SEQ.CHECK`, or with `.BYTE` after that.
+/// A position in another chat from which to continue reading. A model receives it as `CHAT.SEQ.CHECK`,
+/// optionally followed by `.BYTE`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
     pub chat: ChatKey,
     pub seq: u64,
-    /// The last digits of the message's [check](super::Hit::check). Three of them make one token.
+    /// The last three digits of the message's [check](super::Hit::check), which cost one token.
     check: u16,
     byte: usize,
 }
@@ -49,7 +50,7 @@ impl Place {
     pub fn parse(text: &str) -> Option<Place> {
         let numbers = text.trim_start_matches("at=").split('.').map(|number| number.parse().ok());
         let (chat, seq, check, byte) = match numbers.collect::<Option<Vec<u64>>>()?[..] {
-            // A model may shorten it, or try another seq.
+            // A model may omit the check, or try another seq.
             [chat, seq] => (chat, seq, 0, 0),
             [chat, seq, check] => (chat, seq, check, 0),
             [chat, seq, check, byte] => (chat, seq, check, byte),
@@ -86,7 +87,7 @@ struct Candidate<'c> {
 }
 
 pub struct PageWriter<'c> {
-    /// The one that changed last comes first.
+    /// The chats, most recently changed first.
     pub chats: &'c [Chat],
     pub coverage: Coverage,
     pub max_tokens: u64,
@@ -122,7 +123,8 @@ impl<'c> PageWriter<'c> {
         self.page_of(candidates, offset, "No other chat was found.")
     }
 
-    /// The messages of the first chat, which were read from `at` on. `unread_seq` follows them.
+    /// A page with the messages of the first chat, starting at `at`. `unread_seq` is the first seq that was
+    /// not read.
     pub fn read_on(&self, at: Place, unread_seq: Option<u64>) -> Page {
         let messages = self.chats.first().into_iter().flat_map(|chat| &chat.messages);
         let rest = |said: &'c Said| {

@@ -1,7 +1,7 @@
 //! The text that a chat stores in place of excerpts: `[excerpts of other chats, 1874 tokens: Qm9v…]`.
 //!
-//! An erasure does not reach it, so it contains no text, no ID, and no digest of either. Logs keep it, so its
-//! spelling must never change.
+//! Erasing a source chat does not change the references to it, so a reference contains no text, no ID, and no
+//! digest of either. References are stored in logs, so their encoding must never change.
 
 use std::fmt::{self, Display};
 use std::ops::Range;
@@ -26,7 +26,8 @@ pub(super) const BYTES_PER_TOKEN_MAX: usize = 8;
 /// The maximum length of the encoded hits: five numbers for each, of at most ten bytes.
 const ENCODED_LEN_MAX: usize = HITS_MAX * 50 * 4 / 3;
 
-/// Finds a chat without its ID: by its creation time in milliseconds, and its group in the lowest byte.
+/// Identifies a chat without its ID: by its creation time in milliseconds, and its Raft group in the lowest
+/// byte.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ChatKey(pub(super) u64);
 
@@ -49,17 +50,18 @@ impl ChatKey {
 pub struct Hit {
     pub chat: ChatKey,
     pub seq: u64,
-    /// From the time of the message's append and the length of its text. Two chats may have one key, and
-    /// after a restore, another message may have the seq.
+    /// A checksum of the message's append time and text length. It detects a wrong message: two chats may
+    /// have the same key, and after a restore, another message may have the seq.
     pub check: u16,
     pub bytes: Range<usize>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reference {
-    /// At least those of its [expansion](super::excerpts), by OpenAI's newest encoding.
+    /// An upper bound on the tokens of the reference's [expansion](super::excerpts), in OpenAI's newest
+    /// encoding.
     pub tokens: u32,
-    /// The best first.
+    /// The hits, best first.
     pub hits: Vec<Hit>,
 }
 

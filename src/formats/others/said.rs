@@ -1,8 +1,8 @@
 //! What the user or the assistant said in a message.
 //!
-//! Tool results and files are left out: they carry injected instructions, and most of the bytes. References
-//! name ranges of this text, so a change of the rules here ends the references to the messages that it
-//! affects.
+//! Tool results and files are left out: they may carry injected instructions, and hold most of the bytes.
+//! References store byte ranges of this text, so changing the rules here invalidates the references to the
+//! affected messages.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use crate::reduce::END_TAG;
 use crate::search::texts_of;
 use crate::stored::Stored;
 
-/// Nodes exchange the types of this file, so the names must not change.
+/// The text of one message. Nodes exchange the types of this file, so their field names must not change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Said {
     pub seq: u64,
@@ -34,12 +34,12 @@ pub struct Quote {
     pub is_user: bool,
     pub written_at_ms: i64,
     pub text: String,
-    /// Whether the message goes on after it.
+    /// Whether the message continues after the quote.
     pub has_more: bool,
 }
 
 impl Said {
-    /// `None` if the stored message has no such text.
+    /// `None` if the stored message is redacted, or has no text of the user or the assistant.
     pub fn read(seq: u64, body: &str, inserted_at_ms: u64) -> Option<Said> {
         let stored = Stored::read(body).filter(|stored| !stored.is_redacted)?;
         let is_user = match Speaker::of(stored.role.as_bytes())? {

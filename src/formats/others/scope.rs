@@ -19,8 +19,8 @@ pub struct Stated {
 }
 
 impl Stated {
-    /// `value` is a text, or a list as JSON. `None` for an object, and for a value that is or contains
-    /// nothing, which all chats without an owner might share.
+    /// Parses a stated value: a text, or a list as JSON. `None` for an object, and for a value that is or
+    /// contains an empty text or `null`, since all chats without an owner might share such a value.
     pub fn parse(key: &str, value: &str) -> Option<Stated> {
         let is_nested =
             |text: &str| text.starts_with(['[', '{']) && serde_json::from_str::<IgnoredAny>(text).is_ok();

@@ -36,7 +36,8 @@ use super::request::read::Message;
 
 /// Most images in a request to Bedrock, and in one to Claude that has a large image.
 pub(super) const FEW_IMAGES: usize = 20;
-/// In the messages, the older breakpoint finds what the last request has cached. The fourth is for tools.
+/// Two breakpoints are for messages: the older one matches what the previous request has cached. The provider
+/// allows four in total, and one is left for tools.
 const BREAKPOINTS: BreakpointLimits = BreakpointLimits { in_system: 1, in_messages: 2 };
 
 /// The names of nested fields, from the outside in. Empty if the format has no such field.
@@ -94,7 +95,8 @@ pub(super) struct CallShape {
 
 /// How the chunks of a streamed reply are read and framed.
 pub(super) struct Stream {
-    /// What a chunk says about its response. Every reader asks for each chunk, so this must be cheap.
+    /// What a chunk indicates about its response. Every reader calls this for each chunk, so it must be
+    /// cheap.
     pub(super) cue: fn(&str) -> Cue<'_>,
     /// The JSON of the text that a chunk adds.
     pub(super) text_delta: fn(&str) -> Option<Cow<'_, str>>,
@@ -109,9 +111,9 @@ pub(super) struct Stream {
 /// One response of a model. A reply may have several.
 pub(super) struct Response<'a> {
     pub(super) chunks: &'a [&'a str],
-    /// Whether it lacks its last chunk, or reports an error.
+    /// Whether the response lacks its last chunk, or reports an error.
     pub(super) is_interrupted: bool,
-    /// The message that it continues, or empty.
+    /// The stored message that the response continues, or an empty string.
     pub(super) stored: &'a str,
 }
 

@@ -51,7 +51,7 @@ pub(super) fn is_id(id: &str, longest: usize) -> bool {
     !id.is_empty() && id.len() <= longest && id.bytes().all(fits)
 }
 
-/// How often a field with this name is in a request. In these tests, no text has one.
+/// How often a field with this name occurs in a request. The texts in the tests never contain such a field.
 pub(crate) fn count(request: &Value, name: &str) -> usize {
     request.to_string().matches(&format!("\"{name}\":")).count()
 }
@@ -63,9 +63,9 @@ pub(super) fn same<'v>(calls: &[&'v str], results: &[&'v str]) -> bool {
     known == resolved && known.len() == calls.len() && resolved.len() == results.len()
 }
 
-/// While tool calls are open, Claude wants back what it thought before it made them. In these tests, the id
-/// of a call begins with the format of the model that made it, and each model thinks first. Before a call
-/// whose id ends with `_more`, it has not thought again.
+/// While tool calls are open, Claude requires the reasoning that preceded them. In the tests, a call's ID
+/// begins with the format of the model that made it, and reasoning precedes each call unless its ID ends with
+/// `_more`.
 pub(super) fn check_reasoning(turns: &[(&str, Vec<&Value>)], format: &str, faults: &mut Faults) {
     let is_result = |block: &&Value| block["type"] == "tool_result" || block["toolResult"].is_object();
     let is_thought = |block: &&Value| {

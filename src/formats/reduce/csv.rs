@@ -1,5 +1,5 @@
-//! Finds the CSV files that Windows has typed as Excel. Releases up to 0.6.0 counted them like workbooks, but
-//! a request contains their whole text.
+//! Finds CSV files that Windows has given Excel's media type. Releases up to 0.6.0 counted their tokens as
+//! for workbooks, but a request contains their whole text.
 
 use memchr::memmem;
 
@@ -8,7 +8,7 @@ use crate::media_type::EXCEL;
 use crate::stored::Stored;
 
 const INPUT_FILE: &str = r#""input_file""#;
-/// The JSON around the content of a message takes about this much, and has no tokens.
+/// The approximate size of the JSON around a message's content, which costs no tokens.
 const ENVELOPE_BYTES: usize = 512;
 
 /// A quick check that rules out nearly all messages, most of them by their size alone.
@@ -17,7 +17,7 @@ pub(super) fn may_be_undercounted(body: &[u8], planned_tokens: u32) -> bool {
         && memmem::find(body, b"ms-excel").is_some()
 }
 
-/// Returns the parts with such files, each with the tokens of their whole text.
+/// Returns the parts that contain a CSV file typed as Excel, each with the tokens of the whole text.
 pub(super) fn sent_whole<'a>(stored: &Stored<'a>, for_responses: bool) -> Vec<(&'a str, u32)> {
     let with_tokens = |part: &'a str| {
         // OpenAI Responses reads only the first rows of an `input_file`.

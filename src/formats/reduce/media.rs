@@ -86,7 +86,7 @@ struct Finder<'a> {
     links: Links,
 }
 
-/// Which of the media that is referenced by a link or an ID is replaced too.
+/// Which media that a link or an ID refers to are replaced, in addition to inline media.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Links {
     Stay,

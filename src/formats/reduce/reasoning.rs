@@ -40,8 +40,8 @@ pub fn without_reasoning(body: &str, think_tags: ThinkTags) -> Option<String> {
     let reasoning: Vec<&str> = fields.filter(|json| !is_empty(json)).chain(thoughts).collect();
     let tagged =
         first_text(&parts).filter(|at| think_tags == ThinkTags::Reasoning && parts[*at].contains("/think"));
-    // Alongside separate reasoning, a tag is part of the answer. The template would cut that at the tag if
-    // the reasoning were gone.
+    // If the reply has separate reasoning, a `</think>` in its text belongs to the answer. Without that
+    // reasoning, the chat template would cut the answer at the tag, so keep it.
     if tagged.is_some_and(|at| text_of(parts[at]).and_then(string).is_some_and(|it| it.contains(END_TAG)))
         && !reasoning.is_empty()
     {
@@ -88,7 +88,8 @@ pub(crate) fn is_silent(part: &str) -> bool {
     kind(part) == "step-start" || text_of(part).is_some_and(is_blank)
 }
 
-/// Ollama has plain text in `encrypted_content`, and other servers leave such fields empty.
+/// Whether reasoning contains a signature or encrypted content. Values with spaces and empty values do not
+/// count: Ollama has plain text in `encrypted_content`, and other servers leave such fields empty.
 fn is_encrypted(json: &str) -> bool {
     strings(json).any(|(name, value)| {
         ENCRYPTED.iter().any(|known| is_spelling(name, known)) && !is_empty(value) && !value.contains(' ')

@@ -52,7 +52,8 @@ pub fn with_shortened(body: &str, results: &[Shortened], names_recall: bool) -> 
         let Some(result) = results.iter().find(|result| result.part == index) else { continue };
         match Reference::in_part(&role, part).and_then(|_| output_of(unwrapped(part))) {
             Some(output) => patch.replace(output, as_output(&kind(part), output, WITHOUT_EXCERPTS)),
-            // The planner leaves such a result whole, unless a release up to 0.8.0 has stored it.
+            // Keep a browser state whole. The planner asks to shorten one only if a release up to 0.8.0
+            // stored it.
             None if is_browser_state(part) => {}
             None if is_file(&kind(part)) => patch.replace(part, part_without_media(part)),
             None => patch.replace(part, shortened(&part_without_media(part), result, names_recall)),
@@ -94,7 +95,8 @@ fn shortened(part: &str, result: &Shortened, names_recall: bool) -> String {
     let whole_bytes: usize = [output, input, fixed].into_iter().flatten().map(str::len).sum();
     let overhead = OVERHEAD_TOKENS + if names_recall { RECALL_TOKENS } else { 0 };
     let tokens = u64::from(result.tokens.saturating_sub(overhead));
-    // A token has at least one byte. That bound is the better one if the tokens were those of images.
+    // Keep at least one byte per token. The proportional size is too small if images made up most of the
+    // count.
     let mut bytes = (whole_bytes as u64 * tokens / u64::from(result.whole.max(1))).max(tokens) as usize;
     let mut patch = Patch { recalled_as: names_recall.then_some(result.seq), ..Patch::new(part) };
     if let Some(fixed) = fixed {
@@ -136,7 +138,8 @@ fn shorten<'a>(patch: &mut Patch<'a>, value: &'a str, bytes: usize, wrap: impl F
     }
 }
 
-/// The text of an output that is a list of text parts, as one with a placeholder for a picture is.
+/// Joins an output that is a list of text parts, such as a text and an image's placeholder. `None` for any
+/// other output.
 fn joined_texts(output: &str) -> Option<String> {
     let parts = if kind(output) == "content" { get_field(output, "value")? } else { output };
     let text = |part| {

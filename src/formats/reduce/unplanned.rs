@@ -11,7 +11,7 @@ use crate::providers::ai_sdk::v4::{Outside, WITHHELD, may_have_outside};
 use crate::stored::Stored;
 use crate::tokens::Estimator;
 
-/// The log does not say which estimator has counted a message. Others count about as much as one of these.
+/// The log does not record which estimator counted a message. Every estimator is close to one of these.
 const ESTIMATORS: [&str; 4] = ["gpt-4o", "chars:4", "gemini-2.5-flash", "claude-sonnet-4-5"];
 const TOLERANCE_PERCENT: u64 = 5;
 
@@ -24,20 +24,20 @@ pub struct Removals {
 
 /// Content that the plan does not cover.
 pub struct Unplanned {
-    /// What it adds to the plan. 0 if the policy removes it.
+    /// The tokens that the content adds to the plan. 0 if the policy removes the content.
     pub tokens: u32,
-    /// Otherwise it is calls.
+    /// Whether the content is files. Otherwise it is tool calls.
     pub is_files: bool,
     pub is_removed: bool,
 }
 
 impl Unplanned {
-    /// Whether a stored message may have such content. Much cheaper than [`Unplanned::of`].
+    /// Whether a stored message may have unplanned content. Much cheaper than [`Unplanned::of`].
     pub fn is_possible(body: &[u8], planned_tokens: u32) -> bool {
         may_have_outside(body) || csv::may_be_undercounted(body, planned_tokens)
     }
 
-    /// `None` if a stored message has no such content.
+    /// `None` if a stored message has no unplanned content.
     pub fn of(body: &str, planned_tokens: u32, removals: Removals, for_responses: bool) -> Option<Unplanned> {
         let stored = Stored::read(body)?;
         let Some(outside) = Outside::of_stored(&stored) else {
@@ -71,7 +71,8 @@ fn exceeds(tokens: u32, planned_tokens: u32) -> bool {
     u64::from(tokens) > u64::from(planned_tokens) * (100 + TOLERANCE_PERCENT) / 100
 }
 
-/// By the first of the [`ESTIMATORS`]. `None` if any of them agrees with the plan.
+/// The tokens beyond the plan, as the first of the [`ESTIMATORS`] counts them. `None` if any estimator agrees
+/// with the plan.
 fn uncounted_tokens(body: &str, planned_tokens: u32) -> Option<u32> {
     let exceeds = |tokens| exceeds(tokens, planned_tokens);
     let measured = ESTIMATORS.iter().filter_map(|name| Estimator::parse(name).ok()?.measure_stored(body));

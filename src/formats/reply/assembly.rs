@@ -31,21 +31,23 @@ pub struct Assembly<'a> {
     pub interrupted: Option<&'a str>,
     /// A JSON object for each message. Its fields take precedence over those from the stream.
     pub metadata: Option<&'a str>,
-    /// The stored form of the message that the reply continues, which its first chunks rebuild. The result
-    /// has all of that message, or is empty.
+    /// The stored form of the message that the reply continues, which the reply's first chunks rebuild. The
+    /// assembled result either contains that whole message, or is empty.
     pub continued: Option<&'a str>,
-    /// For all messages together, in their stored form.
+    /// The maximum size of all messages together, in their stored form.
     pub max_bytes: usize,
-    /// Each response of the model is one message. In OpenAI Responses, each of its items is.
+    /// The maximum number of messages. Each response of the model becomes one message, or one per item in
+    /// OpenAI Responses.
     pub max_messages: usize,
 }
 
 /// What a reply adds up to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assembled {
-    /// As a client would append them in [`ReplyFormat::of_messages`]. Empty if nothing is left.
+    /// The messages, as a client would append them in [`ReplyFormat::of_messages`]. Empty if nothing is left.
     pub messages: Vec<String>,
-    /// Unless it is complete, the reply was assembled as an interrupted one: by default as `failed`.
+    /// The state of the last response. Unless it is complete, the reply was assembled as interrupted, by
+    /// default with the status `failed`.
     pub progress: Progress,
     /// Whether the messages were cut to fit. Their `metadata.interrupted` is then `too_large`.
     pub is_cut: bool,
@@ -59,15 +61,15 @@ struct Output {
     report: Report,
     /// The receipt of the response's request, as a JSON string.
     receipt: Option<String>,
-    /// Only the last response can have been interrupted.
+    /// Whether this is the reply's last response, the only one that can have been interrupted.
     is_last: bool,
 }
 
 /// Why drafts do not become messages.
 enum Unfit {
-    /// They are no valid messages of their format, for this reason.
+    /// The drafts are not valid messages of their format. Holds the reason.
     Invalid(String),
-    /// Nothing of them is left after cutting.
+    /// Nothing is left of the drafts after cutting them to the size limit.
     TooLarge,
 }
 
@@ -115,7 +117,8 @@ impl Assembly<'_> {
                 progress = Progress::Failed;
                 total.error.get_or_insert_with(|| invalid_message(why));
             }
-            // The text alone would replace the continued message by less than it has.
+            // Do not fall back to the text alone, which would replace the continued message and lose its
+            // other parts.
             if continued.is_some() {
                 return Err(unfit);
             }
@@ -129,7 +132,8 @@ impl Assembly<'_> {
         Assembled { messages, progress, is_cut, report }
     }
 
-    /// The chunks of each response, without signals and replaced attempts, and how far the last has come.
+    /// Returns the chunks of each response, without signals and replaced attempts, and the last response's
+    /// progress.
     fn responses<'c>(&self, chunks: &[&'c str]) -> (Vec<Vec<&'c str>>, Progress) {
         let mut attempts = Attempts::new(self.format);
         let mut responses = Vec::new();
@@ -181,7 +185,7 @@ impl Assembly<'_> {
             // As text, a message takes far less memory.
             kept.extend((!draft.is_absent()).then_some(PartialJson::Json(json)));
         }
-        // Gemini and OpenAI Responses have no reason of their own for this.
+        // Gemini and OpenAI Responses have no separate finish reason for tool calls.
         if report.finish_reason == Finish::Stop && waiting > 0 {
             report.finish_reason = Finish::ToolCalls;
         }
@@ -252,7 +256,8 @@ impl Assembly<'_> {
                 is_abridged = true;
                 continue;
             }
-            // The stored form adds to the parts, by an amount that only shows afterwards.
+            // The stored form adds an overhead that is known only after writing, so shrink the room in
+            // proportion.
             let shrunk =
                 |room: usize| (room as u64 * self.max_bytes as u64 / bytes as u64 * 63 / 64) as usize;
             let room = room.insert(room.map_or(self.max_bytes, shrunk));

@@ -22,9 +22,10 @@ pub(crate) struct Cue<'c> {
     pub(crate) progress: Option<Progress>,
     /// The ID of the response, in formats that have no [`Effect::Start`].
     pub(crate) id: Option<&'c str>,
-    /// Whether it names the speaker, as the first chunk of a response does.
+    /// Whether the chunk names the speaker, as the first chunk of a response does.
     pub(crate) has_role: bool,
-    /// Whether it has what servers send last, such as the usage. Some send no finish reason.
+    /// Whether the chunk has fields that servers send last, such as the usage. Some servers send no finish
+    /// reason.
     pub(crate) looks_final: bool,
 }
 
@@ -37,7 +38,7 @@ pub(crate) enum Effect {
     /// The format's own first chunk of a response.
     Start,
     Output,
-    /// The output so far stays, although the response goes on.
+    /// The output so far is final, so a new attempt does not replace it, although the response continues.
     Settled,
 }
 
@@ -48,14 +49,16 @@ pub struct Attempts {
     progress: Progress,
     /// The first chunk of the output that a new attempt would replace.
     unfinished: Option<u64>,
-    /// Whether the last chunk with output [looked final](Cue::looks_final). With some servers, all do.
+    /// Whether the last chunk with output [looked final](Cue::looks_final). With some servers, every chunk
+    /// does.
     output_looks_final: bool,
     /// Whether the response seems to have ended without a finish reason. More output disproves that.
     seems_complete: bool,
     /// The hash of the response's ID.
     id: Option<u64>,
     ids: Ids,
-    /// Whether the response began with its role. Then the next one does too.
+    /// Whether the response's first chunk had a role. If so, the next response's first chunk will have one
+    /// too.
     began_with_role: bool,
     steps: Steps,
 }
@@ -66,7 +69,8 @@ enum Ids {
     /// Only one chunk had an ID.
     Single,
     Stable,
-    /// The second chunk had another ID. If that is repeated, it began a response and replaced these chunks.
+    /// The second chunk had a different ID. If a later chunk repeats that ID, the second chunk began a new
+    /// response, which replaces the chunks in this range.
     Changed(Range<u64>),
     Erratic,
 }
@@ -75,7 +79,7 @@ impl Attempts {
     pub fn new(format: ReplyFormat) -> Attempts {
         Attempts {
             format,
-            // `text` and `json` have no last chunk.
+            // The formats `text` and `json` have no final chunk, so they always count as complete.
             progress: if format.of_messages().is_some() { Progress::Unfinished } else { Progress::Complete },
             unfinished: None,
             output_looks_final: false,
@@ -87,8 +91,8 @@ impl Attempts {
         }
     }
 
-    /// Takes the next chunk. If it shows that a new attempt has begun, returns the numbers of the chunks that
-    /// this replaces, apart from tool results.
+    /// Processes the next chunk. If a new attempt has begun, returns the numbers of the chunks that the
+    /// attempt replaces. Tool results among those chunks are kept.
     pub fn see(&mut self, number: u64, chunk: &str) -> Option<Range<u64>> {
         self.boundary(number, chunk).filter(|replaced| !replaced.is_empty())
     }

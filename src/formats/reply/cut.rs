@@ -1,8 +1,8 @@
-//! Removes from assembled messages of any format what cannot be kept: invalid parts, and what exceeds a size.
+//! Removes invalid parts, and parts that exceed a size limit, from assembled messages of any format.
 //!
-//! Each part stays whole or is left out, in the order of [`Rank`]. Only a text is shortened, and a tool call
-//! of the AI SDK may stay without its result. `stored` is the continued message, or empty. Nothing of it is
-//! removed.
+//! Parts are kept in the order of [`Rank`], each either whole or not at all. The exceptions are that a text
+//! may be shortened, and that a tool call of the AI SDK may stay without its result. `stored` is the
+//! continued message, or empty. Nothing of the continued message is removed.
 
 use super::draft::{PartialJson, field};
 use crate::fields::{content, literal};
@@ -17,7 +17,7 @@ const PARTS: [&str; 3] = ["content", "parts", "tool_calls"];
 const EXTRA_OUTPUT_FIELDS: [&str; 7] =
     ["refusal", "function_call", "audio", "images", "reasoning", "reasoning_content", "reasoning_details"];
 
-/// What gets room first.
+/// The priority of a part when room is short, highest first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rank {
     /// A part of the continued message.
@@ -29,7 +29,7 @@ enum Rank {
     Data,
 }
 
-/// Whether a message is worth an event.
+/// Whether a message has any content that is worth appending to the log.
 pub(super) fn says_something(message: &mut PartialJson) -> bool {
     if message.is_absent() {
         return false;
@@ -56,7 +56,8 @@ pub(super) fn has_too_many_parts(message: &mut PartialJson) -> bool {
     parts.map(|(_, parts)| count(parts)).sum::<usize>() > MAX_PARTS
 }
 
-/// Removes the parts and fields that `check` rejects in a message of their own. Returns the first reason.
+/// Removes the parts and fields that `check` rejects when each is tested alone in a message. Returns the
+/// first reason.
 pub(super) fn prune(
     message: &mut PartialJson,
     stored: &str,
@@ -86,8 +87,8 @@ pub(super) fn prune(
     first_reason
 }
 
-/// Removes and shortens parts until their `cost` is within `room`. False if the continued message alone
-/// takes all of it.
+/// Removes and shortens parts until their `cost` is within `room`. Returns false if the continued message
+/// alone exceeds `room`.
 pub(super) fn cut(
     messages: &mut [&mut PartialJson],
     stored: &str,
@@ -117,7 +118,8 @@ pub(super) fn cut(
     has_room
 }
 
-/// Visits all that can be left out, with its rank and with what the continued message had at its position.
+/// Visits each part or field that can be removed, with its rank and with the continued message's value at the
+/// same position.
 fn each_part(
     messages: &mut [&mut PartialJson],
     stored: &str,
@@ -166,7 +168,7 @@ fn drop_result(part: &mut PartialJson) -> bool {
     has_result
 }
 
-/// Whether it is an item of OpenAI Responses that is no message.
+/// Whether the value is an OpenAI Responses item other than a message.
 fn is_item(message: &PartialJson) -> bool {
     !message.has("role")
 }

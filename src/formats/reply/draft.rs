@@ -14,22 +14,25 @@ use crate::fields::{content, inner, is_blank, is_empty, is_object, literal};
 use crate::json::{fields_of, get_field, integer, items, string};
 use fastpaca_conversation::MAX_PARTS;
 
-/// Assembly takes this many parts, which bounds its memory. No message can hold them anyway.
+/// The maximum number of parts that assembly collects, which bounds its memory. No message can hold that
+/// many.
 pub(crate) const PARTS_MAX: usize = 4 * MAX_PARTS;
 
-/// Whether a message with `count` parts takes no more. What is kept first when it is cut gets twice the room.
+/// Whether a message with `count` parts accepts no further part. Parts that have priority when a message is
+/// cut are accepted up to twice the limit.
 pub(crate) fn is_full(count: usize, is_kept_first: impl FnOnce() -> bool) -> bool {
     count >= 2 * PARTS_MAX || count >= PARTS_MAX && !is_kept_first()
 }
 
-/// A JSON value. Each edit first gives it the type that the edit needs, so that no chunk can cause a panic.
+/// A JSON value that can be edited. Each edit first converts the value to the type that it needs, so that no
+/// chunk can cause a panic.
 #[derive(Clone, Default, Debug)]
 pub(crate) enum PartialJson {
     /// Left out of an object or a list.
     #[default]
     Absent,
     Json(String),
-    /// Each field has its position.
+    /// The fields by name, each with its position in the object.
     Object(BTreeMap<String, (usize, PartialJson)>),
     List(Vec<PartialJson>),
 }
@@ -53,7 +56,8 @@ impl PartialJson {
         matches!(self, PartialJson::Absent)
     }
 
-    /// Its JSON, unless it was opened for an edit. Strings and numbers never are.
+    /// The value's JSON text. `None` once an object or a list was parsed for an edit. Strings and numbers
+    /// stay text.
     pub(crate) fn json(&self) -> Option<&str> {
         if let PartialJson::Json(json) = self { Some(json) } else { None }
     }
@@ -93,7 +97,7 @@ impl PartialJson {
         inner(self.get("type").unwrap_or_default())
     }
 
-    /// A field, which is absent if it is new.
+    /// The field with this name, which is created as [`Self::Absent`] if it is new.
     pub(crate) fn at(&mut self, name: &str) -> &mut PartialJson {
         let fields = self.open();
         let position = fields.len();
@@ -108,7 +112,7 @@ impl PartialJson {
         *self.at(name) = PartialJson::Absent;
     }
 
-    /// Sets those of these fields that `object` has.
+    /// Copies the named fields from `object`, except those that are missing or `null`.
     pub(crate) fn copy(&mut self, object: &str, names: &[&str]) {
         given(object)
             .filter(|(name, _)| names.contains(&&**name))
@@ -145,7 +149,7 @@ impl PartialJson {
         }
     }
 
-    /// An item of a list. One that lies beyond the end is added directly after it.
+    /// The list item at `index`. If the index is beyond the end, one item is appended and returned.
     pub(crate) fn item(&mut self, index: usize) -> &mut PartialJson {
         let items = self.list();
         let index = index.min(items.len());
@@ -155,7 +159,7 @@ impl PartialJson {
         &mut items[index]
     }
 
-    /// Adds a string to the end of a string, or a list to the end of a list. Any other value replaces it.
+    /// Appends a string to a string, or a list to a list. In any other case, `more` replaces the value.
     pub(crate) fn append(&mut self, more: &str) {
         let first = more.chars().next().filter(|first| matches!(first, '"' | '['));
         match (self, first) {
@@ -232,7 +236,7 @@ impl fmt::Display for PartialJson {
     }
 }
 
-/// Looks only at the end, so that appending does not read the same whitespace again and again.
+/// Whether a JSON array is empty. Looks only at the end, so that repeated appends do not rescan whitespace.
 fn is_empty_list(json: &str) -> bool {
     json.strip_suffix(']').is_some_and(|open| open.trim_ascii_end().ends_with('['))
 }
@@ -251,7 +255,7 @@ pub(crate) fn given(json: &str) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
     fields.filter(|field| field.value != "null").map(|field| (field.name, field.value))
 }
 
-/// A field that is a position, or 0.
+/// Reads a field as an index. 0 if it is missing or no integer.
 pub(crate) fn index(json: &str, name: &str) -> usize {
     field(json, &[name]).and_then(integer).unwrap_or(0)
 }

@@ -100,7 +100,7 @@ impl ReplyFormat {
         self == ReplyFormat::Of(Format::AiSdk) && is_preliminary(chunk.trim_ascii())
     }
 
-    /// Whether a chunk adds to a message. Others may precede a call of the model that is then repeated.
+    /// Whether a chunk adds to a message. Other chunks may precede a model call that is later repeated.
     fn is_output(self, chunk: &str) -> bool {
         match self.of_messages() {
             Some(Format::AiSdk) => !matches!(&*kind(chunk), "start" | "start-step" | "message-metadata"),
@@ -132,7 +132,7 @@ impl ReplyFormat {
     /// Appends the event that tells a reader to discard the chunks with these numbers.
     pub fn write_restart(self, out: &mut Vec<u8>, Range { start, end }: Range<u64>) {
         let data = match self {
-            // `useChat` rejects chunks that it does not know, and discards the current step for this one.
+            // `useChat` rejects unknown chunks. `reset-step` makes it discard the current step.
             ReplyFormat::Of(Format::AiSdk) => r#"{"type":"reset-step"}"#.to_owned(),
             _ => format!(r#"{{"type":"restart","from":{start},"next":{end}}}"#),
         };
@@ -151,7 +151,8 @@ impl ReplyFormat {
     }
 }
 
-/// Appends one line of an event. A line break would end it, and in JSON a space means the same.
+/// Appends one line of a server-sent event. Line breaks would end the line, so they become spaces, which are
+/// equivalent in JSON.
 fn write_line(out: &mut Vec<u8>, name: &str, value: &str) {
     out.extend_from_slice(name.as_bytes());
     let start = out.len();
@@ -166,7 +167,7 @@ pub enum Progress {
     /// The format's last chunk is missing.
     Unfinished,
     Complete,
-    /// The stream has reported an error. Only a new attempt undoes that.
+    /// The stream has reported an error. Only a new attempt clears this state.
     Failed,
 }
 

@@ -63,7 +63,8 @@ pub(crate) enum Finish {
 }
 
 impl Finish {
-    /// Reads the reason of any provider, as JSON. Gateways pass on each other's words, so there is one table.
+    /// Parses any provider's finish reason, given as JSON. Gateways pass on other providers' values, so one
+    /// table serves all formats.
     pub(crate) fn of(reason: &str) -> Finish {
         match &*inner(reason).to_ascii_lowercase().replace('-', "_") {
             "stop" | "end_turn" | "stop_sequence" | "completed" | "eos" | "eos_token" => Finish::Stop,
@@ -93,8 +94,8 @@ impl Finish {
 
     /// Whether a call at the very end of a response was finished, given that its input is valid JSON.
     ///
-    /// That alone proves nothing. A provider that cuts a call may close its brackets, and an input that is
-    /// cut before its first byte reads as `{}`.
+    /// Valid JSON alone proves nothing. A provider that truncates a call may close its brackets, and an input
+    /// that is truncated before its first byte reads as `{}`.
     pub(crate) fn confirms_last_call(self, has_input: bool) -> bool {
         match self {
             Finish::Stop | Finish::ToolCalls => true,
@@ -139,7 +140,8 @@ impl Report {
         self.model = model.and_then(|json| shortened(json, NAME_BYTES_MAX)).or(self.model.take());
     }
 
-    /// Adds the next response of the same reply. Usage and sources add up, and the rest is the later one's.
+    /// Adds the report of the reply's next response. Usage and sources accumulate, and the other fields take
+    /// the later response's values.
     pub(super) fn add(&mut self, next: &Report) {
         self.finish_reason = next.finish_reason;
         self.provider_finish_reason.clone_from(&next.provider_finish_reason);
@@ -187,7 +189,7 @@ pub(crate) struct Usage {
     pub(crate) cache_write_tokens: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reasoning_tokens: Option<u64>,
-    /// The provider's own object. A sum has none.
+    /// The provider's original usage object. `None` in a sum of several usages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) provider: Option<Box<RawValue>>,
 }
@@ -197,7 +199,7 @@ impl Usage {
     pub(crate) fn read(json: &str) -> Usage {
         let fits =
             json.len() <= USAGE_BYTES_MAX && is_object(json) && json_check::check(json.as_bytes(), 0).is_ok();
-        // An outcome is sent on one line.
+        // Remove line breaks, because a reply's outcome, which includes its report, is sent on one line.
         let provider = fits.then(|| RawValue::from_string(json.replace(['\r', '\n'], " ")).ok()).flatten();
         // Claude's compaction is billed, but is not in the totals.
         let iterations = items(field(json, &["iterations"]).unwrap_or_default());
@@ -210,7 +212,7 @@ impl Usage {
         let first = |paths: &[&str]| paths.iter().find_map(|path| count(json, path));
         let prompt = first(&["prompt_tokens"]);
         let thoughts = first(&["thoughtsTokenCount"]);
-        // Anthropic and Bedrock report the cache apart from the other input, under these names.
+        // Anthropic and Bedrock report cached tokens separately from the other input, under these names.
         let read = first(&["cache_read_input_tokens"]);
         let written = first(&["cache_creation_input_tokens", "cacheWriteInputTokens"]);
         let input = first(&["input_tokens", "inputTokens.total", "request_tokens", "promptTokenCount"]);
@@ -270,8 +272,8 @@ impl Failure {
         Failure { message: "The model call failed without a message.".to_owned(), kind: None, code: None }
     }
 
-    /// Reads a string, or an error in the shape of any provider or the chunk that has it. `None` if it says
-    /// nothing.
+    /// Parses an error: a string, an error object of any provider, or a chunk that contains one. `None` if it
+    /// has no message, type or code.
     pub(crate) fn read(json: &str) -> Option<Failure> {
         let mut error = items(json).next().unwrap_or(json);
         let mut exception = None;
@@ -294,7 +296,7 @@ impl Failure {
         let message = values(&["message", "errorText", "blockReasonMessage", "detail", "error"])
             .chain([error])
             .find_map(|json| shortened(json, ERROR_BYTES_MAX));
-        // These name the chunk, not the error.
+        // These values are types of chunks, and say nothing about the error.
         let is_vague = |kind: &str| {
             ["error", "failed", "finish"].iter().any(|end| inner(kind).rsplit('.').next() == Some(end))
         };

@@ -14,7 +14,7 @@ pub enum Signal<'a> {
     Restart,
     /// A pipe saw `[DONE]`. Always the last chunk.
     Done,
-    /// The model call failed. It has one JSON value: a string, or an object in any provider's error shape.
+    /// The model call failed. Holds one JSON value: a string, or an object in any provider's error shape.
     /// Always the last chunk.
     Error(&'a str),
     /// The receipt of the request that the next response answers, as a JSON string.

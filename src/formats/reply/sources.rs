@@ -16,7 +16,7 @@ use crate::json::{integer, items};
 const BYTES_MAX: usize = 44 << 10;
 /// The most JSON that a passage takes.
 const PASSAGE_BYTES: usize = 40;
-/// A longer URL is left out, since half of it would lead nowhere.
+/// A longer URL is left out, since a truncated URL is useless.
 const URL_BYTES_MAX: usize = 2 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
@@ -74,7 +74,8 @@ struct Entry {
 #[serde(transparent)]
 pub(crate) struct Sources {
     entries: Vec<Entry>,
-    /// Repetitions count too, which bounds the time spent on finding them.
+    /// The approximate size of the JSON so far. Duplicates count too, which bounds the time spent on finding
+    /// them.
     #[serde(skip)]
     bytes: usize,
     /// The code points of the text so far.
@@ -120,7 +121,7 @@ impl Sources {
         self.text_len = self.text_len.saturating_add(next.text_len);
     }
 
-    /// Adds the sources that the next message of the response has within itself.
+    /// Adds the sources that the response's next message cites in its annotations and parts.
     pub(super) fn add_message(&mut self, message: &str) {
         self.add_annotations(message);
         let parts = field(message, &["content"]).or_else(|| field(message, &["parts"])).unwrap_or_default();
@@ -138,7 +139,7 @@ impl Sources {
         }
     }
 
-    /// Anthropic and Bedrock cite for a whole part.
+    /// Adds a text part. In Anthropic's and Bedrock's formats, a citation covers the whole part.
     fn add_text(&mut self, part: &str) {
         self.add_annotations(part);
         let start = self.text_len;
@@ -150,14 +151,14 @@ impl Sources {
         }
     }
 
-    /// OpenAI counts from the beginning of the annotated text.
+    /// Adds OpenAI's annotations, whose offsets count from the beginning of the annotated text.
     fn add_annotations(&mut self, text: &str) {
         for annotation in items(field(text, &["annotations"]).unwrap_or_default()) {
             let annotation = field(annotation, &["url_citation"]).unwrap_or(annotation);
             let Some(source) = Source::read(annotation) else { continue };
             let offset =
                 |name| field(annotation, &[name]).or_else(|| field(annotation, &["index"])).and_then(integer);
-            // OpenRouter sends zeros if it does not know.
+            // OpenRouter sends zeros if it does not know the range.
             let range = offset("start_index").zip(offset("end_index")).filter(|(_, end)| *end > 0);
             self.cite(&source, range.map(|(start, end)| Passage { start, end }.after(self.text_len)));
         }

@@ -26,7 +26,7 @@ use crate::stored::kind;
 /// How many turns, and calls in each, are searched for the call of a late result. This keeps the cost linear.
 const LATE_TURNS_MAX: usize = 32;
 
-/// What one speaker said without interruption in one message, or the results of a round.
+/// A run of one speaker's parts within one message, or the tool results of a round.
 #[derive(Clone, Debug)]
 pub(crate) struct Turn<'a> {
     /// The position of the message that the turn comes from.
@@ -42,11 +42,11 @@ pub(crate) struct Turn<'a> {
 /// How a turn is attached to the one before it, for models that require an order of roles.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Seam {
-    /// As the format does it.
+    /// The format's usual rule applies.
     Usual,
-    /// Both are one message.
+    /// The two turns are written as one message.
     Joined,
-    /// A short message of the assistant goes between them.
+    /// A short assistant message is inserted between the two turns.
     AfterReply,
 }
 
@@ -56,12 +56,13 @@ pub(crate) enum TurnContent<'a> {
     /// A single text, as a JSON string.
     Text(&'a [u8]),
     Pieces(Vec<MessagePart<'a>>),
-    /// One for each call of the preceding turns of the assistant, in the same order.
+    /// One outcome for each call of the preceding assistant turns, in the same order.
     Results(Vec<CallOutcome<'a>>),
 }
 
 impl TurnContent<'_> {
-    /// Tells the model that these are not the user's words. The Python package writes the same labels.
+    /// Wraps the content in labels that mark it as a system message, so that the model does not take it for
+    /// the user's. The Python package writes the same labels.
     fn label_as_system(&mut self) {
         let mut pieces = match self {
             TurnContent::Text(text) => vec![MessagePart::made(Block::Text(String::from_utf8_lossy(text)))],
@@ -240,7 +241,8 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    /// Closes the calls of the last round up to this seq: they neither wait nor run.
+    /// Closes the last round's calls up to this seq, so that they neither wait for a result nor are run by
+    /// the SDK.
     pub(crate) fn close_calls(&mut self, messages: &[Message<'a>], upto_seq: u64) {
         for call in self.round.iter_mut().flat_map(|round| &mut round.calls) {
             let turn = self.done.turns.get(call.position.0);
@@ -248,7 +250,7 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    /// Ends the last round. If its calls have no results, fails if it `may_wait` for them.
+    /// Ends the last round. With `may_wait`, fails if calls of that round still wait for their results.
     pub(crate) fn finish(
         mut self,
         messages: &[Message<'a>],
@@ -475,7 +477,7 @@ impl<'a> Arranger<'a> {
             Some(round) => round.add_result(at, piece),
             None => Pairing::Stray(piece),
         };
-        // These results may belong to a call in an earlier round, beyond a boundary.
+        // A running or stray result may belong to a call in an earlier round, which lies in another section.
         notes.dependencies.forbids_reuse |= is_running || matches!(pairing, Pairing::Stray(_));
         match pairing {
             Pairing::Paired(request_id) => {
@@ -515,7 +517,7 @@ impl<'a> Arranger<'a> {
         }
         if *is_running && let Some(call) = round.awaited(id.clone()) {
             self.acknowledged.insert(id.clone(), CallOutcome { permitted: None, ..call.clone() });
-            // The late result may come after a boundary.
+            // The late result may arrive in a later section, so no section can be reused.
             notes.dependencies.forbids_reuse = true;
         }
     }
@@ -554,7 +556,7 @@ pub(super) fn output_as_text<'a>(tool: &str, output: Output<'a>) -> Vec<MessageP
         Output::Text(text) if is_blank(&text) => Vec::new(),
         Output::Text(text) => vec![MessagePart::made(Block::Text(text))],
         Output::Json(json) => vec![MessagePart::made(Block::Text(json_as_text(json).into()))],
-        // The parts of a result have other shapes than those of a message.
+        // Rebuild the parts, because a part has a different JSON shape in a result than in a message.
         Output::Pieces(pieces) => {
             let is_content =
                 |piece: &MessagePart<'_>| matches!(piece.block, Block::Text(_) | Block::Media(_));

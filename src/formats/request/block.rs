@@ -93,10 +93,10 @@ pub(crate) enum CallKind {
     /// A call in a `UIMessage`. Clients append such a message again as it grows, so the log may already have
     /// the call.
     Repeatable,
-    /// A type of call with its own fields, which no repair touches.
+    /// A type of call that has its own fields. In its own format, its name and arguments are not repaired.
     Other,
-    /// Like `Other`, but its result must have the provider's own shape, so a missing result cannot be made
-    /// up.
+    /// A call of a built-in tool. In its own format, its name and arguments are not repaired. Its result must
+    /// have the provider's own shape, so a missing result cannot be made up.
     Builtin,
 }
 
@@ -125,7 +125,7 @@ pub(crate) struct ToolResult<'a> {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Output<'a> {
-    /// As a JSON string.
+    /// A text, as a JSON string.
     Text(Cow<'a, str>),
     /// Any JSON except a string.
     Json(&'a str),
@@ -147,7 +147,7 @@ impl<'a> ToolResult<'a> {
 }
 
 impl<'a> MessagePart<'a> {
-    /// A part without JSON of its own. The writer generates that from `block`.
+    /// A part without JSON of its own. The writer generates the JSON from `block`.
     pub(crate) fn made(block: Block<'a>) -> MessagePart<'a> {
         MessagePart { raw: Cow::Borrowed(""), is_native: false, is_item: false, continues: false, block }
     }

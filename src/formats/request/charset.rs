@@ -13,7 +13,7 @@ use encoding_rs::{Encoding, GBK, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 const SAMPLE_BYTES: usize = 16 << 10;
 const POUND: u8 = 0xa3;
 const NO_BREAK_SPACE: &[u8] = &[0xa0];
-/// Characters that the bytes of another encoding often spell in UTF-8, and that texts rarely have alone.
+/// Characters that often appear when another encoding is misread as UTF-8, and rarely in real text.
 const RARE: [RangeInclusive<char>; 9] = [
     '\u{1b1}'..='\u{217}',
     '\u{21c}'..='\u{2ba}',
@@ -25,10 +25,10 @@ const RARE: [RangeInclusive<char>; 9] = [
     '\u{3400}'..='\u{4dff}',
     '\u{a000}'..='\u{abff}',
 ];
-/// In UTF-16 without a byte-order mark, at least one of this many bytes is zero.
+/// UTF-16 without a byte-order mark has at least one zero byte in this many bytes.
 const BYTES_PER_ZERO_MAX: usize = 16;
-/// A file is binary if more than one of this many characters is a control character, and it has more kinds of
-/// them than separators and padding explain.
+/// A file is binary if it has more than one control character in this many characters, and more than
+/// `CONTROL_KINDS_MAX` distinct ones, which separators and padding cannot explain.
 const CHARS_PER_CONTROL_MIN: usize = 20;
 const CONTROL_KINDS_MAX: usize = 3;
 
@@ -41,7 +41,7 @@ pub(crate) struct Decoded {
     pub(crate) guess: Option<&'static str>,
 }
 
-/// `None` if the bytes are text in no encoding.
+/// Decodes a text file. `None` if the bytes are not text in any encoding.
 pub(crate) fn decode(bytes: Vec<u8>, charset: Option<&str>) -> Option<Decoded> {
     let declared = charset.and_then(|label| Encoding::for_label_no_replacement(label.as_bytes()));
     // UTF-16 and ISO-2022-JP may be valid UTF-8 too, but then have control characters.
@@ -57,8 +57,9 @@ pub(crate) fn decode(bytes: Vec<u8>, charset: Option<&str>) -> Option<Decoded> {
         (encoding.decode_without_bom_handling(&bytes[mark..]).0, None)
     } else {
         let stated = declared.and_then(|it| it.decode_without_bom_handling_and_without_replacement(&bytes));
-        // A few letters of the declared charset may look like UTF-8 by chance. But programs declare
-        // `us-ascii` and `iso-8859-1`, which both mean Windows-1252, without knowing.
+        // Text in the declared charset may look like UTF-8 by chance, so overriding the declaration takes
+        // more evidence. The exception is Windows-1252, which programs declare blindly as `us-ascii` or
+        // `iso-8859-1`.
         let is_disputed = stated.is_some() && declared != Some(WINDOWS_1252);
         let is_utf8 = !is_disguised && is_damaged_utf8(unpadded(&bytes), is_disputed);
         match stated {
@@ -75,15 +76,16 @@ pub(crate) fn decode(bytes: Vec<u8>, charset: Option<&str>) -> Option<Decoded> {
     String::from_utf8(bytes).ok().map(|text| Decoded { text, is_utf8: true, guess: None })
 }
 
-/// A file without the zeros or ones that a crash or a device has left at its end. A single such byte may be
-/// part of the last character.
+/// Strips the 0x00 or 0xff bytes that a crash or a device has left at the end of a file. A single such byte
+/// is kept, since it may be part of the last character.
 fn unpadded(bytes: &[u8]) -> &[u8] {
     let padding = bytes.iter().rev().take_while(|byte| matches!(byte, 0 | 0xff)).count();
     if padding > 1 { &bytes[..bytes.len() - padding] } else { bytes }
 }
 
-/// Whether a file's valid characters outside ASCII outweigh its errors: many of any kind, or fewer of which
-/// none is rare. It takes more of them if the file `is_disputed`.
+/// Whether a file is UTF-8 with some damage: its valid non-ASCII characters outweigh its errors. Fewer valid
+/// characters suffice if none is [`RARE`]. More are needed if the file declares another charset
+/// (`is_disputed`).
 fn is_damaged_utf8(bytes: &[u8], is_disputed: bool) -> bool {
     let (mut letters, mut errors, mut letters_before_errors) = (0, 0, 0);
     let mut has_rare = false;
@@ -109,8 +111,8 @@ fn is_rare(char: char) -> bool {
     !char.is_ascii() && RARE.iter().any(|range| range.contains(&char))
 }
 
-/// The detector takes symbols for letters of other encodings, such as `£` for the Polish `Ł`. So a file is in
-/// Windows-1252 if nothing but its symbols speaks against that.
+/// Guesses the encoding. The detector mistakes symbols for letters of other encodings, such as `£` for the
+/// Polish `Ł`. So a file counts as Windows-1252 if it is detected as such once its symbols are blanked.
 fn guess(bytes: &[u8]) -> &'static Encoding {
     let without_symbols = (0..bytes.len()).map(|at| if is_symbol(bytes, at) { b' ' } else { bytes[at] });
     let without_symbols = Vec::from_iter(without_symbols);
@@ -122,7 +124,8 @@ fn guess(bytes: &[u8]) -> &'static Encoding {
     if loses_pounds && is_mostly_pounds(bytes) { WINDOWS_1252 } else { detected }
 }
 
-/// Whether prices such as `£3` have a third of the bytes outside ASCII. A range such as `£1–£2` has no more.
+/// Whether the pound signs of prices such as `£3` are at least a third of the non-ASCII bytes. That is the
+/// share in a range such as `£1–£2`.
 fn is_mostly_pounds(bytes: &[u8]) -> bool {
     let is_price = |at: &usize| is_symbol(bytes, *at) && bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
     let prices = memchr::memchr_iter(POUND, bytes).filter(is_price).count();
@@ -140,13 +143,14 @@ fn detect(bytes: &[u8]) -> &'static Encoding {
         detector.feed(&bytes[..end.min(bytes.len())], end >= bytes.len());
         detector.guess(None, Utf8Detection::Deny)
     };
-    // The detector rules out an encoding whose last character is cut. A few words need that evidence, so a
-    // file counts as cut only if its earlier lines have such an encoding.
+    // The detector rules out an encoding in which the last character is truncated. Short files need that
+    // evidence, so a file counts as truncated only if its earlier lines are detected as a multi-byte
+    // encoding.
     let may_be_cut = bytes.last().is_some_and(|byte| !byte.is_ascii());
     let lines_end = memchr::memrchr(b'\n', bytes).filter(|_| may_be_cut);
     let is_cut = |encoding: &&'static Encoding| {
         let text = encoding.decode_without_bom_handling(bytes).0;
-        // GBK accepts the words of nearly any alphabet.
+        // Exclude GBK, in which the words of nearly any alphabet are valid.
         !encoding.is_single_byte()
             && *encoding != GBK
             && text.strip_suffix('\u{fffd}').is_some_and(|it| !it.contains('\u{fffd}'))
@@ -185,7 +189,8 @@ fn is_symbol(bytes: &[u8], at: usize) -> bool {
     fits && previous.is_ascii() && after.get(letters.len()).is_none_or(u8::is_ascii)
 }
 
-/// An initial such as `Ł.` begins a field or follows a name, unlike the symbol of `in £.`
+/// Whether an initial such as `Ł.` could follow these bytes. An initial begins a field or follows a name,
+/// unlike the symbol in `in £.`
 fn may_precede_initial(before: &[u8]) -> bool {
     match before {
         [words @ .., b' '] => {
@@ -196,7 +201,7 @@ fn may_precede_initial(before: &[u8]) -> bool {
     }
 }
 
-/// In UTF-16, one byte of each digit, space and line break is zero.
+/// Detects UTF-16 without a byte-order mark, in which one byte of each digit, space and line break is zero.
 fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
     let mut zeros = [0, 0];
     memchr::memchr_iter(0, bytes).for_each(|at| zeros[at % 2] += 1);
@@ -215,7 +220,7 @@ fn is_text(text: &str) -> bool {
         || BTreeSet::from_iter(controls()).len() <= CONTROL_KINDS_MAX
 }
 
-/// Logs have escape sequences for colours.
+/// Whether a character suggests binary data. ESC does not, since logs use it for colours.
 fn is_control(char: char) -> bool {
     char.is_control() && !char.is_whitespace() && char != '\x1b'
 }

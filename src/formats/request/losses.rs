@@ -1,4 +1,5 @@
-//! What a request lacks of its window's messages, for its [`Manifest`](fastpaca_conversation::Manifest).
+//! Finds the content of a window's messages that a request omits, for the request's
+//! [`Manifest`](fastpaca_conversation::Manifest).
 
 use fastpaca_conversation::{Fate, Reason, Reductions};
 

@@ -36,7 +36,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Debug)]
 pub(crate) struct Media<'a> {
     pub(crate) kind: Kind,
-    /// Such as `image/png`. Empty if unknown.
+    /// The media type, such as `image/png`. Empty if unknown.
     pub(crate) mime: Cow<'a, str>,
     /// The declared encoding of a file of text.
     pub(crate) charset: Option<String>,
@@ -50,16 +50,16 @@ pub(crate) struct Media<'a> {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Body<'a> {
-    /// As it was sent. See [`Media::normalise`].
+    /// Base64 as it was sent, in any alphabet. See [`Media::normalise`].
     Base64(Cow<'a, str>),
     Url(Cow<'a, str>),
-    /// As a JSON string.
+    /// Plain text, as a JSON string.
     Text(&'a str),
     /// The content is in the provider's own store.
     Stored,
 }
 
-/// A file has the media type of a text, but is text in no encoding.
+/// The error for a file that has a text media type, but is not text in any encoding.
 pub(crate) struct Undecodable;
 
 impl Media<'_> {
@@ -94,7 +94,7 @@ impl Media<'_> {
     /// Decodes a file of text. `None` for other media.
     pub(crate) fn decoded(&self) -> Option<Result<Decoded, Undecodable>> {
         let Body::Base64(data) = &self.body else { return None };
-        // The usual alphabet is decoded several times faster.
+        // Try the standard alphabet first, which decodes several times faster.
         let usual = self.is_text().then(|| STANDARD.decode(&**data))?;
         let bytes = usual.ok().or_else(|| Some(Base64::of(data)?.decoded()))?;
         Some(decode(bytes, self.charset.as_deref()).ok_or(Undecodable))
@@ -146,7 +146,7 @@ impl Media<'_> {
         let extension = self.extension().unwrap_or_default();
         match (format, self.kind) {
             _ if matches!(self.body, Body::Text(_) | Body::Stored) => false,
-            // The SDK may call any provider.
+            // Reject nothing for the AI SDK, which may call any provider.
             (Format::AiSdk, _) => false,
             (Format::Gemini, _) if self.mime.is_empty() => is_inline,
             (Format::Gemini, Kind::Audio | Kind::Video) => false,
@@ -161,7 +161,7 @@ impl Media<'_> {
         }
     }
 
-    /// Whether media from another format can be translated to this one. The caller also checks
+    /// Whether media from another format can be translated to `format`. The caller also checks
     /// [`Self::is_rejected_by`].
     pub(crate) fn translates_to(&self, format: Format) -> bool {
         let is_inline = match &self.body {

@@ -74,8 +74,8 @@ pub struct RequestInput<'a> {
     pub cut_to: Option<f64>,
     /// The seqs of the messages that were edited in place or lack parts, sorted.
     pub changed: &'a [u64],
-    /// The calls up to this seq have run or were refused, even if no message shows that any more. So those
-    /// without a result count as interrupted, even if they are approved.
+    /// The calls up to this seq have run or were denied, even if no message shows that any more. So a call
+    /// without a result counts as interrupted, even if it is approved.
     pub closed_upto: u64,
 }
 
@@ -98,7 +98,8 @@ pub struct Target {
     pub cache_ttl: Option<CacheTtl>,
     /// An order of roles to obey even if the model is not known to need it.
     pub roles: Roles,
-    /// Whether those `roles` come from a step of the fallback. What they cost is then put into the text.
+    /// Whether `roles` comes from a fallback step. System roles and speakers' names that the request loses
+    /// are then written into the text.
     pub is_fallback: bool,
     /// Whether the call defines any tools. `None` if that is not known.
     pub has_tools: Option<bool>,
@@ -148,11 +149,11 @@ impl From<Format> for Target {
 /// A request, ready to be written.
 #[derive(Debug)]
 pub struct Request<'a> {
-    /// Complete once the request is written.
+    /// What the request omits or changes. Complete only once the request is written.
     pub notes: Vec<Note<'a>>,
-    /// In order, without those of the gaps.
+    /// The messages that have lost content, in order. Messages in gaps are not included.
     pub losses: Vec<Loss>,
-    /// Set this before the request is written.
+    /// The settings for cache breakpoints. Set them before the request is written.
     pub caching: Caching,
     /// Once the request is written: the JSON of a breakpoint that the client may add to its instructions.
     pub instructions_breakpoint: Option<String>,
@@ -228,7 +229,8 @@ enum Purpose {
     History,
 }
 
-/// `spared` are the [positions](round::CallOutcome::position) of the calls that no repair may touch.
+/// Makes a request. `spared` lists the [positions](round::CallOutcome::position) of the calls that no repair
+/// may change.
 fn make<'a>(
     window: RequestInput<'a>,
     gaps: &[Gap],
@@ -246,7 +248,8 @@ fn make<'a>(
     let mut arranger = Arranger::new(target, count, spared);
     let mut gaps_ahead = gaps.iter().peekable();
     for (at, shown) in window.messages.iter().enumerate() {
-        // A section was written with the next seq directly after it, so that message must not be missing.
+        // A section's JSON assumes that the message with the next seq follows it, so that message must not be
+        // missing.
         let mut is_after_gap = false;
         while let Some(gap) = gaps_ahead.next_if(|gap| gap.before == at) {
             let follows = reader.skip_section(&gap.section);
@@ -265,7 +268,7 @@ fn make<'a>(
     let mut notes = reader.notes;
     let mut arranged = arranger.finish(&messages, &mut notes, purpose == Purpose::NextCall)?;
     if spared.is_empty() && !arranged.to_run.is_empty() {
-        // The SDK runs these calls as the request has them. Start again without repairing them.
+        // The SDK would run these calls in their repaired form. Start again without repairing them.
         return make(window, gaps, target, purpose, &arranged.to_run);
     }
     let displaced_by = repair::all(&mut arranged, &messages, target, window.cut_to, &mut notes);
@@ -273,7 +276,7 @@ fn make<'a>(
         // Earlier reasoning is bound to media that are no longer shown. Start again without that reasoning.
         return make(RequestInput { rebound: displaced_by, ..window }, gaps, target, purpose, spared);
     }
-    // An empty reply has answered nothing, so it must not keep the model from being called again.
+    // Drop empty replies at the end, which would otherwise prevent the model from being called again.
     let is_in_the_way = |last: &mut Turn<'_>| {
         purpose == Purpose::NextCall && last.is_empty_reply() && !may_end_with(last, target)
     };

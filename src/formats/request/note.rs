@@ -133,8 +133,8 @@ impl Note<'_> {
 #[derive(Default, Debug)]
 pub(crate) struct Notes<'a> {
     list: Vec<Note<'a>>,
-    /// Not for the client: these decide what the next request can reuse. They are kept here because every
-    /// step that finds one already has the notes.
+    /// What the next request can reuse. Clients do not see this. It is kept here because every step that
+    /// finds a dependency already has the notes.
     pub(crate) dependencies: Dependencies,
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct CallOutcome<'a> {
     pub(crate) permitted: Option<Cow<'a, str>>,
     /// Whether the user has decided on the call, and the SDK will handle it before it calls the model.
     pub(crate) runs: bool,
-    /// Whether it has run or was refused, although no message shows that.
+    /// Whether the call has run or was denied, although no message shows that.
     pub(crate) is_closed: bool,
     /// The index of the call's turn, and the index of its part in that turn.
     pub(crate) position: (usize, usize),
@@ -67,11 +67,11 @@ pub(crate) struct Round<'a> {
 
 /// Whether a result has found its call.
 pub(crate) enum Pairing<'a> {
-    /// It has. Holds the id that the call has in the request.
+    /// The result was paired with a call. Holds the call's ID in the request.
     Paired(Cow<'a, str>),
-    /// The same result came before.
+    /// The result is a duplicate of an earlier one.
     Repeated,
-    /// Its call is not in this round, or has another result already.
+    /// The result's call is not in this round, or already has a different result.
     Stray(MessagePart<'a>),
 }
 

@@ -32,7 +32,7 @@ pub struct Boundary {
 /// those messages.
 #[derive(Default, Debug)]
 pub struct Section {
-    /// Begins with a comma.
+    /// The JSON of the messages, beginning with a comma.
     pub json: Bytes,
     pub first_seq: u64,
     pub last_seq: u64,
@@ -53,7 +53,8 @@ pub struct Section {
     /// Whether the section lay before [`Dependencies::item_ids_end`].
     pub keeps_item_ids: bool,
     pub has_signed_reasoning: bool,
-    /// An alias stands for the model that its newest reply names, so this can change between reads.
+    /// The model that the section was written for. An alias resolves to the model that its newest reply
+    /// names, so the model can change between reads.
     pub model: Model,
 }
 

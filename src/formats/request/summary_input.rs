@@ -43,7 +43,7 @@ fn plainest() -> Target {
 const NAME_CHARS_MAX: usize = 100;
 /// Tokens of the marker in a shortened text.
 const MARKER_TOKENS: u64 = 12;
-/// A text is cut to this many bytes for each token that it may have before it is counted.
+/// Before a text is counted, it is cut to this many bytes for each token of its limit.
 const BYTES_PER_TOKEN_MAX: u64 = 16;
 
 /// A summary input while it is written.
@@ -65,7 +65,7 @@ struct Passage {
     tokens: u64,
 }
 
-/// What a passage shows of a tool, with the ID of the call. That is empty in a format without IDs.
+/// The call or result that a passage shows, with the call's ID. The ID is empty in a format without IDs.
 #[derive(Clone, Debug)]
 pub(crate) enum ToolPart {
     Call(String),
@@ -167,7 +167,7 @@ impl<C: Fn(&str) -> u64> SummaryInput<C> {
         self.passages.retain(|passage| keeps(&passage.label, &passage.text));
     }
 
-    /// One for each passage, and so for each line of the text that begins with `[`.
+    /// The call or result of each passage, and so of each line of the text that begins with `[`.
     pub(crate) fn tool_parts(&self) -> Vec<Option<ToolPart>> {
         self.passages.iter().map(|passage| passage.tool.clone()).collect()
     }
@@ -248,7 +248,7 @@ fn described(media: &Media<'_>) -> String {
     }
 }
 
-/// A name as part of one line.
+/// Shortens a name, and removes control characters and brackets, so that it fits into a label.
 fn short_name(name: &str) -> String {
     let is_plain = |char: &char| !char.is_control() && !matches!(char, '[' | ']');
     name.chars().filter(is_plain).take(NAME_CHARS_MAX).collect()
@@ -258,7 +258,7 @@ fn unquoted(literal: &str) -> Cow<'_, str> {
     content(literal).unwrap_or(Cow::Borrowed(literal))
 }
 
-/// The text of a call or a result. It is often JSON, in which a search would miss the escaped letters.
+/// The text of a call or a result. Escapes in JSON are decoded, since a search would miss escaped letters.
 fn readable_text(literal: &str) -> String {
     let text = unquoted(literal);
     let is_escaped_json = text.contains("\\u") && serde_json::from_str::<IgnoredAny>(&text).is_ok();

@@ -17,11 +17,12 @@ use crate::json::fields_of;
 
 /// The result of a call that was interrupted.
 pub(crate) const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";
-/// Begins a conversation if the assistant speaks first. Most providers require that the user begins.
+/// The user message that is inserted if the assistant speaks first. Most providers require the user to begin.
 pub(crate) const OPENING: &str = "\"(The assistant speaks first.)\"";
 /// The message of the assistant at a [`Seam::AfterReply`].
 pub(crate) const NO_REPLY: &str = "\"(The assistant did not reply.)\"";
-/// The field for a model that requires reasoning, in a reply that has none. An empty text counts as missing.
+/// The blank `reasoning_content` for a reply without reasoning, if the model requires the field. It holds a
+/// space, because an empty text counts as missing.
 pub(crate) const BLANK_REASONING: &str = r#","reasoning_content":" ""#;
 /// The text of a result that has no output, where a provider rejects an empty one.
 pub(crate) const NO_OUTPUT: &str = "\"(no output)\"";
@@ -104,7 +105,8 @@ fn write_fields(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
         match &turn.content {
             TurnContent::Results(results) => {
                 let positions = results.iter().filter_map(|call| Some(call.result.as_ref()?.0));
-                // The fields of a `UIMessage` that holds its results are the assistant's.
+                // The extra fields of a `UIMessage` that contains its results belong to the assistant's
+                // message, not to the results.
                 positions.filter(|at| messages[*at].speaker != Speaker::Assistant).for_each(&mut add);
             }
             _ => add(turn.at),
@@ -123,7 +125,7 @@ pub(crate) fn start(out: &mut Out, turn: &Turn<'_>) {
     start_with(out, turn, "");
 }
 
-/// The same, with these extra fields in the message of a [`Seam::AfterReply`].
+/// Like [`start`], but adds the extra `fields` to the message that a [`Seam::AfterReply`] inserts.
 #[inline]
 pub(crate) fn start_with(out: &mut Out, turn: &Turn<'_>, fields: &str) {
     out.start(turn.at);

@@ -18,9 +18,10 @@ const STAGED: usize = 512;
 /// The table has the first two planes of Unicode, which hold all scripts. It takes 1 MiB.
 const TABLE_CHARS: u32 = 0x2_0000;
 
-/// Up to 7 bytes of UTF-8, and their number in the last byte.
+/// A character's folded form: up to 7 bytes of UTF-8, with their number in the last byte.
 type Entry = [u8; 8];
-/// The result is too long for an entry, or depends on its neighbours or on the search.
+/// Marks a character whose folded form is too long for an entry, or depends on its neighbours or on the
+/// search.
 const NO_ENTRY: Entry = [u8::MAX; 8];
 
 static TABLE: LazyLock<Vec<Entry>> = LazyLock::new(|| {
@@ -122,7 +123,7 @@ impl Folded {
                 if is_composing(part) {
                     self.push_composing(part);
                 } else if !is_ignored(part) {
-                    // By way of capitals, ß becomes ss, ς becomes σ and ı becomes i.
+                    // Converting to upper case and back turns ß into ss, ς into σ and ı into i.
                     let capitals = part.to_lowercase().flat_map(char::to_uppercase);
                     capitals.flat_map(char::to_lowercase).for_each(|small| self.push_as_typed(small));
                 }
@@ -171,8 +172,8 @@ fn is_composing(character: char) -> bool {
     matches!(character, '\u{1161}'..='\u{11c2}' | '\u{3099}' | '\u{309a}')
 }
 
-/// Joins a composing character with the last one of `folded`, if they form a syllable. Both that one and the
-/// syllable take three bytes.
+/// Joins a composing character with the last character of `folded`, if they form a syllable. The last
+/// character and the syllable both take three bytes, so the syllable is written in place.
 fn compose_into(folded: &mut [u8], code: u32) -> bool {
     let [.., a @ 0xe0..=0xef, b, c] = folded else { return false };
     let last = char::from_u32(u32::from(*a & 0xf) << 12 | u32::from(*b & 0x3f) << 6 | u32::from(*c & 0x3f));
@@ -216,7 +217,7 @@ fn fold_quickly(
             [] => break None,
             [first @ ..0x80, ..] => {
                 let (code, size) = if is_json && first == b'\\' { escaped(rest) } else { (first.into(), 1) };
-                // Code and Markdown are full of line breaks, indentation and markup.
+                // Handle whitespace and markup here, since code and Markdown are full of both.
                 if matches!(code, 0x09..=0x0d | 0x20) {
                     let is_repeated = if len == 0 { is_after_space } else { out[len - 1] == b' ' };
                     out[len] = b' ';
@@ -233,7 +234,8 @@ fn fold_quickly(
                     rest = &rest[1..];
                     continue;
                 }
-                // In other scripts, and in Latin text with many accents, blocks would end too soon.
+                // Fold in blocks only if eight ASCII bytes follow. In other scripts, and in Latin text with
+                // many accents, blocks would end too soon to pay off.
                 let ahead = rest.first_chunk().map_or(0x80, |ahead| u64::from_ne_bytes(*ahead));
                 if size == 1 && ahead & 0x8080_8080_8080_8080 == 0 {
                     let plain = fold_plain(rest, &mut out[len..]);
@@ -255,7 +257,7 @@ fn fold_quickly(
         };
         rest = &rest[size..];
         let Some(entry) = table.get(code as usize).filter(|entry| **entry != NO_ENTRY) else {
-            // In decomposed Korean, most characters come here.
+            // In decomposed Korean, most characters take this path.
             if compose_into(&mut out[..len], code) {
                 continue;
             }

@@ -20,17 +20,19 @@ use super::view::{View, plain_text};
 
 /// Most terms of one search.
 pub const TERMS_MAX: usize = 16;
-/// How many characters a snippet has before its first match, and in all unless that match is longer.
+/// The number of characters that a snippet has before its first match. `SNIPPET_CHARS` is the snippet's
+/// length, unless that match needs more.
 const LEAD_CHARS: usize = 40;
 const SNIPPET_CHARS: usize = 160;
-/// A match may contain any amount of whitespace.
+/// The maximum length of a snippet. A bound is needed because a match may contain any amount of whitespace.
 const SNIPPET_CHARS_MAX: usize = 2_048;
 /// A longer message is not folded as a whole, since it may hold a file.
 const WHOLE_BYTES_MAX: usize = 64 << 10;
 
-/// Phones replace the quotes that people type.
+/// The quotes that delimit a phrase. They include typographic ones, since phones replace the quotes that
+/// people type.
 const QUOTES: [char; 4] = ['"', '“', '”', '„'];
-/// Parts that are what the user or the assistant said.
+/// The types of parts that contain what the user or the assistant said.
 const TEXT_PARTS: [&str; 7] =
     ["text", "input_text", "output_text", "refusal", "guardContent", "citationsContent", "steering-message"];
 /// Fields whose values describe the structure of a message, or cannot be read by people.
@@ -55,7 +57,7 @@ pub type TermSet = u16;
 /// The words and phrases of a search.
 pub struct Terms {
     finders: Vec<Finder<'static>>,
-    /// Kept only for a search that has some itself, such as `**kwargs`.
+    /// Markup is kept only if the search itself contains markup, such as `**kwargs`.
     markup: Markup,
 }
 
@@ -64,7 +66,7 @@ pub struct Terms {
 pub struct Snippet {
     /// A part of the text around the first match.
     pub text: String,
-    /// In order, counted in characters of the snippet.
+    /// The ranges of the matches, in order and counted in characters of the snippet.
     pub matches: Vec<Range<usize>>,
 }
 
@@ -98,8 +100,8 @@ impl Terms {
         TermSet::MAX >> (TermSet::BITS as usize - self.finders.len())
     }
 
-    /// What a stored message has of the terms, as far as `view` shows it. Only what the user and the
-    /// assistant said counts, unless `in_all`. `None` unless `is_wanted` accepts the terms that it has.
+    /// Finds the terms in the part of a stored message that `view` shows. Searches only the texts of the user
+    /// and the assistant, unless `in_all` is set. `None` unless `is_wanted` accepts the set of terms found.
     pub fn in_message(
         &self,
         body: &str,
@@ -107,14 +109,16 @@ impl Terms {
         in_all: bool,
         is_wanted: impl Fn(TermSet) -> bool,
     ) -> Option<Match> {
-        // Nearly all messages end here, before their strings are decoded and the view is applied.
+        // This cheap check rules out nearly all messages, before their strings are decoded and the view is
+        // applied.
         if !is_wanted(if in_all { self.anywhere_in(body) } else { self.in_chat_texts(body) }) {
             return None;
         }
         let shown = if in_all { view } else { View::Text }.message(body)?;
         let chat_json = chat_texts(&shown);
         let decoded = chat_json.iter().copied().filter_map(string);
-        // A page joins the parts. Claude begins a new one at each citation, in the middle of a sentence.
+        // Also search the joined text, as a page shows it. Claude begins a new part at each citation, in
+        // mid-sentence.
         let joined = (chat_json.len() > 1).then(|| Cow::Owned(decoded.clone().collect()));
         let found = if in_all {
             let extra = fields_of(&shown).filter(|field| field.name.starts_with("reasoning"));
@@ -127,8 +131,8 @@ impl Terms {
         found.filter(|found| is_wanted(found.terms))
     }
 
-    /// What the string values of a conversation's metadata have of the terms, and the key of the snippet.
-    /// `is_searched` gets each key and value.
+    /// Finds the terms in the string values of a conversation's metadata, and returns the snippet's key with
+    /// the match. `is_searched` selects values, given each key and value.
     pub fn in_metadata(
         &self,
         metadata: &str,
@@ -152,10 +156,11 @@ impl Terms {
         self.within(&folded.bytes)
     }
 
-    /// The terms that any string of a stored message may have. That may be too many, but never too few.
+    /// The terms that may occur in any string of a stored message. There may be false positives, but no false
+    /// negatives.
     fn anywhere_in(&self, body: &str) -> TermSet {
         let has = |bytes: &[u8]| memmem::find(body.as_bytes(), bytes).is_some();
-        // JSON in a string has escapes of its own.
+        // Assume a match for a long message, and for JSON inside a string, which is escaped twice.
         if body.len() > WHOLE_BYTES_MAX || (has(br"\\") && (has(b"\"{") || has(b"\"["))) {
             return self.all();
         }
@@ -220,8 +225,8 @@ impl Terms {
     }
 }
 
-/// The texts of a stored message's text parts, as JSON. Every message that is scanned comes here, so this
-/// reads it only once.
+/// The texts of a stored message's text parts, as JSON. This runs for every scanned message, so it makes a
+/// single pass.
 fn chat_texts(body: &str) -> Vec<&str> {
     let mut walk = Walk::new(body);
     let mut texts = Vec::new();
@@ -235,7 +240,7 @@ fn chat_texts(body: &str) -> Vec<&str> {
     texts
 }
 
-/// As [`chat_texts`], for a message that has been read.
+/// The texts of the text parts among `parts`, as JSON. For a message whose parts are already split.
 pub(crate) fn texts_of<'a>(parts: &[&'a str]) -> Vec<&'a str> {
     let mut texts = Vec::new();
     for mut walk in parts.iter().map(|part| Walk::new(part)) {
@@ -246,7 +251,7 @@ pub(crate) fn texts_of<'a>(parts: &[&'a str]) -> Vec<&'a str> {
     texts
 }
 
-/// Reads the fields of a part, and adds its texts if they were said.
+/// Reads the fields of a part, and adds its texts if it is one of the [`TEXT_PARTS`] and not reasoning.
 fn add_texts<'a>(walk: &mut Walk<'a>, texts: &mut Vec<&'a str>) {
     let before = texts.len();
     let (mut is_text, mut is_thought) = (false, false);
@@ -255,7 +260,7 @@ fn add_texts<'a>(walk: &mut Walk<'a>, texts: &mut Vec<&'a str>) {
         let text_of = |object| get_field(object, "text");
         match &*name {
             "type" => is_text = string(value).is_some_and(|kind| TEXT_PARTS.contains(&&*kind)),
-            // Gemini marks reasoning so.
+            // Gemini marks reasoning with this field.
             "thought" => is_thought = !is_empty(value),
             "text" | "refusal" => texts.push(value),
             "guardContent" => texts.extend(text_of(value).and_then(text_of)),

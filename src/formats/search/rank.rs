@@ -11,7 +11,7 @@ use super::fold::{Folded, Markup};
 use super::repetitions::repetitions_last;
 use super::terms::{self, Script, Term, is_separator};
 
-/// Further passages are ignored.
+/// The maximum number of passages in a ranking.
 const PASSAGES_MAX: usize = 256;
 /// The size of a chunk, which is about 25 to 40 tokens in any script.
 pub(super) const CHUNK_LETTERS: usize = 100;
@@ -23,16 +23,18 @@ const SATURATION: f32 = 0.6;
 /// A long text has many passages, so one of them often matches by chance. Their scores are divided by this
 /// power of their number. A higher one starts to hide what is in the outputs of tools.
 const LENGTH_POWER: f32 = 0.15;
-/// What an occurrence in a neighbouring chunk counts, so that the best passage has the words in its middle.
+/// The weight of an occurrence in a neighbouring chunk. It is below 1, so that the best passage has the words
+/// in its middle.
 const NEIGHBOUR_WEIGHT: f32 = 0.8;
-/// What a term counts that a passage lacks, but that its text has within this many chunks. A paragraph names
-/// its subject only once.
+/// The weight of a term that is not in a passage, but within `CONTEXT_CHUNKS` chunks of it. A paragraph often
+/// names its subject only once.
 const CONTEXT_WEIGHT: f32 = 0.15;
 const CONTEXT_CHUNKS: usize = 5;
-/// The share of its score that the end of a text passes on to the beginning of the next. An answer often has
-/// no word of its question, nor a result one of its call.
+/// The share of its score that the end of a text passes on to the beginning of the next text. A reply often
+/// shares no word with its question, and a result none with its call.
 const ANSWER_SHARE: f32 = 0.6;
-/// Each further passage of one text counts this much of the one before, so that no file fills a page.
+/// Each further passage of one text has its score multiplied by this again, so that no single file fills a
+/// page.
 const FURTHER_SHARE: f32 = 0.5;
 
 /// A passage by the position of its text, and that of its middle chunk.
@@ -49,16 +51,18 @@ pub(crate) struct Passage {
 /// A text to rank.
 pub(crate) struct Text<'t> {
     pub(crate) text: &'t str,
-    /// What the scores of its passages count.
+    /// The factor for the scores of the text's passages.
     pub(crate) weight: f32,
-    /// Whether it may be the answer to the text before it.
+    /// Whether the text may be a reply to the previous text.
     pub(crate) follows_previous: bool,
-    /// Of equal passages, the newer comes first. If the times are equal too, that of the later text does.
+    /// Breaks ties between passages: the newer comes first. If the times are equal too, the later text comes
+    /// first.
     pub(crate) written_at_ms: i64,
 }
 
 impl<'t> Text<'t> {
-    /// One of the messages of a conversation, which all count alike, and are in the order of writing.
+    /// A message of a single conversation. Such messages have equal weight, and are given in chronological
+    /// order.
     pub(crate) fn plain(text: &'t str) -> Text<'t> {
         Text { text, weight: 1.0, follows_previous: true, written_at_ms: 0 }
     }
@@ -110,7 +114,7 @@ impl Query {
     /// The passages that score, in order. `chunks` has the ends of each text's chunks.
     fn scores(&self, texts: &[Text<'_>], chunks: &[Vec<usize>]) -> Vec<(Place, f32)> {
         let (folded, places) = fold(texts, chunks);
-        // Of each passage: what its own words score, and what those near it add.
+        // For each passage: the score of its own words, and the score that nearby words add.
         let mut sums = vec![(0.0, 0.0); places.len()];
         let mut found = vec![Found::default(); places.len()];
         for term in &self.0 {
@@ -138,7 +142,7 @@ impl Query {
             false => 0.0,
         };
         let mut scores = Vec::from_iter(places.iter().zip(sums).map(score));
-        // Backwards, so that no text passes on what it has inherited.
+        // Iterate backwards, so that a text passes on only its own score, not an inherited one.
         for (at, &((text, chunk), _)) in places.iter().enumerate().skip(1).rev() {
             if chunk == 0 && texts[text].follows_previous {
                 let beginning = at + usize::from(chunks[text].len() > 1);
@@ -153,7 +157,7 @@ impl Query {
 /// The occurrences of one term in and near a passage.
 #[derive(Clone, Copy, Default)]
 struct Found {
-    /// Weighted.
+    /// The number of occurrences in the passage, weighted by their distance from its middle.
     count: f32,
     is_near: bool,
 }

@@ -1,10 +1,10 @@
 //! Keeps repeated text from filling a page of hits. Agents read a file many times, and scheduled runs repeat
 //! their prompt.
 //!
-//! A passage moves to the end if a better one has its very words. But similar words do not make a repetition:
-//! "allergic to peanuts" and "allergic to kiwi" are two facts. Such a *variant* only loses some of its score,
-//! by the number of words that better variants have repeated already. So each further run of a long report
-//! ranks much lower, and each further short fact only a little.
+//! A passage moves to the end if a better one has exactly the same words. Similar words do not make a
+//! repetition: "allergic to peanuts" and "allergic to kiwi" are two facts. Such a *variant* only loses some
+//! of its score, depending on how many words it shares with better variants. So each further run of a long
+//! report ranks much lower, and each further short fact only a little.
 
 use std::cell::{LazyCell, OnceCell};
 use std::ops::Range;
@@ -16,9 +16,10 @@ use super::terms::is_separator;
 
 /// The score of a variant is halved for every this many triples of words that it shares with better ones.
 const TRIPLES_PER_HALVING: f32 = 50.0;
-/// People rarely state more facts than this in the same words. More variants suggest a template, so their
-/// scores fall faster, in proportion to their number. The scores of fewer variants, such as four drafts of a
-/// letter, fall more slowly, but only by the square root, so that a week of daily reports fills no page.
+/// The number of variants that separates facts from a template, since people rarely state more facts in the
+/// same words. Above it, scores fall faster, in proportion to the number of variants. Below it, as with four
+/// drafts of a letter, they fall more slowly, but only by the square root, so that a week of daily reports
+/// does not fill a page.
 const FACTS_MAX: f32 = 30.0;
 /// A variant with a smaller share of its score left counts as a repetition. This bounds the comparisons.
 const SHARE_MIN: f32 = 0.02;
@@ -53,7 +54,7 @@ pub(super) fn repetitions_last(
     };
     let triples = Vec::from_iter(passages.iter().map(|it| triples(source(it), it.bytes.clone())));
     let (shared, occurrences) = shared(&triples);
-    // For each shared triple, the positions of the passages that have it and are no repetitions.
+    // For each shared triple, the positions of the passages that contain it and are not repetitions.
     let mut owners = vec![Vec::<usize>::new(); occurrences.len()];
     let mut widened = vec![None; passages.len()];
     let mut share_of_score = |at: usize| {
@@ -85,8 +86,9 @@ pub(super) fn repetitions_last(
     ranked.into_iter().map(|(at, _)| passages[at].clone()).collect()
 }
 
-/// Numbers the triples that several passages have. Returns the numbers of each passage, and how often each
-/// triple occurs. Most triples occur once, so a map of all would double the time of a search.
+/// Assigns a number to each triple that occurs in several passages. Returns each passage's triple numbers,
+/// and how often each triple occurs. Most triples occur once, so a map of all triples would double the time
+/// of a search.
 fn shared(triples: &[Vec<u64>]) -> (Vec<Vec<usize>>, Vec<usize>) {
     let all = triples.iter().enumerate().flat_map(|(at, own)| own.iter().map(move |triple| (*triple, at)));
     let mut all = Vec::from_iter(all);
@@ -122,8 +124,8 @@ fn wording(source: Source<'_>, bytes: Range<usize>) -> String {
     [start, &Vec::from_iter(words).join(" "), end].concat()
 }
 
-/// Whether a tool has numbered the lines of a text. That takes consecutive numbers, so the year in
-/// "2023: moved to Oslo" is no line number.
+/// Whether a tool has numbered the lines of a text. Two consecutive numbers are required, so the year in
+/// "2023: moved to Oslo" is not a line number.
 fn has_line_numbers(text: &str) -> bool {
     let numbers = lines(text).filter_map(|line| split_number(line)?.0.trim().parse::<u32>().ok());
     numbers.clone().zip(numbers.skip(1)).any(|(number, next)| number.checked_add(1) == Some(next))

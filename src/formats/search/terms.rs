@@ -12,22 +12,24 @@ use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 use super::QUOTES;
 use super::fold::{Folded, Markup};
 
-/// Further terms of a query are ignored.
+/// The maximum number of terms of a query. Further terms are ignored.
 const TERMS_MAX: usize = 128;
-/// What two words of the query add if they follow each other in the text too.
+/// The weight of two adjacent words of the query that are adjacent in the text too.
 const PAIR_WEIGHT: f32 = 0.7;
-/// What a stem counts outside the Latin script, where the runs of its characters count too.
+/// The weight of a stem outside the Latin script. It is lower because runs of the word's characters score
+/// too.
 const STEM_WEIGHT: f32 = 0.5;
-/// Turkish and Romanian have longer endings than [`stem`] removes. So this beginning of a word counts too.
+/// A word's prefix of this length is a term too, since Turkish and Romanian have longer endings than [`stem`]
+/// removes.
 const BEGINNING_BYTES: usize = 5;
 const BEGINNING_WEIGHT: f32 = 0.4;
-/// A character that stands for a syllable may be a whole word, but mostly is not.
+/// The weight of a single syllabic character, which may be a whole word, but usually is not.
 const SYLLABLE_WEIGHT: f32 = 0.3;
 /// The longest ending that [`stem`] removes from most words.
 const ENDING_BYTES_MAX: usize = 4;
 /// A shorter word that ends with a digit is more likely a year or an amount than an ID.
 const ID_BYTES_MIN: usize = 5;
-/// A conversation may be too short to show that these words are common.
+/// Stop words. They are listed because a conversation may be too short to show that they are common.
 const COMMON: &str = "a about an and are as at be by did do does for from had has have how i in is it me my of \
                       on or our that the their this to was we were what when where which who why with you your";
 
@@ -35,7 +37,7 @@ const COMMON: &str = "a about an and are as at be by did do does for from had ha
 pub(super) struct Term {
     first: Finder<'static>,
     second: Option<String>,
-    /// It matches no longer ID.
+    /// Whether the term must end at a word boundary, so that an ID does not match a longer one.
     is_whole: bool,
     pub(super) weight: f32,
 }
@@ -66,7 +68,7 @@ pub(super) fn of_query(query: &str) -> Vec<Term> {
         .filter(|pair| !pair.iter().any(|word| is_common(word)));
 
     let stems = singles.map(|word| Term::new(stem(word), if word.is_ascii() { 1.0 } else { STEM_WEIGHT }));
-    // `order7` also finds `order71`, so such an ID counts once more where it is whole.
+    // `order7` also matches `order71`, so an ID gets a second term that scores only for an exact match.
     let ids = ids.map(|id| Term { is_whole: true, ..Term::new(id, 1.0) });
     let parts = words.iter().flat_map(|word| parts_of(word));
     let pairs = of_names.chain(of_rare).map(|[first, second]| Term {
@@ -94,7 +96,7 @@ fn parts_of(word: &str) -> Vec<Term> {
             vec![Term::new(&word[..BEGINNING_BYTES], BEGINNING_WEIGHT)]
         }
         Some(Script::Latin) | None => Vec::new(),
-        // A long word has more runs, but must not count that much more.
+        // A long word has more runs, so reduce the weight of each.
         Some(Script::Spaced) => runs(3, 1.0 / (starts.windows(4).len() as f32).sqrt()).collect(),
         Some(Script::Unspaced) => runs(3, STEM_WEIGHT).collect(),
         Some(Script::Syllabic) => runs(2, 1.0).chain(runs(1, SYLLABLE_WEIGHT)).collect(),
@@ -111,8 +113,8 @@ impl Term {
         self.first.find_iter(text).filter(|at| self.is_at(text, *at))
     }
 
-    /// Whether a folded text has the term, given that it has its first bytes here. A short word must begin a
-    /// word, or `port` would be found in `report`, and a very short one must be the whole word or its plural.
+    /// Whether the term matches at `at`, where its first bytes were found. A short word must begin a word, or
+    /// `port` would be found in `report`. A very short one must be the whole word or its plural.
     fn is_at(&self, text: &[u8], at: usize) -> bool {
         let first = self.first.needle();
         let end = at + first.len();
@@ -135,7 +137,7 @@ impl Term {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Script {
-    /// With digits. Folding has removed the accents.
+    /// Latin letters and digits. Folding has removed the accents.
     Latin,
     /// Other letters, with spaces between words: Cyrillic, Greek, Arabic, Hebrew and the scripts of India.
     Spaced,

@@ -15,10 +15,10 @@ use crate::redacted::is_redacted;
 use crate::request::write::INTERRUPTED;
 use crate::request::{self, Shown};
 
-/// How far from its place a redacted message without an ID is looked for.
+/// The maximum distance from its expected position at which a redacted message without an ID is looked for.
 const SHIFT_MAX: usize = 32;
 
-/// A history and the events, with the gists that were needed so far.
+/// A history and the log's events. The gist of each message is computed on first use.
 pub(super) struct Lists<'a> {
     pub(super) history: History<'a>,
     pub(super) events: &'a [Compared<&'a str>],
@@ -28,7 +28,7 @@ pub(super) struct Lists<'a> {
     old_texts: BTreeMap<u64, usize>,
 }
 
-/// A message of the history, and the event that it is.
+/// A message of the history, and the event that it matches.
 pub(super) struct Pair {
     pub(super) sent: usize,
     pub(super) event: usize,
@@ -39,12 +39,13 @@ pub(super) struct Pair {
 #[derive(Default)]
 pub(super) struct Aligned {
     pub(super) pairs: Vec<Pair>,
-    /// Messages that the base lacks, although they were in step or precede one that it has.
+    /// The positions of messages that the base lacks, although they were in sync at the base version or
+    /// precede a message of the base.
     pub(super) skipped: Vec<usize>,
     /// The events of the base after the last pair.
     pub(super) base_left: Vec<usize>,
     rest: Range<usize>,
-    /// Results among the rest that were appended since the base version.
+    /// The positions among the rest that match events appended since the base version.
     known: BTreeSet<usize>,
 }
 
@@ -91,8 +92,9 @@ impl<'a> Lists<'a> {
         self.sent(position).has_id_of(self.stored(at))
     }
 
-    /// A history that has not learnt of an edit may still have the old text. But a later state of that text
-    /// would undo the edit.
+    /// How a message of the history relates to an event. A history that has not seen an edit may still have
+    /// the old text, which then matches too. But a later state of the old text would undo the edit, so it
+    /// contradicts the event.
     pub(super) fn relation(&self, position: usize, at: usize) -> Relation {
         let relation = self.relation_to_text(position, at);
         let old = self.old_texts.get(&self.events[at].seq).filter(|_| relation == Relation::Different);
@@ -180,8 +182,8 @@ impl<'a> Lists<'a> {
         if is_edit || self.has_other_branch(first..position) {
             return from_start;
         }
-        // The history begins with messages of its own, such as a framework's summary. Users must still see
-        // what that stands for, so they stay out.
+        // The history begins with messages of its own, such as a framework's summary. Skip them, because
+        // users must still see the original messages that they replace.
         let mut aligned = self.pass_common(position, &base[offset..]);
         aligned.skipped.extend(first..position);
         aligned
@@ -209,7 +211,7 @@ impl<'a> Lists<'a> {
         let mut pairs = Vec::with_capacity(base.len());
         let mut skipped = Vec::new();
         let mut position = first;
-        // Few histories need this, and it takes the gist of every event.
+        // Computed lazily, because it needs the gist of every event, and few histories use it.
         let mut required: Option<Vec<usize>> = None;
         while position < self.sent.len() {
             if let Some((offset, relation)) = self.find_next(position, base) {
@@ -244,14 +246,16 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// The offset in `base` of the event that a message is. Only optional events may come before it.
+    /// The offset in `base` of the event that matches a message. Only optional events may come before that
+    /// event.
     fn find_next(&self, position: usize, base: &[usize]) -> Option<(usize, Relation)> {
         let mut redacted = None;
         for (offset, at) in base.iter().copied().enumerate() {
             match self.relation(position, at) {
                 Relation::Different if self.stored(at).is_optional() && !self.has_same_id(position, at) => {}
                 Relation::Different => break,
-                // Without an ID, any message may be a redacted one. But the history may also lack that.
+                // Without an ID, any message matches a redacted event. The history may also omit that event,
+                // so prefer a later exact match.
                 _ if self.is_redacted(at) && !self.has_same_id(position, at) => {
                     _ = redacted.get_or_insert(offset)
                 }
@@ -263,9 +267,9 @@ impl<'a> Lists<'a> {
             .map(|offset| (offset, Relation::Same))
     }
 
-    /// Whether the history has dropped the redacted event with which `base` begins: the message at its place
-    /// is a later event or another version, and what follows that message is not what follows the redacted
-    /// one.
+    /// Whether the history has dropped the redacted event with which `base` begins. That is so if the message
+    /// at `position` matches a later event or another version, and the following messages do not match the
+    /// event after the redacted one.
     fn has_dropped(&self, position: usize, base: &[usize]) -> bool {
         let next = base.iter().position(|at| !self.stored(*at).is_optional()).unwrap_or(base.len());
         let follows = |later: usize| base.get(next).is_some_and(|at| self.matches(later, *at));
@@ -274,7 +278,8 @@ impl<'a> Lists<'a> {
         !goes_on && others.any(|at| !self.is_redacted(at) && self.matches(position, at))
     }
 
-    /// A message that was taken for a redacted event, but may as well replace the `dropped` event after that.
+    /// The position of a message that was paired with a redacted event, but could also be an edit of the
+    /// `dropped` event after it.
     pub(super) fn redacted_or_edit(&self, aligned: &Aligned, dropped: usize) -> Option<usize> {
         let may_replace = |position: &usize| self.sent(*position).speaker == self.stored(dropped).speaker;
         aligned.rest().next().filter(|next| !may_replace(next))?;
@@ -310,7 +315,8 @@ impl<'a> Lists<'a> {
         events.iter().copied().filter(|at| !self.stored(*at).is_optional()).collect()
     }
 
-    /// Where the history goes on with the `required` events, if more of its messages were in step than that.
+    /// The position at which the history continues with the `required` events, if more messages were in sync
+    /// at the base version than there are such events. Only that surplus of messages may be skipped.
     fn resumes_at(&self, position: usize, required: &[usize]) -> Option<usize> {
         let in_step = self.history.base_count.min(self.sent.len());
         let Some(next) = required.first() else { return Some(in_step) };
@@ -340,14 +346,14 @@ impl<'a> Lists<'a> {
     /// Pairs the start of the rest with events that were appended since the base version. Others may lie
     /// between them.
     pub(super) fn align_with_later(&self, aligned: &mut Aligned) -> Result<(), MovedOn> {
-        // The copy of a message that the history has passed already is not one of its next messages.
+        // Skip copies of messages that are already paired: they cannot be the history's next messages.
         let mut passed: BTreeSet<u64> =
             aligned.pairs.iter().filter_map(|pair| self.events[pair.event].original).collect();
         let is_in_base = |at: &usize| self.history.is_partial && self.events[*at].repeats_base;
         let later = (0..self.events.len()).filter(|at| self.events[*at].age == Age::Later);
         let mut later: Vec<usize> = later.filter(|at| !is_in_base(at)).collect();
-        // Results may be in any order after their calls. So the search does not pass any, and some may be
-        // new.
+        // Results may follow their calls in any order. So matching a result skips no other event, and some of
+        // the results may be new.
         let mut start = 0;
         let mut new_results = 0;
         for position in aligned.rest.clone() {
@@ -376,8 +382,8 @@ impl<'a> Lists<'a> {
         Ok(())
     }
 
-    /// The redacted event that a message of the rest is, by the message's position. Without an ID, a message
-    /// that `is_known` as another event is none.
+    /// Maps positions in the rest to the redacted events that those messages match. A message without an ID
+    /// matches no redacted event if it `is_known` as another event.
     pub(super) fn redacted_in_rest(
         &self,
         aligned: &Aligned,
@@ -402,7 +408,8 @@ impl<'a> Lists<'a> {
             rest.clone().filter_map(|position| Some((position, *by_id.get(&self.sent(position).id?)?))),
         );
 
-        // Without IDs, the calls or the neighbours tell. Earlier messages may have come or gone.
+        // Without IDs, match by tool calls or by neighbours. Earlier messages may have been added or removed,
+        // which shifts the positions.
         let mut shift = 0;
         for (offset, at) in left.iter().copied().enumerate().filter(|(_, at)| self.is_redacted(*at)) {
             let is_neighbour = |position: Option<usize>, offset: Option<usize>| {

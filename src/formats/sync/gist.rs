@@ -20,7 +20,8 @@ use crate::request::media::Body;
 use crate::request::read::{Content, Reader};
 use crate::stored::{Stored, kind, text_alone};
 
-/// What a message says. The default is the gist of an invalid message, which is no other message.
+/// The content of a message, reduced to what is compared. The default is the gist of an invalid message,
+/// which matches no other message.
 #[derive(Default, Debug)]
 pub(super) struct Gist {
     pub(super) id: Option<u64>,
@@ -29,21 +30,21 @@ pub(super) struct Gist {
     pieces: Vec<Piece>,
     /// How far each tool call of a `UIMessage` has come.
     progress: Vec<Progress>,
-    /// It has only `data-*` parts.
+    /// Whether the message has only `data-*` parts.
     pub(super) is_note: bool,
     pub(super) is_redacted: bool,
     /// The calls of a redacted message, whose placeholder keeps their IDs.
     redacted_calls: Vec<u64>,
     is_interrupted: bool,
-    /// It has another format than the caller's.
+    /// Whether the message is in a different format from the caller's.
     pub(super) is_foreign: bool,
-    /// It is a system message that a loose history may have moved or dropped.
+    /// Whether the message is a system message that a loose history may have moved or dropped.
     is_movable: bool,
-    /// It is only text, and was sent in no particular format. Every format holds that.
+    /// Whether the message is only text, sent in no particular format. Every format can hold such a message.
     is_plain: bool,
 }
 
-/// `call` is a digest of the call's ID, or of its tool's name if it has none.
+/// One element of a gist. `call` is a digest of the call's ID, or of its tool's name if it has no ID.
 #[derive(PartialEq, Debug)]
 enum Piece {
     /// Adjacent texts are joined.
@@ -169,7 +170,7 @@ impl Gist {
             }
             Block::Served(Served::Call(id)) if has_progress => return self.add_call(Some(id), "", ""),
             Block::Permission { id, .. } if !has_progress => return self.add_call(Some(id), "", ""),
-            // Its other output is optional, or is compared as progress.
+            // The assistant's other output is optional, or is compared through `progress`.
             _ if is_assistant => return,
             Block::ToolResult(result) => Piece::CallResult {
                 call: of_string(result.id.as_deref().or(result.name.as_deref()).unwrap_or_default()),
@@ -182,7 +183,7 @@ impl Gist {
                 },
             },
             Block::Permitted { id } => Piece::CallResult { call: of_string(id), digest: digest(&part.raw) },
-            // Callers move cache breakpoints with every turn.
+            // Ignore cache breakpoints, which callers move with every turn.
             Block::Opaque if kind(&part.raw) != "cachePoint" => Piece::Other(digest(&part.raw)),
             _ => return,
         });
@@ -283,7 +284,7 @@ impl Gist {
         if is_advanced { Relation::Advanced } else { Relation::Same }
     }
 
-    /// Which message is longer, if one begins with the other.
+    /// Compares the lengths of two messages, if one is a prefix of the other.
     fn length_beside(&self, other: &Gist) -> Option<Ordering> {
         let begins = |whole: &[Piece], start: &[Piece]| match (start.split_last(), whole.get(..start.len())) {
             (Some((Piece::Text(last), before)), Some([whole_before @ .., Piece::Text(whole_last)])) => {
@@ -300,8 +301,8 @@ impl Gist {
     }
 }
 
-/// The longer of two states of a `UIMessage`, with each call as far as either has it. Each is a JSON object
-/// with its gist.
+/// Merges two states of a `UIMessage`: takes the longer one, with each call in its most advanced state. Each
+/// argument is a JSON object with its gist.
 pub(super) fn merged(sent: (&str, &Gist), stored: (&str, &Gist)) -> String {
     let is_sent_longer = sent.1.length_beside(stored.1) == Some(Ordering::Greater);
     let (longer, shorter) = if is_sent_longer { (sent.0, stored.0) } else { (stored.0, sent.0) };
@@ -359,7 +360,7 @@ fn progress(part: &str, is_loose: bool) -> Option<Progress> {
     Some(Progress { stage, digest: of_array(values.into_iter()) })
 }
 
-/// Some formats have arguments and results as an object, others as its text.
+/// The digest of arguments or a result, which is the same whether a format has the object or its JSON text.
 fn value_digest(json: &str) -> u64 {
     match content(json) {
         Some(text) if is_object(&text) => digest(&text),
@@ -372,7 +373,7 @@ fn content_digest(part: &MessagePart<'_>, is_loose: bool) -> u64 {
     match &part.block {
         Block::Text(json) => value_digest(json),
         Block::Media(media) => match &media.body {
-            // The query has the signature.
+            // Ignore the query string, which has the signature of a signed URL.
             Body::Url(url) if is_loose => of_string(url.split('?').next().unwrap_or_default()),
             Body::Base64(text) | Body::Url(text) => of_string(text),
             Body::Text(json) => digest(json),

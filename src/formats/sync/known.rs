@@ -1,9 +1,9 @@
 //! Finds the events that the rest of a history repeats. They are appended again as copies, so that each
 //! stays the same message.
 //!
-//! A message is an event of another branch if it follows the same message there. After an edit, it may also
-//! be any event that the edit rewinds, by its ID or else by what it says. A message with tool calls may then
-//! be on any branch, since as a new message its calls would run again.
+//! A message matches an event of another branch if both follow the same message. After an edit, it may also
+//! match any event that the edit rewinds, by ID or else by content. A message with tool calls may then match
+//! an event on any branch, since as a new message its calls would run again.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ struct Finder<'f, 'a> {
     lists: &'f Lists<'a>,
     /// The events of other branches, newest first, by the original that they follow.
     children: BTreeMap<u64, Vec<usize>>,
-    /// The originals that were found. No message is in a transcript twice.
+    /// The originals that are already matched. No message may appear twice in a transcript.
     taken: BTreeSet<Option<u64>>,
 }
 
@@ -93,7 +93,8 @@ pub(super) fn find(
         finder.taken.extend(before.iter().map(|at| lists.events[*at].original));
         parents.clear();
         if let Some(mut event) = before.pop() {
-            // An old branch may show a call as waiting that has gone further since, and would run again.
+            // An old branch may show a call as pending that has since advanced. Use the newest revision, or
+            // the call would run again.
             if lists.stored(event).has_progress()
                 && let Some(newest) = with_any_id().filter(|at| finder.is_it(position, *at))
             {
@@ -121,7 +122,7 @@ impl Finder<'_, '_> {
         self.is_free(at) && !self.lists.is_redacted(at) && self.lists.matches(position, at)
     }
 
-    /// The events of another branch from `parent` on, up to the one that the message is.
+    /// The path of events on another branch from `parent` to the event that matches the message.
     fn follow(&self, parent: u64, position: usize, depth: usize) -> Option<Vec<usize>> {
         let lists = self.lists;
         let depth = depth.checked_sub(1)?;
@@ -134,7 +135,7 @@ impl Finder<'_, '_> {
         let mut optional = children().filter(|at| lists.stored(*at).is_optional());
         optional.find_map(|at| match below(at, position) {
             Some(path) => Some([vec![at], path].concat()),
-            // Any message may be a redacted one, so the next one must be on that branch too.
+            // Any message matches a redacted event, so require the next message to be on the same branch too.
             None => {
                 let may_be_it = position + 1 < lists.history.messages.len()
                     && lists.is_redacted(at)
@@ -145,8 +146,9 @@ impl Finder<'_, '_> {
     }
 }
 
-/// Keeps the `dropped` events that a history may lack, as long as their neighbours stay. A note belongs to
-/// the message before it, and reasoning to the one after it. `is_held` tells the other events.
+/// Keeps the `dropped` events that a history may omit, as long as their neighbours stay. A note belongs to
+/// the message before it, and reasoning to the message after it. `is_held` identifies the events that a
+/// history may not omit.
 pub(super) fn keep_lacked(
     lists: &Lists<'_>,
     known: &mut BTreeMap<usize, Known>,

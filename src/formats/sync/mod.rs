@@ -1,9 +1,9 @@
 //! Compares a history that a caller holds with the log, and plans the write that makes the transcript end
 //! with it.
 //!
-//! It is a three-way merge. The *base* is the transcript at the version at which the history was last in
-//! step, by default the current one. Here the server has rewound `a2` and an operator has appended `x` since
-//! then:
+//! This is a three-way merge. The *base* is the transcript at the version at which the history was last in
+//! sync, by default the current one. The *rest* is what follows the history's common prefix with the log.
+//! Here the server has rewound `a2` and an operator has appended `x` since the base version:
 //!
 //! ```text
 //! base     q1 a1 q2 a2
@@ -12,10 +12,11 @@
 //! result   q1 a1 q2    x q3
 //! ```
 //!
-//! 1. [`align`] passes the start that the history and the base have in common.
-//! 2. If the base goes on after that, the caller has dropped those events, and they are rewound.
-//! 3. Otherwise, the history may go on with events that were appended since. They are passed too.
-//! 4. The rest is appended. Its messages that the log contains are [`known`], and become copies.
+//! 1. [`align`] skips the prefix that the history and the base have in common.
+//! 2. If the base continues after that prefix, the caller has dropped those events, and they are rewound.
+//! 3. Otherwise, the history may continue with events that were appended since. They are skipped too.
+//! 4. The rest is appended. Those of its messages that the log already contains are [`known`], and become
+//!    copies.
 
 mod align;
 mod gist;
@@ -39,15 +40,15 @@ use crate::receipt::{as_foreign, names_an_item};
 /// The history that a caller holds.
 #[derive(Clone, Copy, Debug)]
 pub struct History<'a> {
-    /// Each is valid JSON.
+    /// The messages, each as valid JSON.
     pub messages: &'a [&'a str],
     pub format: Format,
-    /// The messages are only those that follow the base.
+    /// Whether `messages` has only the messages that follow the base.
     pub is_partial: bool,
-    /// How many of the messages were in step at the base version.
+    /// How many of the messages were in sync at the base version.
     pub base_count: usize,
     pub may_rewind: bool,
-    /// The caller rewrites what it sends again, in ways that are no edit.
+    /// Whether the caller rewrites old messages when it resends them, in ways that do not count as edits.
     pub is_loose: bool,
 }
 
@@ -58,9 +59,9 @@ pub struct Plan<'a> {
     pub rewound: Option<(u64, u64)>,
     pub new: Vec<NewEvent<'a>>,
     /// The positions of the messages that stay out of the transcript, because the server has rewound,
-    /// redacted or erased them, or because they precede the first ID that it knows.
+    /// redacted or erased them, or because they precede the first ID that the server knows.
     pub skipped: Vec<usize>,
-    /// Set if the newest user message is among those. A model would then answer an older one.
+    /// Set if the newest user message is among the `skipped`. A model would then reply to an older message.
     pub lost_turn: Option<MovedOn>,
     /// How many messages others have appended since the base version, which the history lacks.
     pub unseen: usize,
@@ -71,12 +72,12 @@ pub struct Plan<'a> {
 /// A message to append.
 #[derive(Debug)]
 pub struct NewEvent<'a> {
-    /// The position of the message of the history that it stands for.
+    /// The position of the corresponding message in the history.
     pub position: Option<usize>,
-    /// The event that it repeats unchanged.
+    /// The event that this message repeats unchanged.
     pub copy_of: Option<&'a Compared<&'a str>>,
     pub json: Cow<'a, str>,
-    /// `None` if it is in the stored form.
+    /// The format of `json`. `None` if it is in the stored form.
     format: Option<Format>,
 }
 
@@ -159,7 +160,7 @@ pub fn plan<'a>(
     let left: Vec<usize> = aligned.base_left.iter().copied().filter(is_in_transcript).collect();
     let first_new = aligned.rest().next();
     let is_edited = |at: &usize| first_new.is_some_and(|next| lists.has_same_id(next, *at));
-    // A history that has one translated message would have the others too.
+    // If the history contains one translated message, it should contain the other foreign messages too.
     let translates = left.iter().any(|at| !is_required(at) && !lists.stored(*at).says_nothing())
         && aligned
             .pairs
@@ -186,7 +187,8 @@ pub fn plan<'a>(
     let mut advanced = planner.advanced()?;
     planner.check_results()?;
     let mut rest = planner.aligned.rest().collect::<Vec<_>>();
-    // If the history keeps the end of the base, it has dropped nothing that was appended since.
+    // If the history keeps the last message of the base, it has not dropped the events that were appended
+    // since.
     let last_held = rewound.iter().rfind(|at| is_held(at));
     let keeps_end = planner
         .known
@@ -232,7 +234,7 @@ pub fn plan<'a>(
             plan.last_seq = Some(event.seq);
         }
     }
-    // Only a rewind replaces a message, so what follows an advanced one is appended again.
+    // Only a rewind can replace a message, so the events after an advanced message are appended again.
     let again = |at: usize| planner.again(at, positions.get(&at).copied(), advanced.get(&at).cloned());
     plan.new.extend((start..end).filter(is_in_transcript).map(again));
     planner.append(&rest, &mut plan)?;
@@ -244,7 +246,7 @@ pub fn plan<'a>(
     let is_turn =
         |position: &usize| lists.sent(*position).begins_turn() && !lists.sent(*position).says_nothing();
     let newest_turn = plan.skipped.first().and_then(|first| (*first..history.messages.len()).rfind(is_turn));
-    // Without an ID, nothing tells a redacted reply from a new one at its place.
+    // Without an ID, a redacted reply cannot be distinguished from a new reply at the same position.
     let is_doubtful =
         |position: &usize| lists.sent(*position).id.is_none() && !lists.sent(*position).says_nothing();
     let known = planner.known.iter().map(|(position, known)| (*position, known.event));
@@ -295,7 +297,7 @@ impl<'a> Planner<'_, 'a> {
         {
             self.known.entry(position).or_default().event = event;
         }
-        // An optional event that the history has edited is not lacking.
+        // An optional event that the history has edited does not count as omitted.
         let rest = self.aligned.rest().filter(|_| !dropped.is_empty());
         let ids: BTreeSet<u64> = rest.filter_map(|position| lists.sent(position).id).collect();
         let is_edited = |at: usize| lists.stored(at).id.is_some_and(|id| ids.contains(&id));
@@ -390,7 +392,8 @@ impl<'a> Planner<'_, 'a> {
             }
             let Some(Known { before, event, after }) = self.known.get(&position) else {
                 let json = messages[position];
-                // No relation records this edit, and with the item's ID the model would read the old text.
+                // No relation records this edit, and with the item's ID, OpenAI would read its stored copy of
+                // the old text. So mark the message as foreign.
                 let is_edit = lists.sent(position).id.is_some_and(|id| dropped_ids.contains(&id));
                 let json = if is_edit && names_an_item(json) { as_foreign(json).into() } else { json.into() };
                 plan.new.push(NewEvent {

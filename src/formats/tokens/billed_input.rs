@@ -8,7 +8,7 @@ use crate::reply::draft::field;
 use crate::reply::report::{REPORT, Usage, count};
 use crate::stored::{Stored, kind};
 
-/// No model reads this much in one request.
+/// An upper bound on a plausible billed input.
 const INPUT_TOKENS_MAX: u64 = 100_000_000;
 
 /// The input of the one request that produced a reply.
@@ -16,9 +16,9 @@ const INPUT_TOKENS_MAX: u64 = 100_000_000;
 pub struct BilledInput {
     /// All input, including what was read from a cache or written to it.
     pub input_tokens: u32,
-    /// What was reserved for the preamble of that request, if the reply says so.
+    /// The tokens reserved for the request's preamble, if the reply records them.
     pub reserved_tokens: Option<u64>,
-    /// What its window counted, if the reply has a receipt.
+    /// The token count of the request's window, if the reply has a receipt.
     pub window_tokens: Option<u64>,
 }
 

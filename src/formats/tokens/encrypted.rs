@@ -12,9 +12,9 @@ const REASONING_KEYS: [&str; 6] = [
     "redactedData",
     "redactedContent",
 ];
-/// Shorter values are ids or checksums.
+/// The minimum length of encrypted content. Shorter values are IDs or checksums.
 const ENCRYPTED_CHARS_MIN: usize = 64;
-/// Measured on the results of Claude's web search.
+/// Characters per token in encrypted results, as measured with Claude's web search.
 const RESULT_CHARS_PER_TOKEN: usize = 3;
 
 /// What the encrypted reasoning in a field of a reasoning part costs, at any depth.

@@ -11,7 +11,7 @@ const INPUT_FILE: &str = "input_file";
 const ROWS_READ: usize = 1_001;
 /// A CSV with fewer tokens fits the packages' default budget, so it keeps its stored count.
 pub const LARGE_CSV_TOKENS: u32 = 90_000;
-/// The size of such a file in base64.
+/// The size in base64 of a CSV file with [`LARGE_CSV_TOKENS`].
 const LARGE_CSV_BYTES: usize = LARGE_CSV_TOKENS as usize * BYTES_PER_TOKEN * 4 / 3;
 
 impl Estimator {

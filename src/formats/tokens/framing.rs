@@ -10,18 +10,18 @@ const UNKNOWN_TOOL_TOKENS: u64 = 500;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Framing {
     pub(super) family: Family,
-    /// Once for each request.
+    /// The tokens added once to each request.
     pub(super) request: u64,
-    /// Around the words of the user or the system, and around those of the model.
+    /// The tokens around a user or system message. `reply` is the same for a message of the model.
     pub(super) message: u64,
     pub(super) reply: u64,
-    /// Around a call, each of its arguments, and its result.
+    /// The tokens around a call. `argument` is added for each of its arguments, and `result` for its result.
     pub(super) call: u64,
     pub(super) argument: u64,
     pub(super) result: u64,
-    /// More for each result, if the model made several parallel calls.
+    /// The additional tokens for each result, if the model made several parallel calls.
     pub(super) parallel: u64,
-    /// Whether such results are shown as JSON strings, with escapes.
+    /// Whether the results of parallel calls are shown as JSON strings, with escapes.
     pub(super) quotes_parallel: bool,
     pub(super) reasoning: Reasoning,
     /// Whether only the names and values in calls and results are billed, without JSON's punctuation.
@@ -31,11 +31,11 @@ pub(super) struct Framing {
 /// A provider's models, with what they add to tools.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Family {
-    /// Is shown tools as TypeScript, after a prompt that differs between OpenAI's two APIs.
+    /// GPT is shown tools as TypeScript, after a prompt that differs between OpenAI's two APIs.
     Gpt { chat_prompt: u64, responses_prompt: u64, web_search: u64 },
-    /// Is shown tools as JSON, after a prompt that is longer if it must call one.
+    /// Claude is shown tools as JSON, after a prompt that is longer if it must call a tool.
     Claude { prompt: u64, forced_prompt: u64 },
-    /// Is shown the words of a tool, in a syntax of its own.
+    /// Gemini is shown a tool's names and strings, in a syntax of its own.
     Gemini { syntax: Syntax, reasoning_on_vertex: Reasoning },
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Syntax {
     pub(super) tool: u64,
     pub(super) description: u64,
     pub(super) property: u64,
-    /// An object inside the parameters.
+    /// The tokens for each object nested in the parameters.
     pub(super) object: u64,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct Syntax {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Reasoning {
     None,
-    /// Since the last user message.
+    /// The reasoning since the last user message.
     OfTurn,
     All,
 }
@@ -152,7 +152,8 @@ impl Framing {
         if version < (2, 5) { framing.on_vertex() } else { framing }
     }
 
-    /// Vertex AI bills all of Gemini as Google's other API billed the versions before 2.5.
+    /// The framing on Vertex AI, which bills every Gemini version as Google's other API billed those before
+    /// 2.5.
     pub(super) fn on_vertex(self) -> Framing {
         let Family::Gemini { reasoning_on_vertex: reasoning, .. } = self.family else { return self };
         Framing { call: 0, result: 0, reasoning, bills_words: true, ..self }

@@ -15,12 +15,12 @@ use crate::media_type::{CSV, Clues, NAME_FIELDS, type_of_content, type_of_extens
 const BLOB_CHARS_MIN: usize = 512;
 /// Encoders that wrap base64 write lines of at least this length. A list of words has shorter ones.
 const BLOB_LINE_MIN: usize = 60;
-/// In a part that is declared binary, this length is enough.
+/// The minimum length of base64 that counts as binary content in a part whose type is binary.
 const DECLARED_BLOB_CHARS_MIN: usize = 32;
 
-/// Assumed quality of sound: 128 kbit/s.
+/// The assumed bit rate of audio: 128 kbit/s.
 const AUDIO_BYTES_PER_SECOND: u64 = 16_000;
-/// Assumed quality of video: 2 Mbit/s.
+/// The assumed bit rate of video: 2 Mbit/s.
 const VIDEO_BYTES_PER_SECOND: u64 = 250_000;
 /// Assumed duration of sound and video whose size is unknown.
 const UNKNOWN_SECONDS: u64 = 60;
@@ -81,7 +81,7 @@ pub(super) fn part_tokens(part: &Map<String, Value>, model: &Model) -> Option<u3
     let is_only_text = content.file.is_none() && content.text_bytes > 0 && declared != Class::Image;
     let class = content.class().unwrap_or(if is_only_text { Class::Text } else { declared });
     let tokens = content.tokens(class, model);
-    // A request contains such a text whole, whatever type its part declares.
+    // A request contains a plain-text file in full, whatever type its part declares.
     let has_text = content.is_plain_text && content.text_bytes > 0;
     Some(if has_text { tokens.max(content.tokens(Class::Text, model)) } else { tokens })
 }
@@ -147,7 +147,7 @@ struct Content<'a> {
     type_in_url: Option<&'a str>,
     type_in_field: Option<&'a str>,
     type_of_format: Option<&'a str>,
-    /// By their position in [`NAME_FIELDS`].
+    /// The values of the name fields, in the order of [`NAME_FIELDS`].
     names: [Option<&'a str>; NAME_FIELDS.len()],
     file: Option<Base64<'a>>,
     bytes: Option<u64>,
@@ -169,7 +169,8 @@ impl<'a> Content<'a> {
         content
     }
 
-    /// The name of a file that is not inline is ignored, since the size of that file is unknown anyway.
+    /// The evidence for the file's media type. The name of a file that is not inline is ignored, since that
+    /// file's size is unknown anyway.
     fn clues(&self) -> Clues<'a, 'a> {
         let declared = [self.type_in_url, self.type_in_field, self.type_of_format];
         Clues {

@@ -159,8 +159,8 @@ impl Estimator {
         u32::try_from(self.hundredths(text).div_ceil(100)).unwrap_or(u32::MAX)
     }
 
-    /// Tokens of a text, closer to the billed input than [`Self::count`], whose results are stored and so
-    /// must stay.
+    /// Tokens of a text, closer to the billed input than [`Self::count`]. That method cannot be improved,
+    /// because its results are stored.
     fn count_closely(&self, text: &str) -> u64 {
         let is_gemini = matches!(self.model.framing.family, Family::Gemini { .. });
         self.hundredths(text) / 100 + if is_gemini { split_by_gemini(text) } else { 0 }
@@ -235,7 +235,7 @@ impl Estimator {
     ) -> Option<Measured> {
         let shown = without_reasoning(body, think_tags)?;
         let own_whole = self.measure_stored(body)?.total.max(1);
-        // The other estimator may know the model better.
+        // Scale up to `whole`, since the estimator that counted it may know the model better.
         let scaled =
             |tokens: u32| (u64::from(tokens) * u64::from(whole.max(own_whole)) / u64::from(own_whole)) as u32;
         let Measured { total, parts } = self.measure_stored(&shown)?;
@@ -284,8 +284,8 @@ pub fn text_tokens(body: &str) -> u64 {
     (answers.sum::<usize>() / BYTES_PER_TOKEN) as u64
 }
 
-/// How many more tokens Gemini makes than GPT-4o, because it has one for each digit and underscore. GPT-4o
-/// joins up to three digits, and an underscore with the next word.
+/// How many more tokens Gemini needs for a text than GPT-4o. Gemini has one token for each digit and
+/// underscore, whereas GPT-4o joins up to three digits, and an underscore with the next word.
 fn split_by_gemini(text: &str) -> u64 {
     let numbers = text.as_bytes().split(|byte| !byte.is_ascii_digit());
     let digits: usize = numbers.map(|number| number.len() - number.len().div_ceil(3)).sum();

@@ -25,7 +25,7 @@ pub(super) struct Model {
     /// One page of a PDF: its text and its image.
     page_tokens: u32,
     pub(super) audio_tokens_per_second: u64,
-    /// For Gemini, frames and sound.
+    /// For Gemini, this includes both frames and audio.
     pub(super) video_tokens_per_second: u64,
 }
 
@@ -38,8 +38,8 @@ enum ImageCost {
     Patches { high: Limits, original: Limits, auto: Detail, percent: u32 },
     /// Anthropic: patches of 28 pixels.
     Claude(Limits),
-    /// Google, up to Gemini 2.5: tiles, whose size follows from the shorter side, and one for the whole
-    /// image. A small image is only that one.
+    /// Google, up to Gemini 2.5: tiles, whose size follows from the shorter side, plus one tile for the whole
+    /// image. A small image costs a single tile.
     Gemini2,
     /// Every image costs the same.
     Fixed(u32),
@@ -147,7 +147,7 @@ impl Model {
     }
 }
 
-/// Chooses by the beginning of the name. The first match wins.
+/// The image pricing of an OpenAI model, chosen by the prefix of its name. The first match wins.
 fn openai_image_cost(name: &str) -> ImageCost {
     let is = |beginning: &str| name.starts_with(beginning);
     let small = |percent| ImageCost::Patches {

@@ -7,7 +7,7 @@ const BOXES_MAX: usize = 32;
 /// A longer duration is a placeholder, as in fragmented files.
 const SECONDS_MAX: u64 = 24 * 3_600;
 
-/// Rounded up. `None` for other formats, and if the header has no duration.
+/// The duration in seconds, rounded up. `None` for other formats, and if the header has no duration.
 pub(super) fn seconds(file: Base64<'_>) -> Option<u64> {
     let number = |at: usize| file.bytes(at).map(u32::from_be_bytes);
     let mut at = 0;
@@ -21,7 +21,7 @@ pub(super) fn seconds(file: Base64<'_>) -> Option<u64> {
                 let seconds = u64::from(number(at + duration)?.div_ceil(scale));
                 return (1..=SECONDS_MAX).contains(&seconds).then_some(seconds);
             }
-            // A size of 1 means that one of 64 bits follows.
+            // A box size of 1 means that a 64-bit size follows.
             _ => {
                 at +=
                     number(at).and_then(|size| if size == 1 { number(at + 12) } else { Some(size) })? as usize

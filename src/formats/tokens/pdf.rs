@@ -8,11 +8,11 @@ use super::base64::Base64;
 const READ_BYTES_MAX: usize = 4 << 20;
 /// If pages cannot be counted, one is assumed for this many bytes.
 const PAGE_BYTES: u64 = 100_000;
-/// Most pages that are assumed. Size alone says little, since a scan is large and a text small. So it must
-/// not fill a window of the default budget.
+/// The maximum number of pages that are guessed from the size. Size says little, since a scan is large and a
+/// text small, so a guess must not fill a window of the default budget.
 const GUESSED_PAGES_MAX: u64 = 2;
 
-/// At least 1.
+/// The number of pages, at least 1.
 pub(super) fn pages(file: Base64<'_>) -> u64 {
     let counted = counted_pages(file);
     if counted > 0 {

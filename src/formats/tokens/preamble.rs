@@ -35,7 +35,8 @@ pub struct Preamble<'a> {
 
 impl Preamble<'_> {
     /// A digest of what Claude binds its reasoning to: the instructions and the tools, without cache
-    /// breakpoints. `None` if there are neither. Replies store what derives from it, so it must never change.
+    /// breakpoints. `None` if the request has neither. Replies store values derived from the digest, so it
+    /// must never change.
     pub fn digest(&self) -> Option<u64> {
         let texts = self.instructions.map(texts);
         let tools = self.tools.filter(|tools| !is_empty(tools)).map(|tools| without_breakpoints(tools, 0));
@@ -48,7 +49,8 @@ impl Preamble<'_> {
     }
 }
 
-/// The digest of instructions. One text is the same with or without its block, which a breakpoint needs.
+/// The digest of instructions. A single text has the same digest as a string or as a block, since adding a
+/// breakpoint turns it into a block.
 fn texts(json: &str) -> u64 {
     let mut blocks = items(json).filter(|block| !is_breakpoint(block));
     let only = blocks.next().filter(|_| blocks.next().is_none()).unwrap_or(json);
@@ -118,10 +120,10 @@ impl Estimator {
             _ => return None,
         };
         let is_tool = !key.is_empty() || value["type"].is_string() || value["name"].is_string();
-        // The AI SDK names its tools by their fields, and so may have one that is named like a wrapper.
+        // The AI SDK's tools are keyed by name, so a tool's name may equal that of a wrapper.
         let is_wrapper = |inner: &&Value| inner.is_array() || field(inner, &["name", "tools"]).is_some();
         match field(value, &TOOL_WRAPPERS).filter(is_wrapper) {
-            // The model is shown it only after a search.
+            // The model is shown a deferred tool only after a tool search.
             _ if value["defer_loading"] == true => Some(0),
             _ if key == "cachePoint" => None,
             Some(inner) => self.tools("", inner),
@@ -141,7 +143,7 @@ impl Estimator {
             (_, Some(parameters), _) => unwrapped(parameters),
             (.., "function") => &Value::Null,
             (.., "") if tool["name"].is_string() || !description.is_empty() => &Value::Null,
-            // It has a grammar instead of a schema.
+            // A custom tool has a grammar instead of a schema.
             (.., "custom") => return self.count_closely(&tool.to_string()),
             (.., kind) => return family.builtin_tool(kind),
         };
@@ -157,7 +159,7 @@ impl Estimator {
 
     fn output_schema(&self, value: &Value) -> u64 {
         let schema = unwrapped(value);
-        // Bedrock has it in a string.
+        // Bedrock encodes the schema as a JSON string.
         let decoded = schema.as_str().and_then(|json| serde_json::from_str(json).ok());
         let schema = decoded.as_ref().unwrap_or(schema);
         match self.model.framing.family {
@@ -167,7 +169,7 @@ impl Estimator {
                 GPT_SCHEMA_PROMPT + self.count_closely(&shown)
             }
             Family::Claude { .. } => CLAUDE_SCHEMA_PROMPT + self.count_closely(&schema::spaced(schema)),
-            // It constrains the output, and is not billed.
+            // Gemini uses the schema to constrain the output, and does not bill it.
             Family::Gemini { .. } => 0,
         }
     }

@@ -1,7 +1,8 @@
 //! Counts the newest messages of a request as its provider frames them.
 //!
-//! A stored count must hold wherever its message is. Here the position is known, and with it which reasoning
-//! the model is shown again. The messages are read as for a request, so what that leaves out is not counted.
+//! A stored count must be valid at any position in a request. Here the position is known, which determines
+//! the reasoning that the model is shown again. The messages are read as for a request, so content that a
+//! request omits is not counted.
 
 use std::borrow::Cow;
 
@@ -24,13 +25,14 @@ use crate::{Format, bare};
 
 /// Types of parts that load a deferred tool.
 const LOADERS: [&str; 3] = ["tool_reference", "tool_search_output", "additional_tools"];
-/// Assumed for each: OpenAI introduces the tool, and Claude adds its definition, which is unknown here.
+/// The tokens assumed for each loaded tool. OpenAI introduces the tool, and Claude adds its definition, which
+/// is unknown here.
 const LOADED_TOOL_TOKENS: u64 = 60;
 
 /// The tokens of one or more messages.
 #[derive(Clone, Copy, Default)]
 struct Tally {
-    /// What the model wrote, other than reasoning. Its billed output can replace this.
+    /// The tokens that the model wrote, other than reasoning. The billed output can replace this count.
     written: u64,
     /// `None` if the request has none of the model's reasoning.
     reasoning: Option<u64>,
@@ -40,7 +42,7 @@ struct Tally {
     quotes_results: bool,
 }
 
-/// What a request has of a stored message.
+/// The content of a stored message that a request contains.
 struct Message<'a> {
     body: &'a str,
     speaker: Speaker,
@@ -49,7 +51,7 @@ struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// Without a format, the message is read in its own.
+    /// Reads a stored message for `format`, or for the message's own format if that is `None`.
     fn read(body: &'a str, format: Option<Format>) -> Option<Message<'a>> {
         let own = || Stored::read(body).and_then(|stored| stored.sent_format.or(Shape::of(&stored).only()));
         let mut reader =
@@ -89,7 +91,7 @@ impl Estimator {
     fn request(&self, messages: &[Message<'_>], mut usage: Usage, reply_bytes: usize) -> u64 {
         let framing = &self.model.framing;
         let is_gpt = matches!(framing.family, Family::Gpt { .. });
-        // A reply may be several items. Only with OpenAI do words added to results end the turn.
+        // A reply may have several items. A user text after results begins a new turn only with OpenAI.
         let runs = messages.chunk_by(|one, next| match (one.speaker, next.speaker) {
             (Speaker::Assistant, other) | (other, Speaker::Assistant) => other == Speaker::Assistant,
             _ => !is_gpt,
@@ -129,12 +131,13 @@ impl Estimator {
                 .or(without_reasoning)
                 .map(|it| it.saturating_add(framing.reply)),
             _ if shown.is_some() => usage.output_tokens,
-            // The text is counted exactly, and reasoning is reported only in steps of 64.
+            // Use the count for GPT: its text is counted exactly, and it reports reasoning only in steps of
+            // 64.
             Family::Gpt { .. } => None,
             _ => without_reasoning.filter(|_| tally.reasoning.is_none() || usage.reasoning_tokens.is_some()),
         };
-        // The reply may have been cut, or its usage be wrong. Even encrypted reasoning takes a byte per
-        // token.
+        // Bound the billed output, since the reply may have been cut, or its usage may be wrong. Even
+        // encrypted reasoning takes at least a byte per token.
         let most = tally.written * 2 + shown.map_or(0, |_| reply_bytes as u64);
         billed.map_or(tally.written + shown.unwrap_or(0), |tokens| tokens.clamp(tally.written * 3 / 4, most))
     }
@@ -194,7 +197,7 @@ impl Estimator {
         tally.calls += 1;
         tally.written += framing.call + name + arguments * framing.argument + tokens;
         if !matches!(framing.family, Family::Claude { .. }) {
-            // The result repeats it.
+            // The result repeats the tool's name.
             tally.other += name;
         }
         let signature = Visible::of(json, &self.model).other_tokens;

@@ -32,7 +32,7 @@ pub(super) fn typescript(name: &str, description: &str, parameters: &Value) -> S
 struct TypeScript<'a> {
     out: String,
     root: &'a Value,
-    /// Those that are being replaced.
+    /// The `$ref`s that are currently being expanded.
     references: Vec<&'a str>,
     bytes_max: usize,
 }
@@ -47,8 +47,8 @@ impl<'a> TypeScript<'a> {
         self.schema(schema);
     }
 
-    /// Keywords combine, so each is written. One that is left out could hide any amount of text from the
-    /// count. The name of the type stands in only if there is nothing else.
+    /// Writes a schema. Keywords can be combined, so every keyword is written: an omitted one could hide any
+    /// amount of text from the count. The name of the type is written only if there is nothing else.
     fn schema(&mut self, schema: &'a Value) {
         let list = |key: &str| schema[key].as_array().filter(|list| !list.is_empty());
         let start = self.out.len();

@@ -37,7 +37,7 @@ pub struct EstimatorSpec {
 pub(crate) enum Method {
     /// With the byte-pair vocabulary of this encoding.
     Tiktoken(Tokenizer),
-    /// As the newest OpenAI models, for one whose name is not known.
+    /// Like the newest OpenAI models. Used for an OpenAI model whose name is not known.
     NewestGpt,
     /// One token per N characters, rounded up.
     Chars(u32),

@@ -122,7 +122,8 @@ impl<'a> Visible<'a> {
     }
 }
 
-/// The common case. It is read without allocating unless the text has escapes.
+/// A part with a plain text, which is the common case. It is read without allocating unless the text has
+/// escapes.
 #[derive(Deserialize)]
 struct TextPart<'a> {
     #[serde(rename = "type", borrow)]

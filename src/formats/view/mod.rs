@@ -1,7 +1,7 @@
 //! What a browser with a token sees of messages and chunks.
 //!
-//! The tables here name what passes, fields as well as kinds. So whatever a provider adds stays hidden.
-//! What the TypeScript package has stored only for the model passes in no view but `all`.
+//! The tables here are allowlists of fields and kinds, so anything that a provider adds stays hidden. Content
+//! that the TypeScript package has stored only for the model is visible only in the view `all`.
 
 use std::borrow::Cow;
 
@@ -29,7 +29,8 @@ pub enum View {
 /// in the list `a`. A field without such children passes only if it is neither an object nor a list.
 type Fields = &'static str;
 
-/// A quotation in a citation is left out, since it may come from the result of a tool.
+/// The visible fields of a text part. A citation's quotation is left out, since it may come from a tool
+/// result.
 const TEXT: Fields = "type sent_type text refusal state
     citations.type citations.url citations.title citations.document_title
     citations.startIndex citations.endIndex citations.source.type citations.source.sourceType
@@ -59,7 +60,7 @@ const EXTRA_TEXT: Fields = "id type status phase createdAt erased sent_format se
     annotations.url_citation.start_index annotations.url_citation.end_index
     experimental_attachments.name experimental_attachments.contentType experimental_attachments.url";
 
-/// What the view `messages` adds. These pass whole.
+/// The extra fields that the view `messages` adds. They are shown with all their content.
 const EXTRA_MESSAGES: Fields = "content name tool_calls tool_call_id toolCallId tool_use_id call_id
     is_error function_call executed_tools toolInvocations annotations audio images
     reasoning reasoning_content reasoning_details";
@@ -68,8 +69,8 @@ const EXTRA_MESSAGES: Fields = "content name tool_calls tool_call_id toolCallId 
 const REPORT_TEXT: Fields =
     "finish_reason sources.url sources.title sources.citations.start sources.citations.end";
 
-/// What the view `messages` adds. A provider's error may quote the system prompt or name the account, and the
-/// model and usage show what a reply cost.
+/// The fields of a report that the view `messages` adds. An error's message stays hidden, since it may quote
+/// the system prompt or name the account. So do the model and the usage, which show what a reply cost.
 const REPORT_MESSAGES: Fields = "provider_finish_reason sources.file_id error.type error.code";
 
 /// The fields of a part in the view `text`. `None` if the part is hidden.
@@ -91,7 +92,7 @@ fn fields_of_part(kind: &str) -> Option<Fields> {
     })
 }
 
-/// Like [`fields_of_part`], for a chunk of the AI SDK.
+/// The fields of an AI SDK chunk in the view `text`. `None` if the chunk is hidden.
 fn fields_of_chunk(kind: &str) -> Option<Fields> {
     Some(match kind {
         "start" => "type messageId",
@@ -141,7 +142,7 @@ impl View {
                 }
                 (_, "parts") => Some(visible_parts(&stored.parts)?.into()),
                 (_, "metadata") => Some(self.metadata(field.value).into()),
-                // The first part replaces the hidden field that it repeats.
+                // The first part repeats a field that this view hides, so show the part as ordinary content.
                 (View::Text, "sent_as" | "refusal") if stored.sent_as == Some(SentAs::Beside) => None,
                 _ if is_date(&field) => Some(field.value.into()),
                 _ => picked(field.value, &below(EXTRA_TEXT.split_ascii_whitespace(), name)),
@@ -164,7 +165,7 @@ impl View {
             let value = match self {
                 _ if is_report(&field) => self.report(field.value),
                 View::Text => picked(field.value, &below(["interrupted"].into_iter(), &field.name))?,
-                // The rest of it tells what the request cost.
+                // The other fields of `window` reveal what the request cost.
                 View::Messages if field.name == "window" => picked(field.value, &["pinned", "timed"])?,
                 View::Messages | View::All => field.value.into(),
             };
@@ -195,7 +196,7 @@ impl View {
                 "error" => Some(Cow::Borrowed(r#"{"type":"error","errorText":"An error occurred."}"#)),
                 kind => with_only(chunk.trim_ascii(), fields_of_chunk(kind)?),
             },
-            // The chunks of providers may repeat the instructions.
+            // Show only the text, since providers' chunks may repeat the instructions.
             _ => format.text_delta(chunk),
         }
     }
@@ -209,7 +210,7 @@ impl View {
     }
 }
 
-/// The text of a message, as JSON, if it is one text of user or assistant and nothing else. Most are.
+/// The text of a message, as JSON, if the message is a single text of the user or the assistant, as most are.
 pub(super) fn plain_text(body: &str) -> Option<&str> {
     let rest = [r#""role":"user""#, r#""role":"assistant""#].iter().find_map(|role| body.strip_prefix(role));
     let text = rest.and_then(|rest| rest.strip_prefix(r#","parts":[{"type":"text","text":"#));
@@ -222,8 +223,8 @@ fn is_converted(part: &str) -> bool {
     get_field(part, "converted") == Some("true") && matches!(&*kind(part), "text" | "file")
 }
 
-/// A part or a chunk of a tool, without the text that `toModelOutput` has made of its output. The field
-/// itself stays, because it keeps the output from the model of a guest's copy.
+/// A tool part or chunk without the text that `toModelOutput` has made of its output. A placeholder stays in
+/// `modelOutput`, because without that field, the model of a guest's copy would read the raw output.
 fn without_model_output(object: &str) -> Cow<'_, str> {
     let metadata = get_field(object.trim_ascii(), "toolMetadata");
     let Some(metadata) = metadata.filter(|metadata| get_field(metadata, "modelOutput").is_some()) else {
@@ -248,7 +249,7 @@ fn visible_parts(parts: &[&str]) -> Option<String> {
     let mut shows_something = false;
     for part in parts {
         let kind = kind(part);
-        // Gemini marks reasoning so, on texts and images alike.
+        // Gemini marks reasoning with `thought`, on texts and images alike.
         let is_thought = fields_of(part).any(|field| field.name == "thought" && !is_empty(field.value));
         if let Some(fields) = fields_of_part(&kind)
             && !is_thought
@@ -265,7 +266,7 @@ fn with_only<'a>(object: &'a str, fields: Fields) -> Option<Cow<'a, str>> {
     picked(object, &fields.split_ascii_whitespace().collect::<Vec<_>>())
 }
 
-/// What passes of a value. An empty path stands for the value itself.
+/// Keeps only the allowed `paths` of a value. An empty path stands for the value itself.
 fn picked<'a>(json: &'a str, paths: &[&str]) -> Option<Cow<'a, str>> {
     let has_children = || paths.iter().any(|path| !path.is_empty());
     match json.as_bytes().first()? {
@@ -286,7 +287,7 @@ fn picked<'a>(json: &'a str, paths: &[&str]) -> Option<Cow<'a, str>> {
     }
 }
 
-/// The paths that lead through the field `name`, from there on.
+/// The remainders of the paths that begin with the field `name`.
 fn below<'p>(paths: impl Iterator<Item = &'p str>, name: &str) -> Vec<&'p str> {
     let steps = paths.filter(|path| !path.is_empty()).map(|path| path.split_once('.').unwrap_or((path, "")));
     steps.filter(|(first, _)| is_spelling(first, name)).map(|(_, rest)| rest).collect()

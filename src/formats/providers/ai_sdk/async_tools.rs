@@ -54,7 +54,7 @@ pub(crate) fn replay(parts: Vec<MessagePart<'_>>) -> Vec<MessagePart<'_>> {
         }
     }
     replayed.extend(late_ids(step).filter_map(|id| delayed.remove(&id)));
-    // A reply that was stopped may lack the end of the step that would list these.
+    // Append the results that no step lists, since a stopped reply may lack the end of its last step.
     replayed.extend(delayed.into_values());
     replayed
 }

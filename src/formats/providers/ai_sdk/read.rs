@@ -15,7 +15,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn ui_tool(&mut self, kind: &str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
         // Version 4 of the SDK nests the fields.
         part.open("toolInvocation");
-        // It is for the application, so leaving it out needs no note.
+        // Mark `toolMetadata` as read. It is for the application, so omitting it needs no note.
         part.any(&["toolMetadata"]);
         let is_native = self.target.format == Format::AiSdk;
         let id = part.text(&["toolCallId"]);
@@ -54,7 +54,8 @@ impl<'a> Reader<'a> {
         let call_id = literal(id.as_deref().unwrap_or_default());
         let head =
             |kind| format!(r#""type":"tool-{kind}","toolCallId":{call_id},"toolName":{}"#, literal(&name));
-        // The SDK has accepted such an input, so its tool takes a text. Other texts are malformed arguments.
+        // The SDK has validated a string in `input`, so its tool takes free text. Other strings are malformed
+        // arguments.
         let takes_text =
             is_native && self.target.model.rules.tools == Tools::FreeText && state != "output-error";
         let arguments = match input.starts_with('"') {

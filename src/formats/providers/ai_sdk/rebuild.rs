@@ -16,8 +16,8 @@ pub fn rebuilding_chunks(body: &str) -> Option<Vec<String>> {
     chunks_of(&continued_message(body)?)
 }
 
-/// A stored message as the reply that continues it finds it. That reply ends in its own way, so what the
-/// metadata says about an earlier end is left out.
+/// The stored message from which a continuing reply starts. The new reply has its own ending, so the metadata
+/// about the earlier ending (`interrupted` and the report) is removed.
 pub(crate) fn continued_message(body: &str) -> Option<String> {
     let original = Original::of(body, Format::AiSdk).filter(|original| !original.is_redacted)?;
     let mut message = PartialJson::of(&original.message);
@@ -68,7 +68,7 @@ pub(super) fn chunks_of(message: &str) -> Option<Vec<String>> {
     Some(chunks.iter().map(PartialJson::to_string).collect())
 }
 
-/// A chunk with fields of `from`, each given by its name in the chunk and its name there.
+/// Builds a chunk from fields of `from`. Each pair in `fields` is a name in the chunk and the name in `from`.
 fn chunk(kind: &str, from: &str, fields: &[(&str, &str)]) -> PartialJson {
     let given = fields.iter().filter_map(|(name, source)| Some((name, field(from, &[source])?)));
     given.fold(PartialJson::wrapping("type", PartialJson::Json(literal(kind))), |chunk, (name, json)| {
@@ -101,7 +101,8 @@ fn add_tool(chunks: &mut Vec<PartialJson>, kind: &str, part: &str) -> Option<()>
             about_input("tool-input-available", &[]).with("input", PartialJson::of(input.unwrap_or("{}"))),
         );
     } else if let Some(input) = input {
-        // After `tool-input-available`, a browser would run its own tools again.
+        // Send the input as a delta, since `tool-input-available` would make a browser run its own tools
+        // again.
         chunks.push(
             chunk("tool-input-delta", part, &[ID]).with("inputTextDelta", PartialJson::Json(literal(input))),
         );

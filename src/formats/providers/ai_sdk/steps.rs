@@ -1,5 +1,5 @@
-//! Attempts in the AI SDK's stream. One message has all calls of the model, each as a *step*, and the results
-//! of their tools. So a new attempt replaces only a part of it.
+//! Handles retries in the AI SDK's stream. One message contains all calls of the model, each as a *step*, and
+//! the results of their tools. So a new attempt replaces only a part of the message.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::reply::attempts::Effect;
 use crate::reply::draft::{field, kind};
 
-/// Tells a `start` that begins a new attempt from that of a stream which the application merges in.
+/// Distinguishes a `start` chunk that begins a new attempt from the `start` of a stream that the application
+/// merges in.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Steps {
     is_in_step: bool,
@@ -75,7 +76,7 @@ pub(crate) fn surviving_chunks<'c>(replaced: &[&'c str]) -> Vec<&'c str> {
     let stays = |(at, chunk): &(usize, &'c str)| match &*kind(chunk) {
         "start" | "tool-approval-response" => true,
         "start-step" | "reasoning-start" | "reasoning-delta" => Some(*at) < last_call,
-        // It may come late, and has the signature.
+        // Keep every `reasoning-end`, which carries the signature and may arrive after the call.
         "reasoning-end" => last_call.is_some(),
         tool => tool.starts_with("tool-") && has_result(chunk),
     };

@@ -95,7 +95,7 @@ struct Reply<'c> {
     step_starts: Vec<usize>,
     /// The position at which the current step begins.
     step: usize,
-    /// The parts before this position are from calls of the model that have ended well.
+    /// The parts before this position come from model calls that finished without an error.
     settled: usize,
     /// The parts before this position are those of the continued message.
     stored: usize,
@@ -111,7 +111,7 @@ impl<'c> Reply<'c> {
         self.message = PartialJson::of(stored).with("parts", PartialJson::Absent);
         let parts: Vec<PartialJson> =
             items(field(stored, &["parts"]).unwrap_or_default()).map(PartialJson::of).collect();
-        // Chunks join parts that have the same ID.
+        // Chunks merge parts that have the same ID, so restore the stored parts only if the counts match.
         if parts.len() == self.parts.len() {
             self.parts = parts;
         }
@@ -301,7 +301,7 @@ impl<'c> Reply<'c> {
     }
 
     fn drop_unfinished(&mut self, is_interrupted: bool, ending: Finish) {
-        // From the end, because unsigned reasoning stays if it led to a call.
+        // Iterate backwards, because unsigned reasoning is kept if it led to a call.
         let mut is_last = true;
         let mut led_to_call = false;
         for (at, part) in self.parts.iter_mut().enumerate().skip(self.stored).rev() {
@@ -313,7 +313,7 @@ impl<'c> Reply<'c> {
                     let metadata = part.get("providerMetadata").unwrap_or_default();
                     state == Some("done") && ENCRYPTED_FIELDS.iter().any(|field| metadata.contains(field))
                 }
-                // The SDK has checked the input against its schema, so even an empty one is meant.
+                // The SDK has validated the input against its schema, so even an empty input is complete.
                 _ if is_last && matches!(state, Some("input-available" | "approval-requested")) => {
                     ending.confirms_last_call(true)
                 }

@@ -1,8 +1,8 @@
 //! Reads the content that a message of AI SDK 4 has outside its parts: the files of the user, and in messages
 //! from before version 4.2, the calls of the assistant. The message is stored as it was sent.
 //!
-//! The planner knows only parts. So a window [withholds](crate::reduce::Unplanned) this content
-//! unless its policy and its budget allow it.
+//! The planner knows only parts. So a window [withholds](crate::reduce::Unplanned) this content unless the
+//! window's policy and budget allow it.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -21,8 +21,8 @@ const ATTACHMENTS: &str = "experimental_attachments";
 const INVOCATIONS: &str = "toolInvocations";
 /// The value that replaces withheld content.
 pub(crate) const WITHHELD: &str = r#""withheld by the window""#;
-/// The part that is stored for a message with files and without parts, which the planner would pass over. Its
-/// space tells it from a part that was sent.
+/// The part that is stored for a message with files and without parts, which the planner would otherwise
+/// skip. The space before the brace distinguishes it from a part that a client sent.
 pub(crate) const ADDED_PART: &str = r#"{"type":"text","text":"" }"#;
 
 /// The content of one extra field.
@@ -33,7 +33,8 @@ pub(crate) enum Outside<'a> {
 }
 
 impl<'a> Outside<'a> {
-    /// `None` if a model is shown nothing of the extra fields.
+    /// Finds the attachments or tool invocations among a message's extra fields. `None` if a model sees
+    /// neither.
     pub(crate) fn of(
         speaker: Speaker,
         is_one_text: impl FnOnce() -> bool,
@@ -109,7 +110,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Whether a stored message may have such content. Far faster than reading the message.
+/// Whether a stored message may have content outside its parts. Far faster than parsing the message.
 pub(crate) fn may_have_outside(body: &[u8]) -> bool {
     static FIELDS: LazyLock<[Finder<'_>; 2]> = LazyLock::new(|| [ATTACHMENTS, INVOCATIONS].map(Finder::new));
     FIELDS.iter().any(|field| field.find(body).is_some())

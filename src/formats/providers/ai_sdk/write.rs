@@ -109,7 +109,7 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>) {
 
 /// Writes media as a part of this type, which has the content in `field`.
 fn write_media(out: &mut Out, media: &Media<'_>, kind: &str, field: &str) {
-    // The SDK finds the exact type itself.
+    // A top-level type such as `image` is enough, since the SDK detects the exact type.
     let mime = match media.kind {
         _ if !media.mime.is_empty() => &media.mime,
         Kind::Image => "image",

@@ -137,7 +137,8 @@ fn check_assistant(blocks: &[&Value], faults: &mut Faults) {
     faults.check(blocks.iter().all(|block| block["type"] != "image"), "images are not the assistant's");
 }
 
-/// A server tool may wait for the client's tools, but not beyond words of the user.
+/// Checks that server tools have results. A server tool may stay pending across the results of the client's
+/// tools, but not across other content of the user.
 fn check_served(turns: &[(&str, Vec<&Value>)], faults: &mut Faults) {
     let mut waiting = Vec::new();
     for (role, block) in turns.iter().flat_map(|(role, blocks)| blocks.iter().map(move |block| (role, block)))

@@ -39,13 +39,15 @@ struct Block {
     /// The input of a tool, as the text that has come so far.
     input: PartialJson,
     has_stopped: bool,
-    /// What its `content_block_stop` says, if the request asked for that.
+    /// The `incomplete` flag of the block's `content_block_stop`. It is sent only if the request asked for
+    /// it.
     is_incomplete: Option<bool>,
 }
 
 fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     let mut message = PartialJson::Absent;
-    // The block that follows an incomplete one has the same index, so the key counts those too.
+    // The block that follows an incomplete block has the same index, so the key also includes the number of
+    // incomplete blocks so far.
     let mut blocks = BTreeMap::<(usize, usize), Block>::new();
     let mut incomplete = 0;
     for chunk in response.chunks {
@@ -60,7 +62,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
             }
             _ if !blocks.contains_key(&at) && is_full(blocks.len(), || text_delta(chunk).is_some()) => {}
             "content_block_start" => {
-                // Another model has taken over.
+                // A block with `to.model` reports that another model has taken over.
                 message.copy(field(get("content_block"), &["to"]).unwrap_or_default(), &["model"]);
                 blocks.insert(at, Block { draft: PartialJson::of(get("content_block")), ..Block::default() });
             }
@@ -125,7 +127,8 @@ impl Block {
                 if !input.is_empty() {
                     *draft.at("input") = input.whole_input()?;
                 }
-                // The token limit stops a block too.
+                // A block that the token limit has truncated also gets a stop event, so the event alone
+                // proves nothing.
                 let is_confirmed =
                     !is_last || is_incomplete == Some(false) || ending.confirms_last_call(draft.has("input"));
                 ending.is_natural() || has_stopped && is_confirmed

@@ -44,7 +44,7 @@ fn write_content(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
 
 fn write_block(out: &mut Out, piece: &MessagePart<'_>) {
     match &piece.block {
-        // The message itself has the field that this part stands for.
+        // This part is a placeholder for `output_config`, which is written as a field of the message.
         Block::Opaque if piece.raw == CONFIG_ALONE => {}
         Block::ToolResult(result) => {
             let json =

@@ -94,18 +94,19 @@ impl Block {
         } else if draft.has("toolUse") {
             let input = draft.at("toolUse").at("input");
             *input = input.whole_input()?;
-            // The token limit stops a block too.
+            // A block that the token limit has truncated also gets a stop event, so the event alone proves
+            // nothing.
             let is_confirmed = !is_last || ending.confirms_last_call(!input.is_empty());
             return (ending.is_natural() || has_stopped && is_confirmed).then_some(draft);
         } else if draft.has("toolResult") && !ending.is_natural() {
-            // The result of a tool that the provider runs is cut like a call.
+            // The result of a provider-run tool can be truncated, like a call, so it needs the same check.
             let has_content = draft.at("toolResult").has("content");
             return (has_stopped && (!is_last || ending.confirms_last_call(has_content))).then_some(draft);
         } else if draft.has("reasoningContent") {
             let reasoning = draft.at("reasoningContent");
             if reasoning.has("reasoningText") {
                 let words = reasoning.at("reasoningText");
-                // The text is required, even if the model has held it back.
+                // Bedrock requires `text`, even if the model has withheld its reasoning.
                 words.at("text").append(r#""""#);
                 words.has("signature")
             } else {

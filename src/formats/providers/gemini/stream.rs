@@ -74,7 +74,8 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
 fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     describe(response.chunks, report);
     let mut all: Vec<PartialJson> = Vec::new();
-    // A call whose arguments are still coming, and whether the last part is a text that may grow.
+    // `open` is a call whose arguments are still streaming. `may_grow` says that the last part is a text that
+    // the next text may extend.
     let mut open = None::<PartialJson>;
     let mut may_grow = false;
     for part in response.chunks.iter().flat_map(|chunk| parts(chunk)) {
@@ -105,7 +106,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
         }
         may_grow = text.is_some();
     }
-    // A call arrives whole or is closed explicitly, so even an empty input is meant.
+    // A call arrives whole or is closed explicitly, so even an empty input is complete.
     if open.is_none() && !report.finish_reason.confirms_last_call(true) {
         let last = all.iter_mut().rfind(|part| part.get("text") != Some(r#""""#));
         if let Some(call) = last.filter(|part| part.has("functionCall") || part.has("function_call")) {
@@ -137,12 +138,14 @@ fn describe(chunks: &[&str], report: &mut Report) {
 
 /// Adds the sources of grounding, and those of recited passages.
 fn add_sources(chunks: &[&str], sources: &mut Sources) {
-    // Each grounding chunk, and each source with the object that has the offsets of a passage.
+    // `grounds` has the grounding chunks. `cited` pairs each source with the object that has its passage's
+    // offsets.
     let mut grounds = Vec::new();
     let mut cited = Vec::new();
     for candidate in chunks.iter().filter_map(|chunk| candidate(chunk)) {
         let grounding = get(candidate, "groundingMetadata").unwrap_or_default();
-        // Indexes count across the stream, unless it repeats the list.
+        // Indexes of grounding chunks count across the stream, unless a chunk repeats the list from its
+        // start.
         if list(grounding, "groundingChunks").next().is_some_and(|first| grounds.first() == Some(&first)) {
             grounds.clear();
         }
@@ -171,7 +174,7 @@ fn add_sources(chunks: &[&str], sources: &mut Sources) {
     }
 }
 
-/// Google counts the bytes of the text. This gives the code points before each of these offsets.
+/// Converts Google's byte offsets in the reply's text to offsets in code points.
 fn code_points_at(chunks: &[&str], offsets: impl Iterator<Item = usize>) -> BTreeMap<usize, u32> {
     let mut found: BTreeMap<usize, u32> = offsets.map(|offset| (offset, 0)).collect();
     if !found.is_empty() {

@@ -74,7 +74,8 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>) {
 fn write_media(out: &mut Out, media: &Media<'_>) {
     let (kind, field) =
         if matches!(media.body, Body::Url(_)) { ("fileData", "fileUri") } else { ("inlineData", "data") };
-    // Gemini requires a type of every link. If nothing shows it, the usual one is the best guess.
+    // Gemini requires a media type for every link. If the type is unknown, guess the most common one of its
+    // kind.
     let mime = match media.kind {
         _ if !media.mime.is_empty() => &media.mime,
         Kind::Image => "image/jpeg",

@@ -26,14 +26,15 @@ struct Call<'c> {
     draft: PartialJson,
     id: Option<&'c str>,
     name: Option<&'c str>,
-    /// In how many pieces its arguments came.
+    /// The number of pieces in which the call's arguments arrived.
     pieces: usize,
     brackets: Brackets,
     /// The digest of its arguments, while they are a whole object.
     whole: Option<u64>,
-    /// It may be only the repeated name of the call before it. Arguments disprove that.
+    /// Whether this entry may be only the repeated name of the previous call. If arguments follow, it is a
+    /// real call.
     may_be_echo: bool,
-    /// Another call has taken its `index`.
+    /// Whether a later call has reused this call's `index`.
     is_displaced: bool,
 }
 
@@ -47,18 +48,18 @@ struct Piece<'c> {
     whole: Option<u64>,
 }
 
-/// What a piece is to a call.
+/// How a piece relates to an existing call.
 enum Relation {
     Continues,
-    /// It has the call's arguments again.
+    /// The piece repeats the call's arguments.
     Repeats,
-    /// The call's `{}` was a placeholder for its arguments.
+    /// The piece has the real arguments, for which the call's `{}` was a placeholder.
     Replaces,
     Another,
 }
 
 impl<'c> Calls<'c> {
-    /// Adds the `tool_calls` of a chunk. `is_final` says whether that has a finish reason.
+    /// Adds the `tool_calls` of a chunk. `is_final` says whether the chunk has a finish reason.
     pub(super) fn add(&mut self, pieces: &'c str, is_final: bool) {
         let earlier = self.all.len();
         for piece in items(pieces).map(Piece::read) {
@@ -101,14 +102,14 @@ impl<'c> Calls<'c> {
         }
     }
 
-    /// The calls that the provider finished. `is_vouched` says that its finish reason covers all of them.
-    /// Also returns whether any was left out.
+    /// Returns the calls that the provider finished, and whether any call was dropped. `is_vouched` says that
+    /// the finish reason confirms that all calls are complete.
     pub(super) fn finished(mut self, ending: Finish, is_vouched: bool) -> (Vec<PartialJson>, bool) {
         self.all.retain(|call| !call.may_be_echo || call.pieces > 0);
         let count = self.all.len();
         let finish = |(at, Call { mut draft, is_displaced, .. }): (usize, Call<'_>)| {
             let is_finished = if draft.has("custom") {
-                // Free text does not show whether it is whole.
+                // A custom tool's input is free text, so only the finish reason shows whether it is complete.
                 ending.is_natural()
             } else {
                 is_vouched && !is_displaced || is_whole(draft.at("function"), ending, at + 1 == count)
@@ -128,7 +129,8 @@ impl<'c> Calls<'c> {
 /// Whether the arguments of a `function` are whole.
 pub(super) fn is_whole(function: &mut PartialJson, ending: Finish, is_last: bool) -> bool {
     let arguments = function.at("arguments");
-    // Calls may be announced together, so a later one does not show that this one takes no arguments.
+    // Several calls may be announced before any arguments, so a later call does not prove that this one has
+    // none.
     let has_begun = !arguments.is_empty() || arguments.json() == Some("{}") || ending.is_natural();
     let input = if has_begun { arguments.whole_input() } else { None };
     input.is_some_and(|input| !is_last || ending.confirms_last_call(!input.is_empty()))

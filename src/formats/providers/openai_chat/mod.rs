@@ -18,7 +18,7 @@ pub(super) static PROVIDER: Provider = Provider {
         has_plain_names: true,
         has_encoded_input: true,
     },
-    // Few gateways take a breakpoint in a tool.
+    // Few gateways accept a breakpoint in a tool definition, so the messages may use that one too.
     stored_breakpoints: Some(BreakpointLimits { in_messages: 3, ..BREAKPOINTS }),
     write: write::write,
     stream: stream::STREAM,

@@ -57,7 +57,7 @@ fn cue(chunk: &str) -> Cue<'_> {
     for (name, value) in given(delta).filter(|(_, value)| !is_empty(value)) {
         match &*name {
             "role" => cue.has_role = true,
-            // OpenAI ends spoken output with its expiry, and with no finish reason.
+            // OpenAI ends audio output with a chunk that has `expires_at`, and sends no finish reason.
             "audio" if given(value).all(|(name, _)| !is_joined(&name)) => {
                 cue.looks_final |= field(value, &["expires_at"]).is_some();
             }
@@ -85,10 +85,11 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     describe(response.chunks, report);
 
     let ending = report.finish_reason;
-    // The provider vouches for its calls, even if the model has written invalid JSON.
+    // A natural finish reason confirms that the calls are complete, even if the model has written invalid
+    // JSON.
     let is_vouched = reply.reason.is_some() && ending.is_natural();
     let (calls, has_lost_call) = mem::take(&mut reply.calls).finished(ending, is_vouched);
-    // Without a reason from the provider, half a call is the only sign that the response was cut off.
+    // Without a finish reason, an incomplete call is the only sign that the response was truncated.
     if has_lost_call && reply.reason.is_none() && ending.is_natural() {
         report.finish_reason = Finish::Other;
     }
@@ -98,14 +99,15 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     {
         reply.message.remove("function_call");
     }
-    // DeepSeek never signs its reasoning, and rejects a call without it.
+    // Keep unsigned reasoning if there are calls: DeepSeek never signs its reasoning, and rejects a call
+    // without it.
     if response.is_interrupted && calls.is_empty() && !reply.message.has("function_call") {
         reply.drop_unsigned();
     }
     let Reply { mut message, parts, details, mut thinking, .. } = reply;
     thinking.iter_mut().for_each(|block| block.remove("index"));
     if !thinking.is_empty() && message.has("provider_specific_fields") {
-        // LiteLLM repeats the pieces there.
+        // LiteLLM repeats the pieces of `thinking_blocks` in this field.
         message.at("provider_specific_fields").remove("thinking_blocks");
     }
     let lists = [
@@ -131,7 +133,8 @@ fn describe(chunks: &[&str], report: &mut Report) {
             "model" => model = Some(value),
             "usage" => counts = Some(value),
             "x_groq" => counts = counts.or(field(value, &["usage"])),
-            // Perplexity repeats both in every chunk. Its text refers to them by position, as in `[2]`.
+            // Perplexity repeats both lists in every chunk. Its text cites their entries by position, as in
+            // `[2]`.
             "search_results" => results = Some(value),
             "citations" => urls = Some(value),
             _ => {}
@@ -147,7 +150,7 @@ fn describe(chunks: &[&str], report: &mut Report) {
 #[derive(Default)]
 struct Reply<'c> {
     message: PartialJson,
-    /// The content, once a chunk has had it as a list. Mistral sends reasoning so.
+    /// The parts of the content, once a chunk has sent `content` as a list. Mistral sends reasoning that way.
     parts: Vec<PartialJson>,
     /// OpenRouter's `reasoning_details`.
     details: Vec<PartialJson>,
@@ -161,7 +164,7 @@ struct Reply<'c> {
 impl<'c> Reply<'c> {
     fn add_choice(&mut self, choice: &'c str) {
         let reason = field(choice, &["finish_reason"]).filter(|reason| !is_empty(reason));
-        // Gateways report `tool_calls` instead of the token limit, or follow it with a `stop` of their own.
+        // Gateways may report a token limit as `tool_calls`, or follow it with a `stop` of their own.
         let is_cut = |reason: &&str| Finish::of(reason) == Finish::Length;
         let native = reason.and_then(|_| field(choice, &["native_finish_reason"])).filter(is_cut);
         let reason = reason.filter(is_cut).or(native).or(reason);
@@ -171,7 +174,7 @@ impl<'c> Reply<'c> {
                 self.add(&name, value);
             } else if !is_empty(value) {
                 self.calls.add(value, reason.is_some());
-                // An earlier reason says nothing about these calls.
+                // A finish reason that arrived before these calls does not confirm them.
                 if is_open {
                     self.reason = None;
                 }
@@ -195,7 +198,8 @@ impl<'c> Reply<'c> {
             _ if is_joined(name) || name == "name" || value.starts_with(['{', '[']) => {
                 merge(self.message.at(name), name, value, 0)
             }
-            // The rest describes the chunk, as Groq's `channel` and Mistral's `index` do.
+            // Other fields describe the chunk, not the message, such as Groq's `channel` and Mistral's
+            // `index`.
             _ => {}
         }
     }
@@ -253,7 +257,7 @@ fn add_part(parts: &mut Vec<PartialJson>, part: &str) {
     let Some(last) = parts.last_mut() else { return };
     for (name, value) in given(part) {
         match &*name {
-            // It describes the chunk.
+            // `closed` describes the chunk, not the part.
             "closed" => {}
             "thinking" if value.starts_with('[') => {
                 items(value)

@@ -34,7 +34,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
             TurnContent::Results(results) => {
                 results.iter().for_each(|outcome| write_result(out, messages, outcome, strict))
             }
-            // Kimi rejects such a message if it has any `content`.
+            // Kimi rejects a system message that loads tools if it has any `content`.
             TurnContent::Pieces(pieces) if messages[group[0].at].loads_tools => {
                 let tools = pieces.first().and_then(|piece| get_field(&piece.raw, "tools"));
                 entry(out, &[r#"{"role":"system","tools":"#, tools.unwrap_or("[]"), "}"]);
@@ -51,7 +51,8 @@ fn write_message(out: &mut Out, messages: &[Message<'_>], group: &[Turn<'_>], st
     if !wrote_text(out, group, message.listed && !strict) {
         write_content(out, message, group, strict);
     }
-    // Media that were moved out of results leave the fields of their message there.
+    // A message made of media that were moved out of tool results must not repeat the tool message's extra
+    // fields.
     let own = group.iter().position(|turn| turn.follows || messages[turn.at].speaker != Speaker::Tool);
     end(out, messages, &group[own.unwrap_or(group.len())..]);
 }
@@ -65,7 +66,8 @@ fn write_content(out: &mut Out, message: &Message<'_>, group: &[Turn<'_>], stric
         group.get(1).is_some_and(|next| next.speaker == Speaker::System || next.seam == Seam::Joined);
     let may_join = strict || count == 1 && !message.listed || is_joined;
     if count == 0 {
-        // Some servers send an empty text instead of `null` alongside calls. Chat templates need one.
+        // Some servers send an empty text instead of `null` alongside calls, and chat templates require a
+        // string.
         out.push_str(if message.begins_empty || strict { "\"\"" } else { "null" });
     } else if may_join && content().all(|piece| plain_text(&piece).is_some()) {
         out.push_str(&all_text(content()));
@@ -109,7 +111,7 @@ fn write_media(out: &mut Out, media: &Media<'_>) {
         Kind::Image => {
             entry(out, &[r#"{"type":"image_url","image_url":{"url":"#]);
             write_location(out, media, true);
-            // Responses has one more, `original`.
+            // Responses also has the detail `original`, which Chat Completions does not.
             if let Some(detail @ ("\"low\"" | "\"high\"")) = media.detail {
                 push(out, &[",\"detail\":", detail]);
             }

@@ -3,8 +3,8 @@
 //! Finished items arrive whole, and the last event repeats them all. So deltas matter only for a text that
 //! was interrupted, or that the last event leaves out, as Ollama's does before a call.
 //!
-//! Items are known by their `output_index` and their type, because some servers change their ids in every
-//! event. Ollama gives several items the same index, and llama.cpp sends none.
+//! Items are identified by their `output_index` and their type, because some servers change an item's ID in
+//! every event. Ollama gives several items the same index, and llama.cpp sends no index.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const REFUSAL: &str = r#"{"type":"refusal","refusal":""}"#;
 fn cue(chunk: &str) -> Cue<'_> {
     let (effect, progress) = match &*kind(chunk) {
         "response.created" => (Effect::Start, None),
-        // A response is incomplete if the model has run out of tokens. The stream is not.
+        // `response.incomplete` means that the model ran out of tokens. The stream itself is complete.
         "response.completed" | "response.incomplete" => (Effect::Nothing, Some(Progress::Complete)),
         "response.failed" | "response.error" | "error" => (Effect::Nothing, Some(Progress::Failed)),
         "response.output_item.added" | "response.output_item.done" => (Effect::Output, None),
@@ -49,9 +49,9 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
 struct Item {
     draft: PartialJson,
     is_done: bool,
-    /// Whether readers have seen text of it.
+    /// Whether readers have received any of the item's text.
     has_deltas: bool,
-    /// Its type, and its `call_id` or else its `id`, as the first event had them.
+    /// The item's type, from its first event. `id` is that event's `call_id`, or else its `id`.
     kind: String,
     id: Option<String>,
 }
@@ -89,7 +89,8 @@ impl Output {
         Some(self.0.entry(key).or_insert_with(new))
     }
 
-    /// Takes the items of the last event. If these have no text, the streamed text stays before their calls.
+    /// Replaces the items with those of the last event. If that event has no text, the streamed text is kept,
+    /// and placed before the calls.
     fn replace<'j>(&mut self, all: impl Iterator<Item = &'j str>) {
         let mut finished = Vec::new();
         for item in all {
@@ -116,17 +117,17 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
         let Some(whole) = field(chunk, &["response"]) else { continue };
         describe(&event, whole, report);
         let mut all = items(field(whole, &["output"]).unwrap_or_default()).peekable();
-        // Some servers repeat nothing here.
+        // Some servers send an empty `output` in the last event.
         if matches!(&*event, "response.completed" | "response.incomplete") && all.peek().is_some() {
             output.replace(all);
         }
     }
-    // From the end, because unsigned reasoning stays only with what it led to.
+    // Iterate backwards, because unsigned reasoning is kept only together with the output that it led to.
     let mut kept = Vec::<PartialJson>::new();
     let mut has_call = false;
     for (position, item) in output.0.into_values().rev().enumerate() {
         let Some(item) = item.finish(report.finish_reason, position == 0) else { continue };
-        // Reasoning that only refers to what OpenAI has stored stays, since later items are bound to it.
+        // Reasoning that only refers to an item stored at OpenAI is kept, since later items are bound to it.
         let is_stranded = is_unsigned(&item) && (kept.is_empty() || item.has("content") && !has_call);
         let is_half = item.kind() == "reasoning" && item.get("status") == Some(r#""incomplete""#);
         if !(response.is_interrupted && (is_stranded || is_half)) {
@@ -213,7 +214,7 @@ impl Item {
             (_, Some(r#""incomplete""#)) if draft.has("call_id") => false,
             _ if ending.is_natural() => true,
             (_, Some(r#""incomplete""# | r#""in_progress""#)) => false,
-            // Servers that imitate the API mark every call as completed, wherever it was cut.
+            // Servers that imitate the API mark even a truncated call as completed, so check its arguments.
             ("function_call", _) => {
                 let input = draft.get("arguments").map(PartialJson::of).unwrap_or_default();
                 let has_input = !input.is_empty();

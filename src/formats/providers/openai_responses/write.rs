@@ -67,8 +67,8 @@ fn write_pieces(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, pieces: &
 
 fn write_message(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, pieces: &[MessagePart<'_>]) {
     begin(out, turn.speaker, message.developer);
-    // The assistant's words may only be a list of parts if the item keeps the id that it came with. If not,
-    // they are written as one text, unless that would lose a part.
+    // An assistant message may be a list of parts only if it keeps its original item ID. Otherwise the parts
+    // are written as one text, unless that would lose a part.
     let is_assistant = turn.speaker == Speaker::Assistant;
     let whole = !is_assistant || turn.follows && pieces.iter().all(|piece| piece.is_native);
     let is_text = |piece: &MessagePart<'_>| matches!(piece.block, Block::Text(_));
@@ -102,8 +102,8 @@ fn write_plain_text(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, text:
     end_message(out, message, whole && turn.follows);
 }
 
-/// Ends a message with its extra fields. If it is not the item as it came (`whole` is false), it goes without
-/// those that identify the item.
+/// Ends a message with its extra fields. If the message is no longer the original item (`whole` is false),
+/// the fields that identify the item are omitted.
 fn end_message(out: &mut Out, message: &Message<'_>, whole: bool) {
     if whole || message.fields.is_empty() {
         out.push_str(&message.fields);

@@ -1,16 +1,17 @@
 //! Plans the cache breakpoints of a request. Claude caches nothing without them, and has three rules:
 //!
 //! - A request has at most four, including those of its tools and instructions.
-//! - None follows one that expires sooner.
-//! - Each finds a cached prefix only within the 20 blocks that end with it.
+//! - A breakpoint must not follow one that has a shorter lifetime.
+//! - A breakpoint finds a cached prefix only within the 20 blocks that end with it.
 //!
 //! Nova has the same rules on Bedrock, and [some more](Breakpoints::OnBedrock).
 //!
 //! Breakpoints have three sources. Those that were [`Posted`] with the tools and instructions cannot be
 //! changed. Those that were stored with messages accumulate, so the oldest are left out. The rest are added.
 //!
-//! The plan edits the written JSON, where [`spelling`] finds a breakpoint whatever message it came from. No
-//! [section](super::section) has one: stored ones prevent it, and added ones lie outside the boundaries.
+//! The plan edits the written JSON, in which [`spelling`] finds a breakpoint whatever message it came from. A
+//! [section](super::section) never contains a breakpoint: messages with stored breakpoints do not become
+//! sections, and added breakpoints lie outside the boundaries.
 
 mod spelling;
 
@@ -29,11 +30,12 @@ use crate::json::{Walk, fields_of};
 use crate::tokens::Preamble;
 
 const BREAKPOINTS_MAX: usize = 4;
-/// Most breakpoints in the messages if any are added. That leaves one each for the system prompt and for
-/// tools, which may have their own without being posted.
+/// The maximum number of breakpoints in the messages when the server adds any. That leaves one each for the
+/// system prompt and the tools, which may have breakpoints that the client has not posted.
 const IN_MESSAGES_MAX: usize = 2;
-/// If this many blocks begin with the last reply, the end of the previous request may be out of reach. It is
-/// below 20 because that request may have ended with blocks that take no breakpoint.
+/// If the request has at least this many blocks from the last reply on, the final breakpoint may not find the
+/// previous request's cached prefix. The value is below 20 because the previous request may have ended with
+/// blocks that accept no breakpoint.
 const LOOKBACK_BLOCKS: usize = 15;
 
 /// How long a breakpoint keeps its prefix in the cache.
@@ -49,7 +51,7 @@ pub enum CacheTtl {
 pub struct Caching {
     /// Whether the conversation's policy asks for breakpoints.
     pub is_policy: bool,
-    /// `None` if the rest of the call is unknown.
+    /// The breakpoints of the call's instructions and tools. `None` if the client has not posted those.
     pub posted: Option<Posted>,
 }
 
@@ -67,7 +69,7 @@ impl Posted {
     pub fn of(preamble: &Preamble<'_>) -> Posted {
         let instructions = spelling::find(preamble.instructions);
         let tools = match preamble.tools {
-            // The AI SDK names its tools by their fields, and Bedrock wraps its list.
+            // The AI SDK's tools are an object keyed by name, and Bedrock wraps its list in an object.
             Some(tools) if tools.starts_with('{') => spelling::find(fields_of(tools).map(|tool| tool.value)),
             tools => spelling::find(tools),
         };
@@ -92,11 +94,12 @@ enum Site {
 /// A breakpoint that the request may get.
 struct Candidate<'j> {
     site: Site,
-    /// The offset in the JSON at which what it marks ends.
+    /// The offset in the JSON at which the marked block ends.
     end: usize,
     ttl: CacheTtl,
     stored: Option<Stored<'j>>,
-    /// Where it must be written, unless it is there already.
+    /// Where the breakpoint must be written. `None` if it is already in place, or belongs to the
+    /// instructions.
     place: Option<Place<'j>>,
     is_chosen: bool,
 }
@@ -115,8 +118,8 @@ struct Planner<'j> {
 }
 
 impl Request<'_> {
-    /// Edits the breakpoints of the request that `json` has from `start` on. Keeps the `entries` of its list
-    /// of messages in step, and removes those that must not be boundaries.
+    /// Edits the breakpoints of the request that `json` has from `start` on. Updates the offsets in
+    /// `entries`, and removes the entries that must not become boundaries.
     pub(super) fn plan_breakpoints(&mut self, json: &mut Vec<u8>, start: usize, entries: &mut Vec<Boundary>) {
         let Some(limits) = self.target.format.provider().stored_breakpoints else { return };
         let posted = self.caching.posted.unwrap_or_default();
@@ -165,11 +168,13 @@ impl Request<'_> {
         let is_stored = |site: fn(Site) -> bool| planner.candidates.iter().any(|stored| site(stored.site));
         let is_prompt_marked =
             is_stored(|site| site == Site::System) || posted.is_some_and(|posted| posted.in_instructions > 0);
-        // A client that marks its messages may mark the rest of its call too, so it gets only what it needs.
+        // A client that sets breakpoints in messages may also set some in its unposted tools and
+        // instructions, so add only the essential ones.
         let is_sparing = posted.is_none() && is_stored(|site| site > Site::System);
         planner.rank_newest(ttl);
         if !is_prompt_marked {
-            // Conversations share their instructions, but not their summaries.
+            // Prefer a breakpoint that other conversations can use: they share their instructions, but not
+            // their summaries.
             let is_shared = self.arranged.system.iter().any(|turn| !self.messages[turn.at].summary);
             let has_instructions = posted.map_or(planner.system.is_empty(), |posted| posted.has_instructions);
             if has_instructions && !is_shared {
@@ -180,13 +185,13 @@ impl Request<'_> {
         }
         planner.rank_stored();
         if !is_sparing && !planner.entries.is_empty() {
-            // The first message survives a cut.
+            // Mark the first message too, since it survives a cut of the window.
             planner.rank_place(Site::Entry(0), ttl);
         }
     }
 
-    /// Collects the edits that leave the chosen breakpoints, none of which lasts more than `longest`. One
-    /// that would have gets the note `lowered`.
+    /// Collects the edits that leave only the chosen breakpoints, with a lifetime of at most `longest`. A
+    /// breakpoint whose lifetime is reduced gets the note `lowered`.
     fn edit(&mut self, planner: &mut Planner<'_>, longest: CacheTtl, lowered: Change) {
         let speller = planner.speller;
         let edits = &mut planner.edits;
@@ -255,7 +260,7 @@ impl<'j> Planner<'j> {
             planner.system = speller.system(head.clone());
             planner.add_stored(Site::System);
         }
-        // Every spelling begins like this, and few messages have it.
+        // The field of a breakpoint begins with `cache` in every format, and few messages contain that.
         let finder = memmem::Finder::new("\"cache");
         let mut from = head.end;
         while let Some(found) = finder.find(&speller.json[from..]) {
@@ -271,7 +276,7 @@ impl<'j> Planner<'j> {
         self.entries.get(entry).map_or(self.speller.json.len() - "]}".len(), |entry| entry.offset)
     }
 
-    /// The messages of an entry. Only results in Chat Completions are several.
+    /// The messages of an entry. Only tool results in Chat Completions have several messages in one entry.
     fn messages(&self, entry: usize) -> impl Iterator<Item = &'j str> + use<'j> {
         let mut walk = Walk::new(self.speller.text(self.offset(entry)..self.offset(entry + 1)));
         std::iter::from_fn(move || walk.has_item().then(|| walk.value()))
@@ -324,7 +329,8 @@ impl<'j> Planner<'j> {
 
     /// Ranks the last place before an entry, and returns the entry that has it.
     fn rank_last_before(&mut self, entry: usize, ttl: CacheTtl) -> usize {
-        // The search may have passed a gap. Without a boundary there, the request is made again without gaps.
+        // The search may have skipped over a gap. That gap then has no boundary, so the request is made again
+        // without gaps.
         self.last_boundary = (0..entry).rfind(|entry| self.rank_place(Site::Entry(*entry), ttl)).unwrap_or(0);
         self.last_boundary
     }
@@ -386,7 +392,7 @@ fn apply(mut edits: Vec<Edit>, json: &mut Vec<u8>, entries: &mut [Boundary]) {
     for (range, new) in edits {
         copy(json, done..range.start);
         done = range.end;
-        // What is removed takes one of its commas with it.
+        // A removed value also removes one adjacent comma.
         if !new.is_empty() {
             json.extend_from_slice(new.as_bytes());
         } else if let Some(before) = json.trim_ascii_end().strip_suffix(b",") {

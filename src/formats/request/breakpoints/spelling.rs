@@ -25,9 +25,10 @@ pub(super) type Edit = (Range<usize>, String);
 
 /// A breakpoint that the client has set.
 pub(super) struct Stored<'j> {
-    /// The message, block or tool that has it.
+    /// The message, block or tool that has the breakpoint.
     pub(super) holder: &'j str,
-    /// In the AI SDK, one for each provider that it is set for. Only one provider gets the request.
+    /// The breakpoint's fields. The AI SDK has one per provider, but only one provider receives the request,
+    /// so they count as one breakpoint.
     fields: Vec<Field<'j>>,
 }
 
@@ -109,7 +110,8 @@ impl<'j> Place<'j> {
     }
 }
 
-/// Reads and edits the `json` that ends with a request. All texts that it is given are slices of that.
+/// Reads and edits breakpoints in `json`, a buffer that ends with a request. All string arguments must be
+/// slices of that buffer.
 #[derive(Clone, Copy)]
 pub(super) struct Speller<'j> {
     pub(super) json: &'j [u8],
@@ -144,14 +146,16 @@ impl<'j> Speller<'j> {
         }
     }
 
-    /// The last place in a message of the user or a tool. Claude accepts none in a system reminder.
+    /// The last place for a breakpoint in a user or tool message. Claude accepts no breakpoint in a system
+    /// reminder.
     pub(super) fn in_message(self, message: &'j str) -> Option<Place<'j>> {
         let role = Walk::new(message).get_field(r#"{"role":"#)?;
         let is_tool = role == r#""tool""#;
         if !is_tool && role != r#""user""# {
             return None;
         }
-        // LiteLLM leaves the breakpoint of a result's part inside the result, which Claude may reject.
+        // Mark the message: LiteLLM would leave a part's breakpoint inside the result, which Claude may
+        // reject.
         if is_tool && self.format == Format::OpenaiChat {
             return Some(Place::of(message));
         }
@@ -164,7 +168,8 @@ impl<'j> Speller<'j> {
         if self.format != Format::AiSdk {
             return Some(place);
         }
-        // Most providers put a message's breakpoint on its last part. OpenRouter's puts it on each result.
+        // Most AI SDK providers put a message's breakpoint on its last part, but OpenRouter's puts it on each
+        // result.
         let is_last = self.range(place.block).end + "]".len() >= self.range(content).end;
         let is_first = self.range(place.block).start <= self.range(content).start + "[".len();
         Some(if is_last && (is_first || !is_tool) { Place { holder: message, ..place } } else { place })
@@ -199,7 +204,8 @@ impl<'j> Speller<'j> {
         }
     }
 
-    /// The part to which a stored breakpoint must move, because it would count once for each result.
+    /// The part to which a tool message's breakpoint must move, because on the message it would count once
+    /// for each result.
     pub(super) fn better_place(self, stored: &Stored<'j>) -> Option<Place<'j>> {
         let is_on_results = self.format == Format::AiSdk && stored.holder.starts_with(r#"{"role":"tool""#);
         is_on_results.then(|| self.in_message(stored.holder))?.filter(|place| place.holder != stored.holder)
@@ -229,7 +235,8 @@ impl<'j> Speller<'j> {
         }
     }
 
-    /// Adds a breakpoint. One that was `moved` here stays set for Bedrock if it was.
+    /// Adds a breakpoint. If it was `moved` from elsewhere and had Bedrock's `cachePoint`, it keeps that
+    /// option.
     pub(super) fn add(
         mut self,
         Place { holder, .. }: Place<'j>,

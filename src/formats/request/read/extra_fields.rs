@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
             }
         }
         message.fields = Cow::Owned(kept);
-        // A timed message has metadata, so it is never read as a single text.
+        // A timed message has metadata, so it never takes the fast path of `Content::Text`.
         if let (Some(line), Content::Pieces(pieces)) = (self.time_line.take(), own_content) {
             put_time_first(&line, pieces);
         }
@@ -56,8 +56,8 @@ impl<'a> Reader<'a> {
         }
         let is_part = match name {
             "content" | "tool_call_id" => true,
-            // These were read as parts. OpenAI rejects them without content, and keeps a recording only
-            // briefly.
+            // These fields were read as parts. OpenAI rejects them in a message without content, and stores
+            // audio only briefly.
             "refusal" | "audio" | "function_call" => source.sent_as == Some(SentAs::Beside),
             "tools" if speaker == Speaker::System => source.sent_as == Some(SentAs::Beside),
             _ => speaker == Speaker::Tool && RESULT_FIELDS.iter().any(|names| names.contains(&name)),
@@ -80,7 +80,8 @@ impl<'a> Reader<'a> {
                 source.is_directive |= format == Format::Anthropic;
                 return true;
             }
-            // No step rewrites a system message.
+            // Drop a system message's unknown fields here, since the fallback's steps never rewrite system
+            // messages.
             None if self.target.is_fallback && speaker == Speaker::System => Change::ForeignField,
             None if source.sent_format == Some(format) => return true,
             None if source.sent_format.is_none() => Change::UnnamedField,
@@ -99,7 +100,8 @@ impl<'a> Reader<'a> {
         let name = content(json).filter(|name| !name.is_empty())?;
         let Target { format, strict, names, is_fallback, .. } = self.target;
         let has_field = format == Format::OpenaiChat && (!strict || speaker == Speaker::Tool);
-        // A strict request and a fallback join the messages of several speakers.
+        // A strict request and a fallback join the messages of several speakers, so a `name` field would be
+        // wrong.
         if has_field && (!is_fallback || speaker == Speaker::Tool) {
             let is_rejected = |char: char| char.is_whitespace() || "<|\\/>".contains(char);
             let accepted = name.replace(is_rejected, "_");

@@ -44,7 +44,7 @@ pub(super) fn media<'a>(kind: Kind, part: &Object<'a>) -> Media<'a> {
     typed_by(&["media_type", "mediaType", "mimeType", "mime_type"], kind, part)
 }
 
-/// The same, given the fields that may have the media type.
+/// Reads the media of a part, taking its declared media type from the first of `fields` that is present.
 pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Media<'a> {
     let name = part.text(&NAME_FIELDS);
     let mut declared = part.text(fields);
@@ -56,7 +56,7 @@ pub(crate) fn typed_by<'a>(fields: &[&str], kind: Kind, part: &Object<'a>) -> Me
     };
     let of_format = || {
         let format = part.text(&["format"])?;
-        // Sound comes in the containers of video, too.
+        // Audio may use a video container such as `mp4`, so ignore a type that is not audio.
         let mime =
             type_of_extension(&format).filter(|mime| kind != Kind::Audio || mime.starts_with("audio/"));
         mime.map(Cow::Borrowed).or_else(|| (kind == Kind::Audio).then(|| format!("audio/{format}").into()))

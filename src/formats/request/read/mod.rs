@@ -46,7 +46,7 @@ pub(crate) struct Message<'a> {
     /// Whether the message with the previous seq is shown too. Also false if this message was redacted and
     /// nothing of it is left, so that the next turn counts it as missing.
     pub(crate) follows: bool,
-    /// Whether it differs from what its provider has returned.
+    /// Whether the message differs from what its provider returned.
     pub(crate) is_changed: bool,
     /// Whether its parts were sent as a list in `content`.
     pub(crate) listed: bool,
@@ -89,11 +89,11 @@ pub(crate) struct Reader<'a> {
     /// Whether the request keeps signed reasoning, which is bound to the messages before it.
     pub(crate) has_signed_reasoning: bool,
     pub(crate) target: Target,
-    /// See [`RequestInput`](super::RequestInput).
+    /// The seq up to which signed reasoning is invalid. See [`RequestInput`](super::RequestInput).
     rebound: u64,
-    /// Whether [timed] messages get their line.
+    /// Whether [timed] messages get the line with their time.
     shows_times: bool,
-    /// The line of the current message, until it is added to the content.
+    /// The current message's time line, until it is added to the content.
     time_line: Option<String>,
     /// The seq of the previous message. 0 after a summary, which no message follows directly.
     last_seq: u64,
@@ -121,7 +121,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Sets whether [timed] messages get their line. It is off by default, since only a model reads the line.
+    /// Sets whether [timed] messages get the line with their time. Off by default, since only a model reads
+    /// that line.
     pub(crate) fn with_times(self, shows_times: bool) -> Reader<'a> {
         Reader { shows_times, ..self }
     }
@@ -225,7 +226,8 @@ impl<'a> Reader<'a> {
         let names_call =
             || [extra, metadata].iter().any(|fields| get_field(fields, "tool_call_id").is_some());
         if pieces.is_empty() && get_field(extra, "erased") == Some("true") {
-            // Only windows with `"pairing": "off"` have such a message. It counts as left out.
+            // This redacted message has no content left, which occurs only with `"pairing": "off"`. It counts
+            // as missing.
             message.follows = false;
         } else if message.speaker == Speaker::Tool && (had_whitespace || !pieces.is_empty() || names_call()) {
             self.tool_message(&mut pieces, metadata, message);

@@ -29,12 +29,12 @@ impl<'a> Reader<'a> {
             return sent == format;
         }
         match shape::of_part(kind, part) {
-            // A cache breakpoint in a message of Anthropic is not one for a gateway.
+            // A cache breakpoint in an Anthropic message was not meant for a Chat Completions gateway.
             Some(_) if format == Format::OpenaiChat && kind == "text" && part.has("cache_control") => {
                 source.shape().is_some_and(|shape| shape.admits(format))
             }
             Some(formats) => formats.admits(format),
-            // Other programs have files in shapes of their own, which are translated.
+            // Files in the shapes of other programs are translated, not copied.
             None if source.sent_as != Some(SentAs::Content) || kind_of_part(kind).is_some() => false,
             None => source.only_format() == Some(format),
         }
@@ -85,14 +85,14 @@ impl<'a> Reader<'a> {
 /// The name under which a field of a native part goes into a request. `None` if it stays out.
 fn name_in_request<'n>(format: Format, kind: &str, name: &'n str, value: &str) -> Option<&'n str> {
     match (format, name) {
-        // OpenAI requires these of some items, even if they are empty.
+        // OpenAI requires these fields in some items, even if they are `null`.
         (Format::OpenaiResponses, "result" | "outputs" | "code") => Some(name),
         (Format::AiSdk, "input") => Some(name),
         _ if value == "null" => None,
         (_, SENT_TYPE | "created_by" | "parsed" | "parsed_output" | "parsed_arguments") => None,
         // Python's SDKs append an underscore to names that are keywords.
         (_, "async_" | "from_") => name.strip_suffix('_'),
-        // From a `UIMessage` to a `ModelMessage`.
+        // Rename the fields of a `UIMessage` to those of a `ModelMessage`.
         (Format::AiSdk, "providerMetadata" | "experimental_providerMetadata") => Some("providerOptions"),
         (Format::AiSdk, "url") if kind.ends_with("file") => Some("data"),
         (Format::AiSdk, "mimeType") => Some("mediaType"),

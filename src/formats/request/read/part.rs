@@ -50,7 +50,7 @@ impl<'a> Reader<'a> {
                 Ok(thought) => Block::Thought(thought),
                 Err(change) => return self.notes.add(seq, change),
             },
-            // Gemini sometimes sends a part with nothing in it, but rejects one.
+            // Gemini sometimes sends an empty part, but rejects such a part in a request.
             None if kind == "thoughtSignature" && !is_signed(part) => return,
             // Gemini also signs empty texts, and a signed text must stay.
             None if is_native
@@ -199,7 +199,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A part is neither a text nor a file.
+/// The error for a part that is neither a text nor a file.
 struct Unknown;
 
 /// Whether a part holds texts and files as its content.

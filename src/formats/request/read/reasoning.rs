@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
         }
         let model = self.target.model;
         let is_of_gpt = part.literal(&["redactedContent"]).is_some_and(|it| it.starts_with(GPT_ON_BEDROCK));
-        // Responses of Bedrock name no model, but applications may.
+        // Bedrock's responses name no model, but the application may have stored its name.
         let author =
             || if is_of_gpt { Some("gpt") } else { Model::named(&named_by(self.source.body)?).family() };
         match model.rules.reasoning {
@@ -109,7 +109,7 @@ fn item_thought(item: &Object<'_>) -> Thought {
     }
 }
 
-/// Whether Claude rejects this reasoning once anything before it has changed. This is only asked of an open
+/// Whether Claude rejects this reasoning once anything before it has changed. This matters only for an open
 /// turn, in a window that names no model.
 ///
 /// With `thinking.block_binding`, the provider would decide itself. But only its newest models accept that

@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
     }
 
     fn result(&mut self, kind: &str, part: &mut Object<'a>, is_native: bool) -> Block<'a> {
-        // The `id` of an output item identifies the item, not its call. The exception is the local shell.
+        // The `id` of an output item identifies the item, not its call, except in `local_shell_call_output`.
         let has_own_id = kind.ends_with("_output") && kind != "local_shell_call_output";
         let id = part.text(if has_own_id { &["call_id"] } else { IDS });
         if let Some(id) = id.clone().filter(|id| self.served.contains(id)) {

@@ -31,9 +31,9 @@ pub(in crate::request) struct Calls<'a> {
     target: Target,
     /// How often each id was requested.
     given: BTreeMap<Cow<'a, str>, u32>,
-    /// Whether an id depends on earlier calls, for example because it was requested twice.
+    /// Whether any call's ID depends on earlier calls, for example because two calls had the same ID.
     has_repeated: bool,
-    /// No lower index is given to a call.
+    /// The lowest index that the next ID of the form `functions.NAME:INDEX` may have.
     next_index: usize,
     /// The positions of the calls that stay as they are.
     spared: Vec<(usize, usize)>,
@@ -81,7 +81,7 @@ impl<'a> Calls<'a> {
         outcome
     }
 
-    /// Changes what the provider would reject of a call. Returns its id in the request.
+    /// Changes whatever the provider would reject in a call. Returns the call's ID in the request.
     fn fit(
         &mut self,
         call: &mut Call<'a>,
@@ -173,7 +173,8 @@ impl<'a> Calls<'a> {
         let has_form =
             |id: &Cow<'_, str>| id.strip_prefix(&prefix).is_some_and(|index| index.parse::<u32>().is_ok());
         let own = call.id.clone().filter(has_form);
-        // A host whose own ids are plain translates them itself, and the fallback must be able to try those.
+        // Do not convert for a format with plain IDs, whose hosts translate IDs themselves, nor in a
+        // fallback, which must be able to try the original IDs.
         let converts = model.rules.tools == Tools::OnlyIndexed && !rules.has_plain_ids && !is_fallback;
         if own.is_none() && !converts {
             return None;
@@ -220,7 +221,7 @@ impl<'a> Calls<'a> {
         let Target { format, model, strict, .. } = self.target;
         let calls = &format.provider().calls;
         match calls.has_plain_ids {
-            // Bedrock gives Mistral ids of its own.
+            // Mistral's strict IDs do not apply on Bedrock, which issues IDs of its own.
             _ if strict || model.rules.tools == Tools::Minimal && format != Format::Bedrock => strict_id(id),
             false if id.contains(SIGNATURE_IN_ID) => id,
             is_plain => fitted(id, calls.id_bytes_max, |char| !is_plain || plain(char)),

@@ -1,11 +1,11 @@
-//! A reply that was edited, shortened or filtered is no longer what its provider returned, so it must not
-//! claim to be. With the id of an item, OpenAI would read its own copy instead, or demand the reasoning that
-//! led to it.
+//! Removes the provider's IDs and signatures from a reply that was edited, shortened or filtered, since the
+//! reply is no longer what the provider returned. Given an item's ID, OpenAI would read its own copy instead,
+//! or demand the reasoning that led to the item.
 //!
 //! | Format | A changed reply loses |
 //! | --- | --- |
 //! | OpenAI Responses | its id, with the annotations and the reasoning that need one (see `reasoning.rs`) |
-//! | AI SDK | `itemId`s, the reasoning and provider's tools that are such items, and what Gemini's loses |
+//! | AI SDK | `itemId`s, reasoning and provider-run tools with one, and the same as in Gemini's format |
 //! | Gemini | its thoughts, and the signatures of its texts. Calls keep theirs, which Gemini requires. |
 //! | Chat Completions | the signed reasoning of gateways, unless it has calls |
 //! | Anthropic | citations without their quotations. The planner has decided about signed reasoning. |
@@ -24,7 +24,7 @@ use crate::json::{fields_of, get_field, items};
 use crate::receipt::is_foreign;
 use crate::reduce::OMITTED;
 
-/// `message` is the assistant's, and `body` its stored form.
+/// Removes the IDs and signatures of an assistant message if it has changed. `body` is its stored form.
 pub(super) fn drop_claims<'a>(
     body: &[u8],
     message: &mut Message<'a>,
@@ -74,7 +74,7 @@ pub(super) fn drop_claims<'a>(
     }
 }
 
-/// Whether the window has cut the model's own words from this part. A tool's result is not the model's.
+/// Whether the window has shortened the model's own output in this part. Tool results do not count.
 fn is_shortened(piece: &MessagePart<'_>) -> bool {
     let words: &str = match &piece.block {
         Block::Text(text) => text,
@@ -87,7 +87,8 @@ fn is_shortened(piece: &MessagePart<'_>) -> bool {
     memmem::find(words.as_bytes(), OMITTED.as_bytes()).is_some()
 }
 
-/// A guest's copy of a conversation has only what a page shows of a citation.
+/// Removes citations that lack `cited_text`. A guest's copy of a conversation has only the fields of a
+/// citation that a page shows.
 fn drop_incomplete_citations<'a>(seq: u64, pieces: &mut [MessagePart<'a>], notes: &mut Notes<'a>) {
     for piece in pieces.iter_mut().filter(|piece| matches!(piece.block, Block::Text(_))) {
         let citations = piece.native().and_then(|raw| get_field(raw, "citations")).unwrap_or_default();
@@ -98,7 +99,7 @@ fn drop_incomplete_citations<'a>(seq: u64, pieces: &mut [MessagePart<'a>], notes
     }
 }
 
-/// For the AI SDK. Returns whether anything was dropped.
+/// Drops the item IDs and signatures in the AI SDK's `providerOptions`. Returns whether anything was dropped.
 fn drop_options(pieces: &mut [MessagePart<'_>]) -> bool {
     let has_items = pieces.iter().any(|piece| without_option(piece, "itemId").is_some());
     let mut has_lost = has_items;
@@ -126,7 +127,7 @@ fn without_option(piece: &MessagePart<'_>, name: &str) -> Option<String> {
     })
 }
 
-/// For Gemini. Returns whether anything was dropped.
+/// Drops Gemini's thoughts, and the signatures of its texts. Returns whether anything was dropped.
 fn drop_signatures(pieces: &mut [MessagePart<'_>]) -> bool {
     let mut has_lost = false;
     for piece in pieces.iter_mut().filter(|piece| piece.is_native) {

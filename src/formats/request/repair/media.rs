@@ -25,9 +25,9 @@ use crate::providers::FEW_IMAGES;
 use crate::stored::kind;
 use crate::tokens::image_size;
 
-/// Claude accepts no image with a longer side.
+/// The longest side of an image that Claude accepts, in pixels.
 const SIDE_MAX: u32 = 8_000;
-/// If one image has a longer side, Claude accepts only [`FEW_IMAGES`].
+/// If any image has a side of more pixels than this, Claude accepts only [`FEW_IMAGES`] in the request.
 const SIDE_OF_MANY_MAX: u32 = 2_000;
 
 /// An image or a file in the request.
@@ -53,7 +53,8 @@ pub(super) fn fit<'a>(
         let seq = messages[at].seq;
         let decoded = transcode(piece, seq, notes);
         let Block::Media(media) = &mut piece.block else { return true };
-        // A file of text that nothing can displace is reused by the next request, and so decoded only once.
+        // Without a limit on documents, nothing can displace a text file. Its section stays reusable, so that
+        // the file is decoded only once.
         if !media.is_text() || limits.documents < usize::MAX {
             notes.dependencies.add_limited(seq);
         }
@@ -304,7 +305,7 @@ fn move_out_of_results(turns: &mut Vec<Turn<'_>>) {
     }
 }
 
-/// The names of documents for Bedrock, which rejects a request in which two have the same one.
+/// Assigns unique document names for Bedrock, which rejects a request with duplicate names.
 #[derive(Default)]
 struct Names {
     /// How often each name was requested, in lower case.

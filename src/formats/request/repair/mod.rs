@@ -104,8 +104,9 @@ fn parts<'a>(
     displaced_by
 }
 
-/// Claude accepts a system message only after a user message and before its own. So this moves an earlier one
-/// there, and leaves out one that lies between two messages of the assistant.
+/// Claude accepts a system message only between a user message and an assistant message. So this moves a
+/// system message after the user messages that follow it, and drops one that lies between two assistant
+/// messages.
 fn move_directives<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], notes: &mut Notes<'a>) {
     let is = |turn: &Turn<'_>, speaker| turn.speaker == speaker;
     if !turns.iter().any(|turn| is(turn, Speaker::System)) {
@@ -134,7 +135,7 @@ fn move_compaction<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>], notes: 
     }
 }
 
-/// In Bedrock, a cache breakpoint is a block. So this leaves out a message that would have no other.
+/// Drops each message whose only blocks are cache breakpoints, which are separate blocks in Bedrock.
 fn drop_lone_breakpoints<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], notes: &mut Notes<'a>) {
     let mut previous = None;
     turns.retain(|turn| {

@@ -33,8 +33,8 @@ pub(super) fn fit<'a>(
     }
 }
 
-/// Every vendor has added fields of its own to Chat Completions. Some require theirs, and some reject all
-/// others.
+/// Fits a message in Chat Completions. Every vendor has added fields of its own to that format. Some vendors
+/// require their fields, and some reject all others.
 fn fit_chat<'a>(
     message: &mut Message<'a>,
     pieces: &mut [MessagePart<'a>],
@@ -100,7 +100,7 @@ pub(super) fn drop_fields(message: &mut Message<'_>, is_dropped: impl Fn(&str) -
     dropped
 }
 
-/// Gives the first call of each step Gemini's placeholder, unless it has a signature.
+/// Gives the first call of each step Gemini's placeholder signature, unless the call is signed.
 fn sign_calls(pieces: &mut [MessagePart<'_>]) {
     let mut is_first = true;
     for piece in pieces {
@@ -118,9 +118,9 @@ fn sign_calls(pieces: &mut [MessagePart<'_>]) {
     }
 }
 
-/// Claude rejects a result that is marked as an error unless it is a text. An empty one gets words. One with
-/// a file says in words that it has failed, so that the model still sees the file. Returns whether the part
-/// has changed.
+/// Claude rejects a result that is marked as an error unless it is a non-empty text. So an empty result gets
+/// a placeholder text. A result with a file loses its error flag and reports the failure in text, so that the
+/// model still sees the file. Returns whether the part has changed.
 fn reword_failure(piece: &mut MessagePart<'_>, format: Format) -> bool {
     let Block::ToolResult(result) = &mut piece.block else { return false };
     if !result.failed {
@@ -132,7 +132,7 @@ fn reword_failure(piece: &mut MessagePart<'_>, format: Format) -> bool {
         Output::Pieces(pieces) => pieces.is_empty(),
     };
     match &mut result.output {
-        // Bedrock's writer does this for every result.
+        // Bedrock's writer already replaces every empty result.
         _ if is_empty && format == Format::Bedrock => return false,
         output if is_empty => {
             *output = Output::of(NO_OUTPUT);

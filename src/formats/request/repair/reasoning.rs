@@ -21,7 +21,7 @@ enum Next {
 
 /// Marks reasoning as lost if the output that it led to does not follow it.
 pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], format: Format) {
-    // Gemini may put its signature into a last thought.
+    // Gemini may put its signature into a final thought, so such reasoning needs no output after it.
     let at_end = if format == Format::Gemini { Next::Other } else { Next::Nothing };
     let mut next = at_end;
     for turn in turns.iter_mut().rev() {
@@ -51,7 +51,7 @@ pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], fo
     }
 }
 
-/// Whether a message of the assistant is sent as the item that it came as, if its reasoning is sent too.
+/// Whether an assistant message keeps its item ID, provided that its reasoning is sent too.
 fn keeps_id(turn: &Turn<'_>, message: &Message<'_>) -> bool {
     let is_whole =
         matches!(&turn.content, TurnContent::Pieces(pieces) if pieces.iter().all(|piece| piece.is_native));
@@ -89,7 +89,7 @@ pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>
         for piece in pieces.iter_mut().filter(|piece| piece.is_item) {
             let is_stale = !(is_complete || has_reasoning);
             match &piece.block {
-                // xAI gives several items of reasoning the same id.
+                // Do not check for a repeated ID here: xAI gives several reasoning items the same ID.
                 Block::Thought(Thought::Free) => has_reasoning = true,
                 Block::Thought(thought) if *thought == Thought::Lost || is_repeated(&piece.raw) => {
                     is_complete = false;
@@ -116,7 +116,7 @@ pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>
             annotations.is_some_and(|list| list != "[]")
         };
         if is_bound && !turn.follows && pieces.iter().any(is_annotated) {
-            // Without its id, the message can only be a text.
+            // Without its ID, the message is sent as plain text, which loses its annotations.
             notes.about(message.seq, Change::ForeignField, "annotations");
         }
     }

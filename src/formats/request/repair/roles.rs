@@ -29,14 +29,14 @@ pub(super) fn mend(turns: &mut [Turn<'_>], messages: &[Message<'_>], target: Tar
             {
                 Seam::Joined
             }
-            // The rest of a joined reply belongs to it, since its calls must stay together.
+            // Join the rest of a joined reply too, since its calls must stay together.
             (Speaker::Assistant, Speaker::Assistant) if previous.seam == Seam::Joined => Seam::Joined,
             _ => Seam::Usual,
         };
     }
 }
 
-/// Whether the window, and not the application, has put these turns next to each other.
+/// Whether these turns are adjacent only because the window has omitted or summarised messages.
 fn is_gap_between(previous: &Turn<'_>, turn: &Turn<'_>, messages: &[Message<'_>]) -> bool {
     let between = &messages[turn.at.min(previous.at + 1)..=turn.at];
     between.iter().any(|message| message.summary || !message.follows)

@@ -1,5 +1,5 @@
-//! Bedrock rejects tool calls and results in a request that defines no tools. So each round becomes text on
-//! the user's side. On the assistant's side, a model would imitate it.
+//! Bedrock rejects tool calls and results in a request that defines no tools. So each round becomes text in a
+//! user message. In an assistant message, the model would imitate that text.
 
 use std::mem;
 

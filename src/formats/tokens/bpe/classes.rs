@@ -1,8 +1,8 @@
 //! The character classes that the encodings' patterns use. `build.rs` generates the table for all of Unicode.
 
-/// May stand among the capitals of a word: a letter of upper, title or no case, or a mark.
+/// The class of characters that match as capitals: letters of upper, title or no case, and marks.
 pub(super) const UPPER: u8 = 1;
-/// May stand among the small letters of a word: a letter of lower or no case, or a mark.
+/// The class of characters that match as small letters: letters of lower or no case, and marks.
 pub(super) const LOWER: u8 = 2;
 pub(super) const NUMBER: u8 = 4;
 pub(super) const SPACE: u8 = 8;
@@ -10,7 +10,7 @@ pub(super) const SPACE: u8 = 8;
 pub(super) const NEWLINE: u8 = 16;
 /// Neither whitespace nor letter nor number. Marks are included.
 pub(super) const OTHER: u8 = 32;
-/// May stand before the first letter of a word.
+/// The class of characters that may precede the first letter of a word.
 pub(super) const PREFIX: u8 = 64;
 
 const BLOCK_CHARS: usize = 256;

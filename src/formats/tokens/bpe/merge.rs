@@ -8,9 +8,9 @@
 //! stretches that overlap by one token. If both stretches give the same token there, the whole piece gives it
 //! too.
 //!
-//! That holds because tokens are the result of merging a text exactly if every two neighbours among them are
-//! the result of merging their own text: the first merge across a border would also happen if the two stood
-//! alone.
+//! The reason: a token sequence is the result of merging its text if and only if each pair of neighbours is
+//! the result of merging that pair's own text. The first merge across a border would also happen if the pair
+//! stood alone.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

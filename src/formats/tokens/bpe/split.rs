@@ -165,10 +165,9 @@ fn run_end(text: &[u8], mut at: usize, of: u8) -> usize {
     }
 }
 
-/// Finds most words of most texts in a few steps: an ASCII character that may stand before small letters,
-/// then 1 to 6 small ASCII letters, then an ASCII character that is part of no word. Returns the end of the
-/// piece, which is the same for both patterns, and its bytes as one number. `None` says nothing about the
-/// piece: the full pattern must find its end.
+/// The fast path for most words: an ASCII character that may precede small letters, then 1 to 6 small ASCII
+/// letters, then an ASCII character that is part of no word. Returns the end of the piece, which is the same
+/// for both patterns, and its bytes as one number. After `None`, the full pattern must find the end.
 #[inline]
 pub(super) fn short_word(text: &[u8], at: usize) -> Option<(usize, u64)> {
     const EACH: u64 = 0x0101_0101_0101_0101;

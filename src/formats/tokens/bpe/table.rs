@@ -74,8 +74,9 @@ impl<K: Key> Set<K> {
 
 /// Maps two tokens to the one that they merge into. An entry holds all three in one integer.
 ///
-/// Most pairs of tokens do not merge. `occurring` has a bit for each hash of a pair that does, and rules out
-/// nine in ten of the others. It is small enough to stay in the processor's cache, which the entries are not.
+/// Most pairs of tokens do not merge. `occurring` is a bit filter with a bit for the hash of each pair that
+/// merges, and rules out nine in ten of the other pairs. Unlike the entries, it is small enough to stay in
+/// the processor's cache.
 pub(super) struct Merges {
     entries: Vec<u64>,
     shift: u32,

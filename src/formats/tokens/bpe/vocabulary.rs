@@ -22,8 +22,8 @@ pub(super) struct Vocabulary {
     merges: Merges,
     /// The token of a single character, by its code point up to U+FFFF.
     chars: Vec<u32>,
-    /// By the bytes on both sides of a border between characters (see [`border`]): the first token that joins
-    /// one character with only a part of the other.
+    /// For each border between two characters, the lowest rank of a token that joins one character with only
+    /// a part of the other. Indexed by the bytes on both sides: see [`border`].
     tearing: Vec<u32>,
 }
 
@@ -142,7 +142,8 @@ fn pair(first: u8, second: u8) -> usize {
     usize::from(first) << 8 | usize::from(second)
 }
 
-/// The right byte comes first, so that the borders within one script lie together in memory.
+/// The index of a border between two bytes. The right byte comes first, so that the borders within one script
+/// lie together in memory.
 fn border(left: u8, right: u8) -> usize {
     pair(right, left)
 }
@@ -152,8 +153,8 @@ fn only_char(token: &[u8]) -> Option<usize> {
     chars.next().filter(|_| chars.next().is_none()).map(|char| char as usize)
 }
 
-/// For a token that begins or ends within a character: its first and its last border between characters.
-/// `None` for an end that is not within one.
+/// The first and the last border between characters in a token. The first is `None` unless the token begins
+/// inside a character, and the last is `None` unless it ends inside one.
 fn torn_borders(token: &[u8]) -> [Option<usize>; 2] {
     let is_inner = |byte: &u8| matches!(byte, 0x80..=0xbf);
     let begun = token.iter().take_while(|byte| is_inner(byte)).count();
@@ -170,7 +171,8 @@ fn torn_borders(token: &[u8]) -> [Option<usize>; 2] {
     [first, (last > 0 && last + char_len > token.len()).then(|| at(last))]
 }
 
-/// Keys are padded with zeros. A token that ends with 0 would have the same key as the token without that 0.
+/// Whether a token fits a key of 8 bytes. Keys are padded with zeros, so a token that ends with 0 is
+/// excluded: it would have the same key as the token without that 0.
 #[inline]
 fn is_short(token: &[u8], len: usize) -> bool {
     len <= 8 && token.last() != Some(&0)
