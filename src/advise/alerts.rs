@@ -5,7 +5,8 @@ use super::units::capitalised;
 
 /// The name of the group in the file.
 const GROUP: &str = "fastpaca";
-/// More leaders than this must belong to several clusters. It allows for groups that are handing over.
+/// A sum of leaders above this value means that several clusters share the same labels. The value leaves a
+/// margin for groups that are changing their leader.
 const LEADERS_MAX: u64 = 300;
 
 /// Returns a rule file with an alert for each level of each threshold that Prometheus can evaluate. It also
@@ -52,9 +53,10 @@ fn scrape_alerts(job: &str, backups_job: &str) -> [Alert; 3] {
         },
         Alert {
             name: "FastpacaBackupsDown".into(),
-            // A runner that keeps crashing is scraped now and then. One whose pod or container is gone is no
-            // target any more. One that restarts at once is nearly always scraped. Its window is shorter than
-            // `minutes`, so that a few quick restarts by an operator raise no alert.
+            // The three terms detect a runner that keeps crashing and is scraped only sometimes, a runner
+            // whose pod or container is gone, and a runner that restarts so quickly that it is nearly always
+            // scraped. The last term's range is shorter than `minutes`, so that a few quick restarts by an
+            // operator raise no alert.
             expr: format!(
                 "avg_over_time({runner}[10m]) < 0.5 or (group by {CLUSTER_LABELS} (last_over_time({runner}[2d])) \
                  unless on {CLUSTER_LABELS} {runner}) or changes(fastpaca_backup_start_timestamp_seconds[9m]) > 1"

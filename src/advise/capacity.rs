@@ -45,7 +45,8 @@ impl Need {
         limits.into_iter().find(|(_, needed, there)| needed > there).map(|(limit, ..)| limit)
     }
 
-    /// Uses binary search, which works because demand never falls as users are added.
+    /// The most users that `nodes` machines of this size can serve. Uses binary search, which works because
+    /// demand never falls as users are added.
     pub fn capacity(&self, workload: &Workload, factors: &Factors, nodes: u64) -> Capacity {
         /// Enough steps to resolve one user in [`USERS_MAX`].
         const HALVINGS: u32 = 40;

@@ -170,7 +170,7 @@ impl Cost {
         cost
     }
 
-    /// `EUR 13.50`, `USD 150 to 200`.
+    /// Formats the cost, as in `EUR 13.50` or `USD 150 to 200`.
     pub fn amount(&self) -> String {
         self.amount_of(1)
     }
@@ -186,7 +186,7 @@ impl Cost {
     }
 }
 
-/// Rounds amounts from 100 up to whole units.
+/// Formats a price range. Amounts of 100 or more are rounded to whole units.
 pub fn amount(currency: &str, low: f64, high: f64) -> String {
     let money = |value: f64| {
         let is_whole = value >= 100.0 || (value - value.round()).abs() < 0.005;

@@ -1,5 +1,5 @@
 //! A node's disk use: the journal with the recent messages, the sealed files with the older ones, and the
-//! index. It also has what erasures and backups cost, which follows from these sizes.
+//! index. The costs of erasures and backups are here too, since they follow from these sizes.
 //!
 //! The journal grows with every write, including padding, and shrinks when the server reclaims segments. The
 //! sizes here are the peak, just before reclaiming.
@@ -20,9 +20,9 @@ pub struct Disk {
     pub journal_bytes_per_message: f64,
     /// Bytes for each message as first written, including padding.
     pub written_bytes_per_message: f64,
-    /// All that was written to the journal.
+    /// The total bytes written to the journal.
     pub written_bytes: f64,
-    /// The part that is still needed: untrimmed messages before compression, and records.
+    /// The written bytes that are still needed: untrimmed messages before compression, and records.
     pub live_bytes: f64,
     /// The messages among `live_bytes`.
     pub body_bytes: f64,
@@ -31,7 +31,7 @@ pub struct Disk {
     /// What is live in the segments: recent messages and all records.
     pub unsealed_bytes: f64,
     pub sealed_bytes: f64,
-    /// The segments.
+    /// The size of the journal's segments.
     pub journal_bytes: f64,
     /// Free space that reclaiming and wipes need for their copies, before they remove the old files.
     pub reclaim_bytes: f64,
@@ -42,7 +42,8 @@ pub struct Disk {
     /// What the wipe for a single erasure writes, and how long it takes.
     pub erase_bytes: f64,
     pub erase_seconds: f64,
-    /// The same if so much is erased that all sealed files are written again.
+    /// What a wipe writes if so much is erased that all sealed files are rewritten. `erase_seconds_most` is
+    /// its duration.
     pub erase_bytes_most: f64,
     pub erase_seconds_most: f64,
     /// The most that wipes write in a day.
@@ -179,8 +180,8 @@ impl Disk {
         }
     }
 
-    /// Takes the written, live, body, recent and index bytes of `retention_days`, and adds the sizes just
-    /// before segments are removed.
+    /// Completes the sizes for the moment when the disk is fullest, just before segments are removed. `self`
+    /// must have the written, live, body, recent and index bytes of `retention_days`.
     #[must_use]
     pub fn fullest(self, factors: &Factors, nodes: u64, retention_days: u64) -> Disk {
         let mut disk = self;

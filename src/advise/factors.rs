@@ -44,9 +44,9 @@ pub struct Factors {
     pub cluster_read_us: f64,
     /// Cost of one node's part of a listing.
     pub listing_us: f64,
-    /// Cost of confirming the leaders for such a part, on all nodes together.
+    /// Cost of confirming the leaders for one node's part of a listing, on all nodes together.
     pub listing_round_us: f64,
-    /// Parts that arrive within this time share a confirmation.
+    /// Listings that reach a node within this time share a confirmation.
     pub listing_round_seconds: f64,
 
     /// Journal overhead of a message.
@@ -136,10 +136,11 @@ impl Factors {
             idle_cores: 0.002_5,
             cluster_idle_cores: 0.007,
             cluster_append_factor: 3.1,
-            // Measured as 86 µs on a machine where a cluster's append takes 307 µs, against 291 here. Scaled,
-            // and without the 10 µs of a single node's read, that is 72.
+            // Measured as 86 µs on a machine where a cluster's append takes 307 µs, compared with 291 µs on
+            // the reference machine. Scaling that, and subtracting the 10 µs of a single node's read, gives
+            // 72 µs.
             cluster_read_us: 72.0,
-            // The next three fit the listings on three nodes in docs/benchmarks.md.
+            // The next three factors are fitted to the listings on three nodes in docs/benchmarks.md.
             listing_us: 570.0,
             listing_round_us: 2_600.0,
             listing_round_seconds: 0.003,
@@ -153,7 +154,7 @@ impl Factors {
             index_bytes_per_message: 35.0,
             // An estimate: a day of use, and the default day of idleness.
             unsealed_days: 2.0,
-            // `cargo bench --bench peers -- idle` shows the next two.
+            // `cargo bench --bench peers -- idle` measures the next two factors.
             sealed_bytes_per_byte: 0.33,
             wipe_writes_per_byte: 2.0,
             // The default of FASTPACA_RECLAIM_BYTES_PER_SECOND.
@@ -187,7 +188,7 @@ impl Factors {
         self.measured_on.clone_from(&by.measured_on);
         self.measured_at.clone_from(&by.measured_at);
         let kib = by.message_bytes / 1_024.0;
-        // The measured cost of an append, alone and under load, relative to this model's prediction.
+        // The measured cost of an append on an otherwise idle node, relative to this model's prediction.
         let alone = by.append_alone_us / append_us(&self, by.append_alone_per_second, by.message_bytes);
         self.append_busy_us = (1e6 / by.appends_per_core_second - self.append_us_per_kib * kib).max(1.0);
         self.append_wake_us *= alone;

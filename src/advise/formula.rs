@@ -73,8 +73,8 @@ pub struct Step {
 }
 
 thread_local! {
-    /// Is `Some` only during [`Formulas::of`]. Recording changes no result, so the functions of a plan take
-    /// no argument for it.
+    /// The recorded steps, which are `Some` only during [`Formulas::of`]. Recording changes no result, so a
+    /// thread-local saves passing an argument through every function of a plan.
     static RECORDED: RefCell<Option<Vec<Step>>> = const { RefCell::new(None) };
 }
 

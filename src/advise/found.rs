@@ -10,7 +10,8 @@ use super::{Plan, Rule};
 /// A line for each value that the rule has given this plan.
 pub(super) fn found(rule: &Rule, plan: &Plan) -> Vec<String> {
     if *rule == NODES {
-        // Beyond three nodes, size decides. Show the plan with two fewer, to explain the number.
+        // Beyond three nodes, the size of a node decides their number. Also show the size with two fewer
+        // nodes, to explain the choice.
         let fewer = (plan.nodes > 3).then(|| plan.nodes - 2);
         fewer.into_iter().chain([plan.nodes]).map(|nodes| size_of_each(plan, nodes)).collect()
     } else if *rule == CAPACITY {

@@ -77,7 +77,8 @@ pub struct Plan {
     pub summary: Summary,
     /// Users of all clusters together.
     pub total_users: u64,
-    /// More than one if the largest cluster is too small. Everything below describes one of them.
+    /// The number of clusters: more than one if the largest cluster is too small. The fields below describe
+    /// one cluster.
     pub clusters: u64,
     pub workload: Workload,
     #[serde(rename = "figures")]

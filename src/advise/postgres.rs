@@ -31,7 +31,7 @@ pub struct Postgres {
     pub shared_buffers_bytes: u64,
     /// Messages that arrive at one node in a flush interval, at the peak.
     pub messages_per_flush_peak: f64,
-    /// Batches of FASTPACA_FLUSH_BATCH_SIZE that those messages fill.
+    /// The number of batches of FASTPACA_FLUSH_BATCH_SIZE that the messages of one flush interval fill.
     pub batches_per_flush_peak: f64,
 }
 

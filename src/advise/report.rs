@@ -38,7 +38,7 @@ pub fn report(plan: &Plan) -> Document {
     document
 }
 
-/// Names the preset only if the number of users is the preset's.
+/// The report's title. It names the preset only if the number of users is the preset's.
 fn title(plan: &Plan) -> String {
     let users = count(plan.total_users);
     let preset = &plan.workload.preset;

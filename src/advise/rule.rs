@@ -14,7 +14,7 @@ use super::units::{bytes, count, memory, number};
 /// The derivation of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
-    /// `area.name`.
+    /// The ID, in the form `area.name`.
     pub id: &'static str,
     pub title: &'static str,
     /// The rule in words. `None` if it is computed by a [`formula`](super::formula).

@@ -98,9 +98,11 @@ const READY_COMPOSE: &str =
 const RESTART_SYSTEMD: &str = "On one after the other: `systemctl restart fastpaca`";
 const READY_SYSTEMD: &str = "Before the next, wait for exit code 0 of `fastpaca health`";
 
-/// The comparison reveals a file that is behind the cluster. Applying such a file could delete pods.
+/// The step that applies the manifest. `kubectl diff` reveals a file that is older than the cluster's state,
+/// which could delete pods if applied.
 const APPLY: &str = "Check that `kubectl diff -f kubernetes.yaml` shows only your change, then run `kubectl apply -f kubernetes.yaml`";
-/// An upgrade with `--set image` leaves the file behind. Applying its old image would downgrade the nodes.
+/// The step that applies Helm's values. An earlier upgrade with `--set image` leaves the file outdated, and
+/// applying its old image would downgrade the nodes.
 const UPGRADE: &str = "Check that no other value in the file, such as `image`, contradicts `helm get values fastpaca`. \
      Then apply it, with the chart that is installed: `helm upgrade fastpaca CHART --reset-then-reuse-values --values values.yaml`";
 const ROLLOUT: &str = "Wait: `kubectl rollout status statefulset/fastpaca`";

@@ -153,8 +153,8 @@ pub(super) fn window_bytes(rule: &Rule, workload: &Workload) -> f64 {
     window
 }
 
-/// The caches that a node of this size has without settings. Zero if they would leave too little memory once
-/// they are full, so that the plan sets them.
+/// The cache sizes that a node of this size has by default. Zero if the full caches would leave too little
+/// memory, so that the plan sets them explicitly.
 pub(super) fn unset_caches(
     factors: &Factors,
     needs: &Needs,
@@ -245,7 +245,7 @@ fn limit_settings(
         let why = "the last response of each active conversation stays in memory, for its next turn to reuse";
         all.add("FASTPACA_WINDOW_CACHE_BYTES", setting_size(limits.window_cache_bytes), why);
     }
-    // A request is a little more than its message.
+    // A request is slightly larger than its message.
     let body = doubling(1.25 * workload.message_bytes as f64 + 1_024.0, (8u64 << 20) as f64) as u64;
     let body = body.min(64 << 20);
     all.add("FASTPACA_BODY_MAX_BYTES", setting_size(body), "a request with one message must fit");

@@ -7,7 +7,7 @@ use super::Plan;
 use super::document::COLUMNS;
 use super::units::{bytes, count, memory, number, percent};
 
-/// Each is one line of text.
+/// The summary of a plan. Each field is one line of text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
     pub assumes: String,
@@ -46,7 +46,7 @@ impl Summary {
 /// Width of a line after its label.
 const ROOM: usize = COLUMNS - 16;
 
-/// The two inputs that decide the price most, and that a preset can only guess.
+/// States the two inputs that affect the price most, and that a preset can only guess.
 fn assumes(plan: &Plan) -> String {
     let workload = &plan.workload;
     let kept = match workload.expires_in_days {

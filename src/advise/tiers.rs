@@ -48,7 +48,7 @@ pub struct Needs {
     /// The peak while one node of several is lost, or one zone.
     pub cores_one_lost: f64,
     pub resident_bytes: f64,
-    /// Includes the rest of the machine.
+    /// The node's resident memory, plus that of the rest of the machine.
     pub memory_bytes: f64,
     pub disk_bytes: f64,
     /// The busier direction, at the peak.
@@ -126,7 +126,7 @@ impl Demand {
         let disk = Disk::of(workload, &load, factors, nodes);
         let memory = Memory::of(workload, &load, factors, nodes, &disk);
         let network = Network::of(workload, &load, factors, nodes);
-        // `explain` prints the first of these.
+        // `explain` prints the formulas of the first case only, so `PeakOneLost` must come first.
         let [cpu_peak_one_lost, cpu_peak, cpu_mean] =
             [At::PeakOneLost, At::Peak, At::Mean].map(|at| Cpu::of(workload, &load, factors, nodes, at));
         let mut needs = Needs {

@@ -127,7 +127,7 @@ fn crossed(
     ];
     let mut crossed = Vec::new();
     if disk.to_have_bytes(DISK_SHARE_MAX) > tier.disk_bytes() {
-        // Report the current size if that does not fit, and otherwise the size during reclaiming.
+        // Report the size during reclaiming if that does not fit on the disk, and otherwise the size at rest.
         let reclaiming = disk.total_bytes + disk.reclaim_bytes;
         let value = if reclaiming > tier.disk_bytes() {
             format!("{} of {}, reclaiming", bytes(reclaiming), bytes(tier.disk_bytes()))

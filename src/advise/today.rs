@@ -10,7 +10,7 @@ use super::topology::SINGLE_NODE_USERS_MAX;
 use super::units::{SECONDS_PER_DAY, SECONDS_PER_HOUR, count, number};
 use super::workload::{BadInput, Workload};
 
-/// A node that has run for less has not seen the quiet hours of a day.
+/// The uptime from which a node's counters include the quiet hours of a day.
 const WHOLE_DAY_SECONDS: f64 = SECONDS_PER_DAY;
 /// Bytes of English for each token, as in the presets.
 const BYTES_PER_TOKEN: f64 = 5.0;
@@ -77,7 +77,7 @@ pub fn options_in(file: &str) -> Vec<String> {
 }
 
 impl Today {
-    /// A warning if the plan rests on less than an hour.
+    /// A warning if the plan is based on less than an hour of traffic.
     pub fn doubt(&self) -> Option<String> {
         let up_seconds = self.up_seconds();
         (self.history.is_none() && up_seconds < SECONDS_PER_HOUR).then(|| {
@@ -155,7 +155,7 @@ impl Today {
         if total("fastpaca_archive_rows_attempted_total") > 0.0 {
             read("postgres", "true".to_owned(), "it writes to an archive".to_owned());
         }
-        // For more users the plan takes three nodes, or as many as they need.
+        // Set `nodes` only for few users. For more users, the plan chooses at least three nodes anyway.
         if self.members >= 3 && users <= SINGLE_NODE_USERS_MAX {
             read("nodes", "3".to_owned(), format!("the cluster has {}", self.members));
         }

@@ -1,4 +1,5 @@
-//! Formats sizes, rates, times and money for reports, with units and sensible precision.
+//! Formats numbers, sizes and rates for reports, with units and sensible precision, and rounds up machine
+//! sizes.
 
 pub use crate::config::{GIB, KIB, MIB};
 
@@ -8,7 +9,7 @@ pub const GB: u64 = 1_000_000_000;
 pub const SECONDS_PER_HOUR: f64 = 3_600.0;
 pub const SECONDS_PER_DAY: f64 = 86_400.0;
 
-/// `1,234,567`.
+/// Formats an integer with thousands separators: `1,234,567`.
 pub fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);
@@ -42,7 +43,7 @@ pub fn number(value: f64) -> String {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
 }
 
-/// `12.5/s`.
+/// Formats a rate: `12.5/s`.
 pub fn rate(per_second: f64) -> String {
     format!("{}/s", number(per_second))
 }
@@ -77,7 +78,7 @@ pub fn bits_per_second(bytes_per_second: f64) -> String {
     }
 }
 
-/// `12.5 %`.
+/// Formats a share as a percentage: `12.5 %`.
 pub fn percent(share: f64) -> String {
     format!("{} %", number(share * 100.0))
 }

@@ -243,18 +243,18 @@ impl Workload {
         Ok(())
     }
 
-    /// Averaged over all users, active or not.
+    /// Messages per user and day, averaged over all users, active or not.
     pub fn messages_per_user_day(&self) -> f64 {
         self.active_share() * self.messages_per_user_minute * 60.0 * self.busy_hours_per_day
     }
 
-    /// At least one user is active.
+    /// The share of users who are active concurrently. At least one user is active.
     fn active_share(&self) -> f64 {
         self.peak_share.max(1.0 / self.users as f64)
     }
 
-    /// People chat at much the same pace, so fewer messages a day mean fewer concurrent users, unless that
-    /// share is known.
+    /// Sets the messages per user and day. People chat at much the same pace, so this changes the share of
+    /// concurrent users. With `keeps_share`, it changes the rate per minute instead.
     fn set_messages_per_day(&mut self, messages: f64, keeps_share: bool) {
         let per_minute = messages / (60.0 * self.busy_hours_per_day);
         if !keeps_share {
@@ -405,7 +405,8 @@ fn parse_days(option: &'static str, value: &str) -> Result<u64, BadInput> {
     parse_count(option, value, 1, DAYS_MAX).or_else(|error| days(value).ok_or(error))
 }
 
-/// A unit is required, since a bare number means seconds to `fastpaca put --expires-in`.
+/// Parses `--expires-in`. A unit is required, since a bare number means seconds to `fastpaca put
+/// --expires-in`.
 fn parse_expiry(value: &str) -> Result<Option<u64>, BadInput> {
     if value.trim().eq_ignore_ascii_case("never") {
         return Ok(None);

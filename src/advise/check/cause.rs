@@ -4,7 +4,8 @@ use super::{Machine, Observed};
 use crate::advise::thresholds::{Level, Signal, Threshold, of};
 use crate::advise::units::{bytes, percent};
 
-/// Causes of slow requests, the strongest first. A lack of CPU leads, because it slows everything else.
+/// The possible causes of slow requests, by priority. A lack of CPU comes first, because it slows everything
+/// else.
 const CAUSES: [Signal; 9] = [
     Signal::HostCpu,
     Signal::CpuThrottled,

@@ -5,9 +5,10 @@ use crate::advise::factors::Factors;
 use crate::advise::thresholds::Signal;
 use crate::advise::units::{SECONDS_PER_DAY, bytes, number};
 
-/// A shorter uptime says too little about daily growth.
+/// The minimum uptime from which daily growth is extrapolated.
 const UP_SECONDS_MIN: f64 = 3_600.0;
-/// Samples that are closer together say too little, because files grow by whole segments.
+/// The minimum interval between two samples from which growth is extrapolated. Shorter intervals are
+/// misleading, because files grow by whole segments.
 const INTERVAL_SECONDS_MIN: f64 = 600.0;
 /// Predictions are capped here.
 pub const DAYS_MAX: f64 = 3_650.0;
@@ -26,7 +27,7 @@ pub(super) fn days_left(node: &NodeSamples) -> Seen {
     };
     let growth = growth(node);
     let value = growth.as_ref().map_err(Unseen::clone).and_then(days);
-    // Either source covers a long enough period.
+    // Both sources of the growth rate cover a long enough period to count as sustained.
     let lasting = Lasting::Sustained;
     Seen {
         by: growth.ok().map(|growth| growth.by),
@@ -72,7 +73,7 @@ fn sealed_since_start(node: &NodeSamples) -> f64 {
     (text * Factors::built_in().sealed_bytes_per_byte).min(size(node, "fastpaca_sealed_disk_bytes"))
 }
 
-/// 0 if the node lacks the series, as older versions do for sealing.
+/// The value of a series, or 0 if the node does not report it. Older versions have no series for sealing.
 fn size(node: &NodeSamples, series: &str) -> f64 {
     node.after.get(series).unwrap_or(0.0)
 }

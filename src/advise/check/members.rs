@@ -12,7 +12,7 @@ use crate::advise::thresholds::Signal;
 pub struct Asked {
     /// The `host:port` that was queried.
     pub address: String,
-    /// Why it gave no response at all.
+    /// Why the node gave no response at all.
     pub unreached: Option<String>,
     /// Its response to `/v1/cluster`, or why there is none.
     pub view: Result<Value, String>,
@@ -23,7 +23,7 @@ pub struct Asked {
 struct Member<'a> {
     name: &'a str,
     address: &'a str,
-    /// Nodes that have a link to it, itself included.
+    /// How many nodes have a link to this member, including the member itself.
     seen_by: usize,
     seconds: Option<u64>,
     why: Option<&'a str>,
@@ -140,7 +140,8 @@ fn of_views(views: &[&Value], members: &BTreeMap<&str, Member>, asked: &[Asked],
     ]
 }
 
-/// Includes the meta group, as the alert does. It follows the conversation groups.
+/// The number of groups without a leader. Includes the meta group, as the alert does. The meta group's number
+/// follows those of the conversation groups.
 fn groups_without_leader(view: &Value) -> Result<f64, Unseen> {
     let own = view["groups"].as_u64().map(|number| number.to_string());
     let own_is_led = own.is_some_and(|number| view["leaders_by_group"][number].is_string());
@@ -150,7 +151,8 @@ fn groups_without_leader(view: &Value) -> Result<f64, Unseen> {
         .ok_or_else(|| Unseen::Missing("no groups_without_leader in /v1/cluster".to_owned()))
 }
 
-/// Matches the alert: nodes that are down or draining report no leaders, and demoted ones are left out.
+/// The highest number of leaders on a node, relative to the mean. As in the alert, nodes that are down or
+/// draining report no leaders, and demoted nodes are left out.
 fn leader_imbalance(view: &Value) -> f64 {
     let up = nodes(view).filter(|node| node["link"] != "down" && node["demotion"].is_null());
     let leaders: Vec<f64> = up.filter_map(|node| node["leaders"].as_f64()).collect();

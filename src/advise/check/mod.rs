@@ -63,7 +63,7 @@ pub enum Unseen {
 /// How long a value has been at least as bad as it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lasting {
-    /// Prometheus shows it for the threshold's whole duration.
+    /// Prometheus shows such a value for the threshold's whole duration.
     Sustained,
     /// Seen only between two samples.
     Momentary,

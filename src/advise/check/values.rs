@@ -8,7 +8,8 @@ const OWN_SECONDS: &str = "process_cpu_seconds_total";
 /// Time in which other guests of the host had this machine's cores.
 const STOLEN_SECONDS: &str = "fastpaca_host_stolen_cpu_seconds_total";
 const HOST_CORES: &str = "fastpaca_host_cores";
-/// A certificate with a shorter life would be near its expiry most of the time. The alert has the same limit.
+/// A certificate with a shorter lifetime counts as short-lived, since it would be near its expiry most of the
+/// time. The alert has the same limit.
 const SHORT_LIFETIME_SECONDS: f64 = 30.0 * 86_400.0;
 
 /// Every value of a node that two samples yield.
@@ -95,13 +96,14 @@ fn host_cpu(node: &NodeSamples) -> Result<f64, Unseen> {
     Ok((used + cpu(node, STOLEN_SECONDS, HOST_CORES)?).min(1.0))
 }
 
-/// Memory that can be freed immediately, such as the page cache, does not count as used.
+/// The share of the machine's memory in use. Memory that can be freed immediately, such as the page cache,
+/// does not count.
 fn host_memory(node: &NodeSamples) -> Result<f64, Unseen> {
     let free = node.ratio("fastpaca_host_memory_available_bytes", "fastpaca_host_memory_bytes")?;
     Ok(1.0 - free)
 }
 
-/// Without a quota, nothing is throttled.
+/// The share of CPU periods in which the node was throttled. 0 without a CPU quota.
 fn throttled(node: &NodeSamples) -> Result<f64, Unseen> {
     let periods = node.grown("fastpaca_cpu_periods_total")?;
     Ok(if periods > 0.0 { node.grown("fastpaca_throttled_cpu_periods_total")? / periods } else { 0.0 })

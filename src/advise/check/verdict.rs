@@ -13,7 +13,7 @@ use crate::advise::thresholds::{Level, Scope, Signal, THRESHOLDS, Threshold, of}
 pub struct Verdict {
     /// `None` if all observed values are fine, but an essential one is missing.
     pub level: Option<Level>,
-    /// The most urgent first.
+    /// The findings, most urgent first.
     pub findings: Vec<Finding>,
     pub headroom: Vec<Headroom>,
     pub unknown: Vec<Unknown>,
@@ -64,7 +64,7 @@ pub fn judge(observed: &Observed) -> Verdict {
     let mut verdict = Verdict::default();
     verdict.findings.extend(observed.down.iter().map(|down| lost(down, observed.down.len())));
     verdict.unknown.extend(observed.silent.iter().map(silent));
-    // If no node responds, one line for each says so.
+    // If no node responds, report only that, without a line for each threshold.
     let thresholds: &[Threshold] =
         if observed.values.is_empty() && !verdict.unknown.is_empty() { &[] } else { THRESHOLDS };
     for threshold in thresholds {
@@ -93,7 +93,7 @@ fn judge_one(threshold: &Threshold, observed: &Observed, verdict: &mut Verdict) 
             // Nodes that are down already have their own findings.
             Ok(_) if threshold.signal == Signal::NodeDown => {}
             Ok(value) => verdict.findings.push(finding(threshold, seen, *value, observed)),
-            // Other nodes may have traffic.
+            // Skip an idle node, since other nodes may have traffic.
             Err(Unseen::NoTraffic) => {}
             Err(why) => verdict.unknown.push(unknown(threshold, &seen.of, &why.to_string())),
         }
@@ -185,7 +185,8 @@ fn lost(down: &Down, all_down: usize) -> Finding {
     }
 }
 
-/// No other node reports this one as down, so the fault may be on the path to it.
+/// The entry for a node that did not respond to the check. No other node reports it as down, so the fault may
+/// be on the path to it.
 fn silent(node: &Down) -> Unknown {
     let action = "If the address is right and clients do not reach it either, start it now: \
                   `systemctl start fastpaca`, or `docker compose up -d`";

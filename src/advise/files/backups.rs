@@ -107,8 +107,8 @@ pub(super) fn manifest(plan: &Plan, site: &Site, destination: &str) -> String {
     made_for(plan) + &deployment
 }
 
-/// Returns the size of all messages of the cluster. Two backups fit into that, since each is compressed to
-/// about a third.
+/// The scratch space, which is the uncompressed size of all messages of the cluster. Two backups fit into it,
+/// since each is compressed to about a third.
 fn scratch_gb(plan: &Plan) -> u64 {
     let bytes = plan.node.disk.body_bytes * f64::max(plan.nodes as f64 / 3.0, 1.0);
     SCRATCH_GB_MIN.max((bytes / 1e9).ceil() as u64)

@@ -32,7 +32,7 @@ pub(super) fn dotenv(plan: &Plan, site: &Site) -> String {
     text
 }
 
-/// The server and the backup runner need only their own directory and TCP.
+/// The systemd sandbox settings. The server and the backup runner need only their own directory and TCP.
 pub(super) const HARDENING: &str = "NoNewPrivileges=yes
 CapabilityBoundingSet=
 UMask=0077

@@ -38,7 +38,7 @@ pub struct Site {
 pub struct File {
     pub name: &'static str,
     pub text: String,
-    /// Only its owner may read it.
+    /// Whether only the file's owner may read it.
     pub is_secret: bool,
 }
 
@@ -93,7 +93,7 @@ fn seeds<'a>(hosts: impl Iterator<Item = &'a str>) -> String {
     seeds.join(",")
 }
 
-/// An IPv6 address needs brackets in front of a port.
+/// Puts an IPv6 address in brackets, which it needs before a port.
 fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }

@@ -97,7 +97,7 @@ impl Worse {
 #[derive(Debug, Clone, Copy)]
 pub struct Threshold {
     pub signal: Signal,
-    /// In snake case. The alert's name is derived from it.
+    /// The ID, in snake case. The alert's name is derived from it.
     pub id: &'static str,
     pub title: &'static str,
     pub scope: Scope,
@@ -106,12 +106,12 @@ pub struct Threshold {
     /// PromQL that yields one value for each instance, or one for the cluster. `None` if only a check can
     /// evaluate it. The scrape labels `cluster` and `namespace` distinguish the clusters of one job.
     pub expr: Option<&'static str>,
-    /// `None` if the problem always needs immediate action.
+    /// The limit for the level `soon`. `None` if the problem always needs immediate action.
     pub soon: Option<f64>,
     pub now: Option<f64>,
     /// How long the value must last. With 0, it counts immediately.
     pub minutes: u64,
-    /// A check that cannot see this value cannot say that all is well.
+    /// Whether a check needs this value to report that all is well.
     pub essential: bool,
     /// Only some systems have this value, such as those with TLS. A check does not mention its absence.
     pub optional: bool,
@@ -188,7 +188,8 @@ pub enum Level {
     Now,
 }
 
-/// The table of the documentation. The expressions are in the alert rules, and the actions in the runbooks.
+/// The table of thresholds for the documentation. It omits the expressions, which are in the alert rules, and
+/// the actions, which are in the runbooks.
 pub fn markdown_table() -> String {
     let mut text =
         String::from("| ID | Measures | Soon | Now | For | Why |\n| --- | --- | --- | --- | --- | --- |\n");

@@ -20,7 +20,7 @@ const DEFAULTS: Threshold = Threshold {
     source: "",
 };
 
-/// In the order of checking: causes come before their symptoms.
+/// All thresholds, in the order of checking: causes come before their symptoms.
 pub static THRESHOLDS: &[Threshold] = &[
     Threshold {
         signal: Signal::NodeDown,
@@ -28,7 +28,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         title: "nodes that do not respond",
         scope: Scope::Cluster,
         unit: Unit::Count,
-        // This has its own alert, which needs the job's name.
+        // `FastpacaNodeDown` is written separately, because its expression needs the job's name.
         expr: None,
         now: Some(0.0),
         minutes: 1,
@@ -261,7 +261,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         id: "archive_stopped",
         title: "conversations that are no longer archived",
         unit: Unit::Count,
-        // A conversation is briefly not counted while it is retried.
+        // Look back, because a conversation is briefly not counted while it is retried.
         expr: Some("max_over_time(fastpaca_archive_stopped_conversations[10m])"),
         soon: Some(0.0),
         minutes: 0,
@@ -274,7 +274,8 @@ pub static THRESHOLDS: &[Threshold] = &[
         id: "trims_refused",
         title: "trims rejected in an hour, because Postgres lacks events that were archived",
         unit: Unit::Count,
-        // The trimmer's scans are minutes apart, or more with a long flush interval.
+        // Look back an hour, because the trimmer's scans are minutes apart, or more with a long flush
+        // interval.
         expr: Some("increase(fastpaca_trims_refused_total[1h])"),
         soon: Some(0.0),
         minutes: 0,
@@ -515,7 +516,8 @@ pub static THRESHOLDS: &[Threshold] = &[
         scope: Scope::Cluster,
         unit: Unit::Hours,
         // Looking back keeps the value when the runner has restarted, or is no longer scraped. Runners of
-        // release 0.8.0 report no rest. The first backup is due six hours after the runner was first seen.
+        // release 0.8.0 lack `fastpaca_backup_rest_seconds`. The first backup is due six hours after the
+        // runner was first seen.
         expr: Some(
             "clamp_min(time() - (max by (job, cluster, namespace) ((max_over_time(fastpaca_backup_newest_timestamp_seconds[2d]) != 0) \
              + last_over_time(fastpaca_backup_interval_seconds[2d]) \

@@ -17,7 +17,7 @@ impl Latencies {
         self.0[bucket] += 1;
     }
 
-    /// Returns 0 if the histogram is empty.
+    /// The latency at a quantile, in milliseconds. 0 if the histogram is empty.
     pub fn quantile_ms(&self, quantile: f64) -> f64 {
         let rank = (self.0.iter().sum::<u64>() as f64 * quantile).ceil() as u64;
         let mut seen = 0;

@@ -45,7 +45,7 @@ pub struct Requests {
     pub completed: u64,
     pub failed: u64,
     pub first_failure: Option<String>,
-    /// Measured from the time when a request was due, not when it was sent.
+    /// The median latency. Latencies are measured from the time when a request was due, not when it was sent.
     pub p50_ms: f64,
     pub p95_ms: f64,
     pub p99_ms: f64,

@@ -40,11 +40,11 @@ impl Traffic {
 pub struct Arrival {
     /// Time since the test began.
     pub due_seconds: f64,
-    /// Below [`Traffic::conversations`].
+    /// The index of the conversation, below [`Traffic::conversations`].
     pub conversation: u64,
-    /// Below [`BODIES`].
+    /// The index of the body, below [`BODIES`].
     pub body: u64,
-    /// Reads of the conversation's window after it, as an application makes them to call a model.
+    /// The number of window reads after the append, as an application makes them to call a model.
     pub windows: u64,
 }
 
