@@ -22,8 +22,8 @@ use crate::shards::{HistoryLimits, HistoryPage, ReadError, Shards, StoredKind, S
 /// much memory.
 pub(super) const BATCH_BYTES: u64 = 4 << 20;
 
-/// When Postgres does not respond, the logs of the conversations tell since when the archive lags. Only those
-/// of the first conversations of a batch are read for this, and only a few versions of each.
+/// When Postgres does not respond, the age of the archive's lag is read from the conversations' logs. Only
+/// the first conversations of a batch are read for this, and only a few versions of each.
 const WAITING_LONGEST: usize = 16;
 const FIRST_VERSIONS: HistoryLimits = HistoryLimits { versions: 16, bytes: 64 << 10 };
 
@@ -116,8 +116,8 @@ async fn run(context: Context, ids: Vec<ConversationId>) -> Report {
     report
 }
 
-/// Postgres did not say what it holds. The conversations' logs still tell since when the archive lags: those
-/// that have waited longest are read from their archive watermarks on.
+/// Reports a batch as failed because Postgres did not return what it holds. To measure the lag anyway, reads
+/// the conversations that have waited longest, from their archive watermarks on.
 async fn report_unreachable(context: &Context, ids: Vec<ConversationId>, error: WriteError) -> Report {
     let mut outcomes = Vec::with_capacity(ids.len());
     for (n, id) in ids.into_iter().enumerate() {

@@ -59,7 +59,8 @@ impl ColdRows {
         };
         self.metrics.archive_reads_total.inc_by(found.len() as u64);
         let found: HashMap<u64, Bytes> = found.into_iter().collect();
-        // A window asks for a call once for each result that it turns into text.
+        // Clone the bodies, since a seq may be repeated: a window asks for a call once for each result that
+        // it turns into text.
         Ok(seqs.iter().map(|seq| found.get(seq).cloned()).collect())
     }
 

@@ -1,11 +1,11 @@
-//! What was erased in the cluster, as the archive knows it, and how the rows of it go.
+//! Records the cluster's erasures in the archive, and deletes their rows.
 //!
-//! Erasures are noted in a table before anything is deleted. Every transaction that writes rows looks there
-//! first, under a lock that it shares with other writers. To note an erasure, the eraser holds the lock
-//! alone. So once an erasure is noted, no rows that were read from the log before it can come after it.
+//! Erasures are noted in a table before anything is deleted. Every transaction that writes rows checks that
+//! table first, under a lock that it shares with other writers. To note an erasure, the eraser takes the lock
+//! exclusively. So rows that were read from the log before an erasure cannot be written after it is noted.
 //!
-//! Nodes only keep a digest of an erased conversation's id. The archive finds the id by the digest. The row
-//! of the conversation goes last, so that it can be found until nothing is left.
+//! Nodes only keep a digest of an erased conversation's ID. The archive finds the ID by the digest. The
+//! conversation's own row is deleted last, so that the ID can be found until nothing is left.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(super) struct Doomed {
     pub(super) erased: ErasureRecord,
 }
 
-/// Each cluster has a lock of its own.
+/// The key of a cluster's advisory lock. Each cluster has its own.
 fn lock_of(cluster: Uuid) -> i64 {
     let (high, low) = cluster.as_u64_pair();
     (high ^ low) as i64
@@ -68,8 +68,8 @@ const OF_EARLIER: &str = "SELECT r.id FROM unnest($2::text[], $3::bigint[]) AS r
         SELECT FROM fastpaca.events AS e
         WHERE e.cluster_id = $1 AND e.conversation_id = r.id AND e.seq = 1 AND e.version < r.first_version)";
 
-/// The conversations whose events would meet those of an earlier one by the same id, because its erasure is
-/// not noted yet.
+/// The conversations whose events would collide with those of an earlier conversation with the same ID,
+/// because that one's erasure is not noted yet.
 pub(super) async fn of_earlier(
     connection: &mut PgConnection,
     cluster: Uuid,
@@ -140,7 +140,7 @@ async fn open(
     let mut transaction = transaction::read(connection).await?;
     let rows = query.fetch_all(&mut *transaction).await?;
     transaction.rollback().await?;
-    // A newer erasure of the same covers the older ones.
+    // A newer erasure of the same conversation or event covers the older ones.
     let mut open: Vec<LoggedErasure> = Vec::with_capacity(rows.len());
     for row in rows {
         let (at, record) = erasures[row.try_get::<i64, _>(0)? as usize - 1];
@@ -292,7 +292,7 @@ async fn execute(
     Ok(done.rows_affected())
 }
 
-/// Erasures by column.
+/// Erasures as one array for each column, for binding to `unnest`.
 pub(super) struct Columns {
     pub(super) digest: Vec<Vec<u8>>,
     pub(super) seq: Vec<i64>,

@@ -49,7 +49,7 @@ pub(super) struct Eraser {
     prepared: bool,
     /// The database that responded last, when it was asked, and [`Postgres::uses`] before that.
     database: Option<(String, Instant, u64)>,
-    /// Up to where the archive has forgotten erasures, by group.
+    /// For each group, the log index up to which the archive has forgotten erasures.
     forgotten: BTreeMap<u16, u64>,
     /// The group at which the last pass failed. The next one begins after it, so that it does not hold up
     /// the others.
@@ -81,7 +81,7 @@ impl Eraser {
         }
     }
 
-    /// What the shards ask when they want to know whether an erasure is done.
+    /// The eraser's progress, from which the shards learn whether an erasure is done.
     pub(super) fn progress(&self) -> Arc<Progress> {
         self.progress.clone()
     }
@@ -173,12 +173,12 @@ impl Eraser {
         let settled = self.shards.look_for_erased(group, after, ERASURES_AT_A_TIME).await?;
         let Some(SettledErasures { erasures: mut found, upto }) = settled else { return Ok(false) };
         let Some((last, _)) = found.last().copied() else {
-            // The cluster has forgotten the rest, or forks still need it.
+            // The cluster has forgotten the remaining erasures, or forks still need their data.
             self.progress.update(group, |progress| progress.deleted = upto);
             return Ok(false);
         };
-        // The others changed nothing here. If the archive knew of them, it would reject everything that is
-        // read of the conversation as older than their entries.
+        // Skip records that erased nothing in this cluster. If the archive noted them, it would reject every
+        // later read of the conversation as older than their entries.
         found.retain(|(_, record)| record.was_erased_here());
         let doomed = self.postgres.note_erased(cluster, group, &found).await?;
         let rows = self.postgres.delete_erased(cluster, &doomed).await?;
@@ -224,7 +224,8 @@ impl Eraser {
         };
         let mut rows = Rows::default();
         rows.add(&id, &page)?;
-        // If the archive does not have the event yet, it gets it in its turn.
+        // Only replace existing rows. If the archive does not have the event yet, the flusher writes it
+        // later.
         rows.events = EventRows::default();
         match self.postgres.write_one(cluster, &mut rows).await {
             // The whole conversation was erased since.
@@ -233,7 +234,7 @@ impl Eraser {
         }
     }
 
-    /// Has the archive forget what the cluster has forgotten.
+    /// Deletes the archive's notes of the erasures that the cluster has forgotten.
     async fn forget(&mut self, cluster: u128, led: &[ErasuresHere]) -> Result<(), WriteError> {
         let known = |group: &u16| self.forgotten.get(group).copied().unwrap_or(0);
         let new = led.iter().filter(|here| here.forgotten > known(&here.group));
@@ -246,7 +247,7 @@ impl Eraser {
     }
 }
 
-/// The cause of a failure, for people who ask how far an erasure is.
+/// The cause of a failure, worded for the status of an erasure.
 fn reason(error: &GapError) -> String {
     match error {
         GapError::Archive(error) => error.reason(),
@@ -274,7 +275,7 @@ async fn remove_statistics(postgres: Postgres, progress: Arc<Progress>, may_alte
     progress.0.lock().statistics = None;
 }
 
-/// How far the archive has nothing left of what was erased.
+/// How far the archive is free of erased data, for each group.
 pub(super) struct Progress(Mutex<ProgressState>);
 
 struct ProgressState {

@@ -99,7 +99,8 @@ impl Flusher {
                     Err(error) => warn!(event = "archive_task_failed", %error),
                 },
                 () = wait_until(retry_at), if retry_at.is_some() => self.not_before = None,
-                // Before the tick, which is always due if a scan takes longer than the interval.
+                // This branch precedes the tick, which is always due if a scan takes longer than the
+                // interval.
                 Some(lost) = self.lost.recv(), if has_room => self.lags(lost),
                 _ = tick.tick() => {
                     self.planner.release(now_ms());
@@ -165,7 +166,7 @@ impl Flusher {
                 metrics: self.metrics.clone(),
                 cluster,
                 batch_rows: self.settings.batch_rows,
-                // Older nodes could not read such rows back.
+                // Older nodes could not read compact rows back.
                 is_compact: self.settings.is_compact,
             };
             self.tasks.spawn(async move { Done::Batch(batch::paced(context, ids).await) });

@@ -105,7 +105,7 @@ pub(super) async fn send_again(
     }
     let write = context.postgres.write_one(context.cluster, &mut rows);
     match batch::counted(context, write).await {
-        // It has to wait. The next pass looks at it again.
+        // The conversation must wait for an erasure. The next pass checks it again.
         Err(WriteError::Erased(_)) => Ok(Written::default()),
         written => Ok(written?),
     }

@@ -12,7 +12,7 @@ use crate::conversation::AbsentArchive;
 pub enum DeclarationError {
     /// Nothing has changed. The text tells the operator what to do first.
     Rejected(String),
-    /// Some groups may have the declaration. It is safe to repeat.
+    /// Some groups may have recorded the declaration. Repeating the declaration is safe.
     Write(WriteError),
 }
 

@@ -1,4 +1,4 @@
-//! Connects the shards to the rest of the node, once that has recovered.
+//! Connects the shards to the rest of the node, once the node has recovered.
 
 use std::sync::Arc;
 

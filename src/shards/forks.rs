@@ -19,7 +19,7 @@ use super::{Consistency, ReadError, ReadOptions, Shards, UnknownOutcome, WriteEr
 use crate::conversation::{Action, ConversationId, ForkPin, ForkRef, Guard, Outcome, Rejection, SourceRef};
 use crate::trace::{self, Kind};
 
-/// Why creating a fork has no outcome. Only [`WriteError::UnknownOutcome`] means that it may exist.
+/// Why creating a fork failed. Only after [`WriteError::UnknownOutcome`] may the fork exist.
 #[derive(Debug, thiserror::Error)]
 pub enum ForkError {
     #[error(transparent)]
@@ -52,16 +52,17 @@ impl Drop for Forking<'_> {
 }
 
 impl Shards {
-    /// The age of the oldest unfinished request for a fork on this node. A pin that is older was not made by
-    /// any of them.
+    /// The age of the oldest unfinished request for a fork on this node. An older pin cannot belong to any of
+    /// these requests.
     pub fn forking_for(&self) -> Duration {
         self.0.forking.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
     }
 
-    /// Creates `id` as a copy of the first `at_seq` events of `source`, if it is as `guard` requires it. The
-    /// outcome is that of a `Put`, or a rejection of one of the two conversations.
+    /// Creates `id` as a copy of the first `at_seq` events of `source`, if `id` meets the preconditions in
+    /// `guard`. The outcome is that of a `Put`, or a rejection by the source or the fork.
     ///
-    /// Goes on if the caller gives up. Otherwise the source would wait for a fork that never comes.
+    /// The work continues if the caller is cancelled. Otherwise the source would stay pinned for a fork that
+    /// is never created.
     pub async fn fork(
         &self,
         id: &ConversationId,
@@ -75,7 +76,7 @@ impl Shards {
         let forking = async move { shards.pin_and_begin(&id, guard, &source, at_seq).await };
         let span = trace::begin("fork", Kind::Internal);
         let forked = tokio::spawn(trace::within(span.as_ref(), forking)).await;
-        // The task has panicked, which the log has.
+        // The task has panicked, and the panic is already logged.
         let broken_off = |_| UnknownOutcome::Reported("the fork was broken off".into());
         forked.map_err(broken_off).map_err(WriteError::UnknownOutcome)?
     }
@@ -129,7 +130,8 @@ impl Shards {
         };
         fork.source.reference = reference;
         match self.propose_if(id, guard, Action::Fork(fork)).await? {
-            // It may be this fork all the same, from a time when forks knew their source by its id.
+            // The existing conversation may be this very fork, created when forks still referred to their
+            // source by ID.
             Outcome::Rejected(Rejection::ConversationExists) => {
                 let request = ReadRequest::ForkOf { source: source.digest(), at_seq };
                 Ok(match self.ask(id, ReadOptions::default(), request).await? {

@@ -38,7 +38,7 @@ pub(super) struct ShardsState {
     /// Set once recovery is done. Before that, the API serves health checks only.
     pub attached: OnceLock<Attached>,
     pub proposed_bytes: Semaphore,
-    /// Has the bodies of trimmed messages.
+    /// Reads the bodies of trimmed messages.
     pub archive: Archive,
     /// For bodies that are read from the disk for responses in progress.
     pub response_memory: ResponseMemory,
@@ -117,13 +117,13 @@ impl Shards {
         let _ = self.0.window_bytes_max.set(bytes_max);
     }
 
-    /// Empties the cache of reduced messages, which may still have what was erased.
+    /// Empties the cache of reduced messages, which may still contain erased content.
     pub fn forget_placeholders(&self) {
         self.0.placeholders.clear();
     }
 
-    /// Rejects forks that begin with more than `bytes_max`, which is one entry of the log. Only the first
-    /// call counts.
+    /// Rejects forks whose initial state exceeds `bytes_max`, since that state is one log entry. Only the
+    /// first call counts.
     pub fn bound_forks(&self, bytes_max: u64) {
         let _ = self.0.fork_bytes_max.set(bytes_max);
     }
@@ -181,8 +181,8 @@ impl Shards {
         self.0.leaving.load(Ordering::Relaxed)
     }
 
-    /// This node, and the one that serves a conversation without forwarding. `None` on a single node, and
-    /// during an election.
+    /// The IDs of this node and of the conversation's likely leader, which serves it without forwarding.
+    /// `None` on a single node, and during an election.
     pub fn node_and_leader(&self, id: &ConversationId) -> Option<[u128; 2]> {
         let attached = self.attached().ok()?;
         Some([attached.local.node_id(), attached.likely_leader(group_of(id))?])

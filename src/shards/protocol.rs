@@ -1,8 +1,8 @@
-//! Commands, reads and calls that the nodes of the last release do not know.
+//! Version checks for commands, reads and calls that the nodes of the last release do not know.
 //!
-//! A read or a call only checks what the members speak now. Before the first such command, the cluster is
-//! made to require a version of the peer protocol. That fails while any member speaks less, and no such node
-//! can join afterwards. So no node ever gets a command that it cannot read.
+//! A read or a call only checks which version of the peer protocol the members support now. Before the first
+//! new command, the cluster is made to require the new version. That fails while any member is older, and no
+//! older node can join afterwards. So no node ever receives a command that it cannot read.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -21,10 +21,10 @@ const ASK_MAX: Duration = Duration::from_secs(5);
 
 /// Makes the cluster require a version of the peer protocol.
 pub trait RequireProtocol: Send + Sync + 'static {
-    /// Returns once no node that speaks less is a member, or can become one.
+    /// Returns once no node with an older protocol is a member, or can become one.
     fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>>;
 
-    /// Fails if a member speaks less now. Such a node may still join afterwards.
+    /// Fails if a current member has an older protocol. An older node may still join afterwards.
     fn check(&self, protocol: u16) -> Result<(), Unavailable>;
 }
 
@@ -70,7 +70,8 @@ impl Shards {
         self.0.protocol.known.load(Ordering::Relaxed).max(PROTOCOLS.0) >= protocol
     }
 
-    /// Makes the cluster require a version, and so makes an upgrade final. Fails while a member speaks less.
+    /// Makes the cluster require a version, and so makes an upgrade final. Fails while a member has an older
+    /// protocol.
     pub async fn require_protocol(&self, protocol: u16) -> Result<(), Unavailable> {
         let required = &self.0.protocol;
         let is_known = || self.requires_protocol(protocol);

@@ -16,7 +16,8 @@ use crate::peer::Beats;
 
 /// How often to look for replicas that have not caught up yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a round may take. Replicas that are far behind are tried again in the next one.
+/// How long one attempt to catch up may take. Replicas that are far behind are tried again in the next
+/// attempt.
 const ROUND_MAX: Duration = Duration::from_secs(2);
 /// How long a group may be without a leader before a ready node becomes unready. All nodes of a group see its
 /// election at the same time, so a load balancer would drop them together. Requests wait for the new leader
@@ -27,7 +28,8 @@ const ELECTION_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Readiness {
     Ready,
-    /// It should get traffic, although some requests may fail: they would fail at the other nodes too.
+    /// The node should get traffic although some requests may fail, because they would fail at other nodes
+    /// too.
     Limited(String),
     Starting(String),
     Draining,
@@ -37,13 +39,13 @@ pub enum Readiness {
 impl Shards {
     /// Whether this node should get traffic.
     ///
-    /// It becomes ready once it has all the groups that it should have, and each of them has a leader and has
-    /// caught up. Later it is degraded if a group has no majority in reach, or no leader for longer than an
-    /// election takes. Replicas that it gets later count only once they have caught up; until then, other
-    /// nodes serve their groups. Groups with a halted replica do not count.
+    /// The node becomes ready once it has all the groups that it should have, and each of them has a leader
+    /// and has caught up. Later it is degraded if a group has no majority in reach, or no leader for longer
+    /// than an election takes. Replicas that it gets later count only once they have caught up; until then,
+    /// other nodes serve their groups. Groups with a halted replica do not count.
     ///
-    /// A node without disk space is degraded while another one is ready and has space. If there is none, that
-    /// would only keep reads out.
+    /// A node without disk space is degraded only while another node is ready and has space. Otherwise taking
+    /// it out of service would only block reads.
     pub fn readiness(&self) -> Readiness {
         let readiness = self.readiness_with_space();
         if let (Readiness::Starting(lack), Ok(attached)) = (&readiness, self.attached())
@@ -100,7 +102,7 @@ impl Shards {
     }
 }
 
-/// Says that the disk is full, and what it takes if the journal cannot even shrink.
+/// Describes a full disk, including how much space must be freed if the journal cannot even shrink.
 fn no_space(local: &dyn Local) -> String {
     let why = "no disk space is left for appends";
     match local.missing_to_reclaim().div_ceil(1 << 20) {

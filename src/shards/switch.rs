@@ -21,8 +21,8 @@ impl Shards {
         Ok(Some(Switch { to_seq, from_bodies: from_bodies(page), knows_revisions: true }))
     }
 
-    /// The copies that a relation is about, and the last seq and the version of the log that they follow.
-    /// `None` if the conversation does not exist.
+    /// Plans the copies that a relation declares. Also returns the log's current last seq and version, which
+    /// the copies follow. `None` if the conversation does not exist.
     pub async fn plan_copies(
         &self,
         id: &ConversationId,

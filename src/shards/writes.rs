@@ -27,8 +27,7 @@ impl Shards {
         self.propose_if(id, Guard::default(), action).await
     }
 
-    /// As [`Shards::propose`], but the command changes something only if the conversation is as `guard`
-    /// requires it.
+    /// Replicates a command that takes effect only if the conversation meets the preconditions in `guard`.
     pub async fn propose_if(
         &self,
         id: &ConversationId,
@@ -66,8 +65,8 @@ impl Shards {
         self.propose_if(id, guard, action)
     }
 
-    /// As [`Shards::propose`], but to a given group and also while draining. For the cluster's own state, and
-    /// for copies of forks.
+    /// Replicates a command in a given group, even while the node is draining. For the cluster's own state,
+    /// and for copies of forks.
     pub async fn propose_to(
         &self,
         group: u16,
@@ -121,9 +120,9 @@ impl Shards {
         self.replicate(erasures.group.into(), erasures.encode()).await.map(|_| ())
     }
 
-    /// Checks that replicas can store a command and read it back. A committed entry that they cannot would
-    /// stop them all, so every proposal passes here, and the decoder itself is the judge: no bound of it can
-    /// be unknown to the proposer.
+    /// Checks that replicas can store a command and decode it. A committed entry that they cannot decode
+    /// would halt them all, so every proposal is checked. The check runs the real decoder, so that it cannot
+    /// miss one of the decoder's limits.
     pub(super) fn admit(&self, command: &Bytes) -> Result<GroupCommand, WriteError> {
         let bytes_max = self.command_bytes_max();
         if command.len() > bytes_max {
@@ -139,7 +138,7 @@ impl Shards {
         let attached = self.attached()?;
         let protocol = self.admit(&command)?.required_protocol();
         if protocol > PROTOCOLS.0 {
-            // Boxed, since nearly all writes do without it and should not take memory for it.
+            // Boxed, so that this rarely used future does not enlarge the future of every write.
             Box::pin(self.require_protocol(protocol)).await?;
         }
         let deadline = Deadline::after(self.0.request_timeout);
@@ -160,7 +159,7 @@ impl Shards {
     }
 }
 
-/// Repeats a write that was rejected because a fork lacks something.
+/// Retries a write that was rejected because it needs data that is still being copied to a fork.
 async fn write_again(
     attached: &Attached,
     group: u16,

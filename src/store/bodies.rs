@@ -110,7 +110,8 @@ impl Bodies {
                 let begin = (at.offset - offset) as usize;
                 let body = match &together {
                     Some(bytes) => Some(bytes.slice(begin..begin + at.len as usize)),
-                    // Also if a sector is unreadable, which need not be this body's.
+                    // Also read alone if the combined read has hit an unreadable sector, which may belong to
+                    // another body.
                     None => unless_damaged(journal.read(segment, at.offset, at.len))?,
                 };
                 take(*at, body.filter(|body| at.is_of(body)), together.is_none());
@@ -120,7 +121,7 @@ impl Bodies {
         Ok(())
     }
 
-    /// Reads the first bodies, as far as they are in one sealed block. Returns how many these are.
+    /// Reads the leading `locations` that lie in one sealed block. Returns how many were read.
     fn read_sealed(
         &self,
         journal: &Journal,

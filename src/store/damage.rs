@@ -1,9 +1,9 @@
-//! What this node knows of damage to its files: which files have some, and which conversations no replica
-//! has whole.
+//! What this node knows of damage to its files: which files are damaged, and which conversations have a
+//! message that no replica can read.
 //!
 //! A read that meets damage notes the file here, which wakes `raft/reclaim/repair.rs`. A file stays noted
-//! until it is removed. `damaged.json` has the files' numbers, so that a restart hides nothing. It has no
-//! conversation IDs, which an erasure would have to remove.
+//! until it is removed. `damaged.json` lists the files' numbers, so that a restart hides nothing. It contains
+//! no conversation IDs, which an erasure would have to remove.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -24,7 +24,7 @@ use crate::metrics::Metrics;
 /// Most bytes of bodies from a backup that wait for the next repair.
 const OFFERED_BYTES_MAX: usize = 128 << 20;
 
-/// A body, wherever it lies: its conversation, its length and its checksum.
+/// Identifies a body independently of its location: by its conversation, its length and its checksum.
 pub(crate) type BodyKey = (ConversationId, u32, u32);
 
 /// The damage that this node knows of.
@@ -44,7 +44,7 @@ struct State {
     findings: Findings,
     offered: HashMap<BodyKey, Bytes>,
     offered_bytes: usize,
-    /// Whether something has happened since the last repair began.
+    /// Whether a repair was requested since the last one began.
     has_news: bool,
     is_repairing: bool,
     /// Why the last repair failed.
@@ -56,9 +56,9 @@ struct State {
 pub(crate) struct Findings {
     /// The conversations with bodies that no replica in reach has, each with the files of those bodies.
     pub(crate) lost: BTreeMap<ConversationId, BTreeSet<u32>>,
-    /// The files that have lost bodies, and no others that are damaged. Vacating them would gain nothing.
+    /// The files in which every damaged body is lost on all replicas. Vacating them would gain nothing.
     pub(crate) hopeless: BTreeSet<u32>,
-    /// All other files. The next round vacates them.
+    /// All other damaged files. The next round of reclaiming vacates them.
     pub(crate) repairable: BTreeSet<u32>,
 }
 
@@ -163,7 +163,7 @@ impl Damage {
         self.wanted.notified().await;
     }
 
-    /// Returns the offered bodies that the repair covers.
+    /// Marks a repair as running. Returns the keys of the offered bodies that it covers.
     pub(crate) fn begin_repair(&self) -> Vec<BodyKey> {
         let mut state = self.state.lock();
         state.has_news = false;
@@ -171,7 +171,8 @@ impl Damage {
         state.offered.keys().cloned().collect()
     }
 
-    /// After a `failure`, the offered bodies stay for the next attempt.
+    /// Marks the repair as ended, and drops the `offered` bodies. After a `failure`, they stay for the next
+    /// attempt.
     pub(crate) fn end_repair(&self, offered: &[BodyKey], failure: Option<String>) {
         let mut state = self.state.lock();
         if failure.is_none() {

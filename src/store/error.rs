@@ -23,7 +23,7 @@ pub enum StoreError {
     Damaged {
         segment: u32,
         offset: u32,
-        /// Whether another replica could not say yet if it has the message.
+        /// Whether another replica may still supply the message, so that a retry may succeed.
         is_transient: bool,
     },
     #[error("group {group} is being replaced by a snapshot")]

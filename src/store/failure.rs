@@ -41,7 +41,7 @@ impl Failure {
         self.first.get().cloned().unwrap_or(FailureReason { text: String::new(), rebuild_index: false })
     }
 
-    /// Takes no lock, since every write asks.
+    /// Whether a failure was raised. Takes no lock, since every write checks this.
     pub fn is_raised(&self) -> bool {
         self.first.get().is_some()
     }

@@ -1,5 +1,5 @@
-//! Tracks who may be about to read message bodies from the journal, since a segment is removed only after
-//! them.
+//! Tracks the readers that may be about to read message bodies from the journal, since a segment may be
+//! removed only after they have finished.
 //!
 //! A reader looks up a location and reads there a little later. In between, the message may be moved and its
 //! old segment be due for removal. So a reader registers before its lookup. A segment is removed once all

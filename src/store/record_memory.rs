@@ -1,4 +1,4 @@
-//! How much memory the conversation records of all groups take, and how much they may.
+//! Tracks the memory of all groups' conversation records against its limit.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +8,7 @@ use crate::metrics::Metrics;
 pub(super) struct RecordMemory {
     /// Bytes of all records in memory, saved or not.
     bytes: AtomicUsize,
-    /// Bytes of those that wait for the next checkpoint. They cannot be evicted before it.
+    /// Bytes of the records that wait for the next checkpoint. They cannot be evicted before it.
     unsaved_bytes: AtomicUsize,
     /// Limit above which groups evict records that the index has, too.
     bytes_max: usize,
@@ -38,7 +38,7 @@ impl RecordMemory {
         self.bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// Like [`Self::resized`], for the bytes that wait for the next checkpoint.
+    /// Counts a record whose unsaved bytes have changed from `before` to `after`.
     pub(super) fn resized_unsaved(&self, before: usize, after: usize) {
         self.unsaved_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }

@@ -45,7 +45,7 @@ struct State {
     pending: BTreeMap<u16, PendingWipe>,
     /// Erasures that the wipe under way covers.
     covered: BTreeMap<u16, PendingWipe>,
-    /// [`Covered::held`] of the last wipe.
+    /// The groups that the last wipe could not finish: its [`Covered::held`].
     held: BTreeMap<u16, u32>,
     waits_for: Option<String>,
 }
@@ -58,7 +58,8 @@ struct Saved {
     wiped: BTreeMap<u16, u64>,
     /// Replicas that were removed and whose data may still be here: since when it has to go, by group.
     removed: BTreeMap<u16, u64>,
-    /// Of the other fields, since a wrong digit could end an erasure early. Older versions write none.
+    /// The checksum of the other fields, since a wrong digit could end an erasure early. Older versions write
+    /// none.
     #[serde(skip_serializing_if = "Option::is_none")]
     crc: Option<u32>,
 }
@@ -81,9 +82,9 @@ impl Saved {
 /// Erasures of one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct PendingWipe {
-    /// The time of the oldest.
+    /// The time of the oldest erasure.
     since_ms: u64,
-    /// The log index of the newest.
+    /// The log index of the newest erasure.
     upto: u64,
 }
 
@@ -115,8 +116,8 @@ pub struct WipeReport {
     /// The groups whose erased data may be in a damaged file that must be kept, each with that file's name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub held: BTreeMap<u16, String>,
-    /// The age of the node's oldest unfinished request for a fork, which may still need an erased source.
-    /// 0 if it has none. Older nodes do not say.
+    /// The age of the node's oldest unfinished request for a fork, which may still need an erased source. 0
+    /// if it has none. Older nodes do not report it.
     #[serde(default)]
     pub forking_ms: Option<u64>,
     /// Whether the node is configured with an archive. Nodes of release 0.7.0 do not report it.
@@ -157,8 +158,8 @@ impl Wipes {
         }
     }
 
-    /// Something was erased at `at_ms` by the entry at this index of a group's log. Call this before the
-    /// group counts as having applied the entry. Does no IO.
+    /// Schedules a wipe of what the entry at this index of a group's log erased at `at_ms`. Call this before
+    /// the group counts as having applied the entry. Does no IO.
     pub fn schedule(&self, at_ms: u64, group: u16, index: u64) {
         let mut state = self.state.lock();
         if state.saved.wiped.get(&group).is_none_or(|upto| index > *upto) {
@@ -167,7 +168,8 @@ impl Wipes {
         }
     }
 
-    /// No file ever had what was erased from this group up to this log index. Does IO.
+    /// Marks a group as wiped up to this log index, because no file here ever contained the erased data. Does
+    /// IO.
     pub(super) fn skip(&self, group: u16, upto: u64) {
         if upto > self.state.lock().saved.wiped.get(&group).copied().unwrap_or(0) {
             // A failure only costs a wipe.
@@ -175,13 +177,13 @@ impl Wipes {
         }
     }
 
-    /// The replicas of these groups are being removed, or may have been before `wiped.json` existed.
-    /// Durable on return.
+    /// Schedules a wipe of these groups' replicas, which are being removed, or may have been before
+    /// `wiped.json` existed. Durable on return.
     pub(crate) fn schedule_removed(&self, groups: impl IntoIterator<Item = u16>) -> io::Result<()> {
         let now = now_ms();
         let groups: Vec<(u16, u64)> = {
             let state = self.state.lock();
-            // What a replica had to wipe stays due when it was.
+            // If a replica already had a pending wipe, keep its earlier deadline.
             let since = |group: u16| state.pending.get(&group).map_or(now, |wipe| wipe.since_ms.min(now));
             groups.into_iter().map(|group| (group, since(group))).collect()
         };
@@ -195,18 +197,19 @@ impl Wipes {
         Ok(())
     }
 
-    /// The state of a removed replica was deleted, and with it what the group knew of erasures. What the
-    /// replica has left in the files is covered by [`Wipes::schedule_removed`].
+    /// Drops a group's pending wipes, because its removed replica's state was deleted, including the
+    /// erasures. What the replica has left in the files is covered by [`Wipes::schedule_removed`].
     pub(super) fn forget(&self, group: u16) {
         let mut state = self.state.lock();
         state.pending.remove(&group);
         state.covered.remove(&group);
     }
 
-    /// When the next wipe should begin, if what is erased must be gone `within` this time. A wipe has the
-    /// second half of it. `None` if no wipe is pending.
+    /// When the next wipe should begin, if erased data must be gone `within` this time. The wipe gets the
+    /// second half of that time. `None` if no wipe is pending.
     ///
-    /// A time in the future comes from a wrong clock and says nothing of the data's age, so it is due now.
+    /// An erasure time in the future comes from a wrong clock and says nothing of the data's age, so the wipe
+    /// is due now.
     pub fn due_at(&self, within: Duration) -> Option<u64> {
         let state = self.state.lock();
         let oldest = state.oldest(|group| !state.held.contains_key(&group));
@@ -273,7 +276,7 @@ impl Wipes {
     pub(crate) fn finish(&self, covered: &Covered, wiped: &BTreeMap<u16, u64>) -> io::Result<()> {
         let held = &covered.held;
         self.save(|saved| {
-            // A replica that was removed meanwhile has another time.
+            // A replica that was removed during the wipe has another time, and stays for the next wipe.
             saved
                 .removed
                 .retain(|group, at| held.contains_key(group) || covered.removed.get(group) != Some(&*at));
@@ -307,7 +310,8 @@ impl Wipes {
 }
 
 impl State {
-    /// Since when the oldest data has to go. What a wipe has covered counts only for the groups that `count`.
+    /// The time of the oldest data that must be wiped. Covered erasures and removed replicas are only
+    /// included for the groups that `counts` accepts.
     fn oldest(&self, counts: impl Fn(u16) -> bool) -> Option<u64> {
         let covered = self.covered.iter().map(|(group, wipe)| (group, &wipe.since_ms));
         let earlier = covered.chain(&self.saved.removed).filter(|(group, _)| counts(**group));

@@ -28,7 +28,7 @@ pub trait ColdStore: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<Option<Bytes>>, String>>;
 }
 
-/// The archive, as reads use it.
+/// Reads trimmed bodies from the archive, with a limit on concurrent reads.
 pub(in crate::shards) struct Archive {
     store: OnceLock<Arc<dyn ColdStore>>,
     reads: Semaphore,
@@ -39,7 +39,7 @@ impl Archive {
         Self { store: OnceLock::new(), reads: Semaphore::new(READS_MAX) }
     }
 
-    /// Only the first call counts.
+    /// Sets the store that trimmed bodies are read from. Later calls have no effect.
     pub(in crate::shards) fn set(&self, store: Arc<dyn ColdStore>) {
         let _ = self.store.set(store);
     }
@@ -67,7 +67,8 @@ impl Archive {
         checked.collect()
     }
 
-    /// As [`Archive::read`], but returns `None` for a body that the archive lacks or has with other bytes.
+    /// Returns the bodies of trimmed messages, with `None` for a body that is missing from the archive or
+    /// differs from what was appended.
     pub(super) async fn try_read(
         &self,
         id: &ConversationId,

@@ -39,8 +39,8 @@ impl ResponseMemory {
         ResponseMemory { bytes_max, wait_max, free: Arc::new(Semaphore::new(bytes_max as usize)) }
     }
 
-    /// Waits until `bytes` can be reserved. A response larger than the limit needs all of it, so it waits
-    /// until it is alone.
+    /// Waits until `bytes` can be reserved. A response larger than the limit reserves the whole limit, so it
+    /// waits until no other response holds a reservation.
     pub(super) async fn take(&self, bytes: u64) -> Result<ResponsePermit, Unavailable> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.bytes_max);
         if bytes <= SMALL_BYTES_MAX {

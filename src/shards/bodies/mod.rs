@@ -21,7 +21,7 @@ use crate::store::{GroupStore, Reading};
 /// Bodies that are only looked through are read in batches of about this size, since media make them large.
 const BATCH_BYTES: u64 = 8 << 20;
 
-/// Splits off the first messages that make such a batch, at least one.
+/// Splits off the first messages, up to about [`BATCH_BYTES`] of bodies. Takes at least one message.
 pub(in crate::shards) fn next_batch<'m, M>(messages: &mut &'m [M], location: fn(&M) -> Location) -> &'m [M] {
     let mut bytes = 0;
     let has_room = |message: &&M| {
@@ -36,7 +36,8 @@ pub(in crate::shards) fn next_batch<'m, M>(messages: &mut &'m [M], location: fn(
 
 /// Reads bodies of one conversation, once they are located.
 ///
-/// Create it before looking up the locations. Until it has read them, the journal keeps their segments.
+/// Create the reader before looking up the locations: the journal keeps the bodies' segments until the reader
+/// has read them.
 #[derive(Clone)]
 pub(in crate::shards) struct BodyReader<'a> {
     pub store: &'a Arc<GroupStore>,
@@ -46,7 +47,7 @@ pub(in crate::shards) struct BodyReader<'a> {
     sources: &'a dyn Sources,
     /// Where memory for the bodies is reserved. `None` if none has to be.
     memory: Option<&'a ResponseMemory>,
-    /// See [`Self::skipping_lost`].
+    /// Counts the damaged bodies that were skipped. See [`Self::skipping_lost`].
     lost: Option<&'a AtomicU64>,
 }
 
@@ -70,8 +71,9 @@ impl<'a> BodyReader<'a> {
         Self { lost: Some(lost), ..self }
     }
 
-    /// Returns the bodies of messages, given their seqs and locations. Those that are not in the journal come
-    /// from the archive, or from the source of a fork. Memory is reserved only after that, for the others.
+    /// Returns the bodies of messages, given their seqs and locations. Bodies that are not in the journal are
+    /// fetched first, from the archive or the source of a fork. Only then is memory reserved, for the bodies
+    /// in the journal.
     pub(in crate::shards) async fn read(
         self,
         wanted: impl Iterator<Item = (u64, Location)> + Clone,
@@ -91,7 +93,8 @@ impl<'a> BodyReader<'a> {
         Ok(wanted.map_while(next).collect())
     }
 
-    /// As [`BodyReader::read`], but returns `None` for a body that the archive lacks or has with other bytes.
+    /// Returns the bodies of messages, with `None` for a trimmed body that is missing from the archive or
+    /// differs from what was appended.
     ///
     /// For archives and backups. They reserve no memory, and do not count as readers for whom the store
     /// caches new messages.
@@ -116,7 +119,7 @@ impl<'a> BodyReader<'a> {
                 .into_iter()
                 .map(Some)
                 .collect(),
-            // No server does this, so it may block.
+            // Only a salvage skips lost bodies. It serves no requests, so this read may block.
             Some(lost) => {
                 let found = self.store.scanned_bodies(&self.reading, self.id, &in_journal)?.bodies;
                 lost.fetch_add(found.iter().filter(|body| body.is_none()).count() as u64, Ordering::Relaxed);
@@ -129,8 +132,9 @@ impl<'a> BodyReader<'a> {
         Ok(wanted.iter().map_while(next).collect())
     }
 
-    /// Returns bodies that are not in the journal from the source, if the conversation is a fork that is
-    /// being copied. Otherwise changes their seqs to those under which the archive has them.
+    /// If the conversation is a fork that is being copied, reads the `wanted` bodies from its source.
+    /// Otherwise returns `None`, and changes the seqs in `wanted` to the seqs under which the archive stores
+    /// the bodies.
     async fn read_source(&self, wanted: &mut [(u64, Location)]) -> Result<Option<Vec<Bytes>>, ReadError> {
         let copied = self.store.read_also_hidden(self.id, |c, history| {
             if c.copied_from().is_none() {

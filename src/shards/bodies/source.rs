@@ -1,4 +1,4 @@
-//! Reads what a fork lacks from its source, wherever that is.
+//! Reads the bodies that a fork lacks from its source, on whichever node hosts the source.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

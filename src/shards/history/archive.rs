@@ -28,7 +28,7 @@ pub struct Lagging {
 #[derive(Debug, Default)]
 pub struct LaggingPage {
     pub lagging: Vec<Lagging>,
-    /// Whether another look would find more.
+    /// Whether another scan may find more conversations.
     pub more: bool,
 }
 
@@ -44,12 +44,12 @@ pub struct ErasuresHere {
     pub forgotten: u64,
 }
 
-/// Erasures of which the archive may delete all rows.
+/// Erasures whose rows may be deleted from the archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettledErasures {
     /// Oldest first, each with the log index of its entry.
     pub erasures: Vec<(u64, ErasureRecord)>,
-    /// Forks may still have to read rows of what entries after this log index have erased.
+    /// The log index up to which erasures are settled. Forks may still need the rows of later erasures.
     pub upto: u64,
 }
 
@@ -69,8 +69,8 @@ impl Shards {
         led
     }
 
-    /// Returns the groups that are tracked here, each with the number of its tracking. The number is a new
-    /// one after the lead was lost, even if this node leads again.
+    /// Returns the groups whose unarchived changes are tracked here, each with a number that identifies the
+    /// period of tracking. The number changes if this node loses the leadership, even if it leads again.
     pub fn followed_for_archive(&self) -> Vec<(u16, u64)> {
         let Ok(attached) = self.attached() else { return Vec::new() };
         let hosted = attached.local.hosted().into_iter();
@@ -180,7 +180,7 @@ impl Shards {
         let remembered = led.filter_map(|replica| {
             let group = replica.group();
             let store = replica.store();
-            // A replica that cannot be read at present has nothing to tell.
+            // Skip a replica that cannot be read at present.
             let done = store.done_erasures().ok()?;
             let newest = store.newest_erasure().ok()?;
             Some(ErasuresHere { group, newest, done: done.upto(), forgotten: done.forgotten() })
@@ -188,9 +188,9 @@ impl Shards {
         remembered.collect()
     }
 
-    /// Returns what was erased in a group by entries after log index `after`, and is settled. At least
-    /// `limit` erasures if there are as many, and all of an entry. `None` if the group is not led here, or
-    /// has just started.
+    /// Returns a group's settled erasures after log index `after`. Returns at least `limit` if there are as
+    /// many, and never splits the erasures of one entry. `None` if the group is not led here, or has just
+    /// started.
     pub async fn look_for_erased(
         &self,
         group: u16,
@@ -246,8 +246,9 @@ impl Shards {
         Ok(events.into_iter().map(|event| (event.seq, event.location)).collect())
     }
 
-    /// As [`Shards::led`]. If the group is not led here, also stops tracking it. So if this node leads it
-    /// again immediately, it scans all records again, as any new leader does.
+    /// Returns the group's replica if this node leads the group. Otherwise stops tracking its unarchived
+    /// changes, so that this node scans all records again, like any new leader, even if it regains the
+    /// leadership immediately.
     fn led_or_untracked(&self, group: u16) -> Result<Option<Arc<dyn LocalReplica>>, ReadError> {
         let led = self.led(group)?;
         if led.is_none()

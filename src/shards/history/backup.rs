@@ -68,7 +68,7 @@ async fn with_data(
     bodies: BodyReader<'_>,
     page: &CheckpointsPage<Option<Location>>,
 ) -> Result<RestoredCheckpoints, ReadError> {
-    // These are never trimmed, so they need no seq.
+    // Graph checkpoints are never trimmed, so reading them needs no seq.
     let wanted: Vec<_> = page.entries.iter().filter_map(|entry| Some((0, entry.data?))).collect();
     let data: Option<Vec<_>> = bodies.try_read(&wanted).await?.into_iter().collect();
     let data = data.ok_or_else(|| ReadError::Lost("a graph checkpoint is damaged".to_owned()))?;
@@ -117,7 +117,7 @@ struct Tail {
     keys: Option<RestoredKeys>,
     checkpoints: Option<CheckpointsPage<Option<Location>>>,
     end: Option<RestoreEnd>,
-    /// These three are set together with `end`.
+    /// `queued`, `expiry` and `patches` are set together with `end`.
     queued: Vec<Queued>,
     expiry: Option<Expiry>,
     patches: Patches,

@@ -24,7 +24,7 @@ const ERASURES_PAGE: usize = 4_096;
 pub(crate) enum DigestQuery {
     /// A page of the conversations that exist, hidden ones included.
     After(Option<ConversationId>),
-    /// These, whether they exist or not.
+    /// The conversations with these IDs, whether they exist or not.
     Ids(Vec<ConversationId>),
     /// A page of the erasures after a log index.
     ErasuresAfter(u64),
@@ -37,7 +37,7 @@ pub(crate) struct Digests {
     /// The ID after which the next page begins. `None` after the last.
     pub(crate) next: Option<ConversationId>,
     pub(crate) erasures: Option<ErasureDigests>,
-    /// How long reading them took.
+    /// How long it took to read the digests.
     pub(crate) work: Duration,
 }
 
@@ -85,7 +85,8 @@ impl Shards {
         }
         let store = replica.store().clone();
         let digests = run_blocking(move || digest_some(&store, query)).await?;
-        // All replicas of a group on this node share one store, and a new one begins empty.
+        // The replica may have been replaced during the read. Its successor shares the same store, and begins
+        // empty.
         let is_same = attached.readable(group).is_some_and(|now| now.id() == replica.id());
         if is_same { Ok(digests) } else { Err(Unavailable::NotHosted.into()) }
     }

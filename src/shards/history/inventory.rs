@@ -45,8 +45,8 @@ fn page(store: &GroupStore, after: Option<&str>) -> Result<InventoryPage, StoreE
     Ok(InventoryPage { conversations, next })
 }
 
-/// A record has the log index of its last change. That index alone would not do: a cluster that was rolled
-/// back to a snapshot of its volumes uses the same indexes for other changes.
+/// Digests a record, which contains the log index of its last change. That index alone is not enough: a
+/// cluster that was rolled back to a snapshot of its volumes reuses indexes for other changes.
 fn digest(conversation: &Conversation) -> u64 {
     // A fork that is being copied reads from its source, where a message may be redacted meanwhile. So it
     // always counts as changed.

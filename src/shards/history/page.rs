@@ -19,8 +19,8 @@ use crate::shards::{DigestPage, ReadError};
 const DIGESTS_MAX: usize = 1_000;
 const DIGESTED_BYTES: u64 = 4 << 20;
 
-/// Stands for a trimmed body that the archive lacks or has with other bytes. No message has this body, so the
-/// digest matches no message either.
+/// Stands for a trimmed body that is missing from the archive or differs from what was appended. No message
+/// has this body, so the digest matches no message either.
 pub(super) const NOT_THERE: Bytes = Bytes::from_static(b"\0");
 
 /// Consecutive versions of a conversation, and its description when they were read.
@@ -143,9 +143,9 @@ pub(super) async fn read(
 /// Versions without their message bodies.
 pub(super) struct Planned {
     versions: Vec<Version>,
-    /// The ids that events among them brought, by seq.
+    /// The client-supplied IDs of the events in `versions`, by seq.
     event_ids: BTreeMap<u64, EventId>,
-    /// The originals of the copies among them, by seq.
+    /// For each copy in `versions`, by its seq: the seq of its original.
     pub(super) originals: BTreeMap<u64, u64>,
 }
 
@@ -227,7 +227,7 @@ fn messages(versions: &[Version]) -> Vec<(u64, Location)> {
         match &version.kind {
             VersionKind::Event { seq, meta } => messages.push((*seq, meta.location)),
             VersionKind::Change(ChangeKind::Compaction(summary)) => {
-                // These are never trimmed, so their seq does not matter.
+                // The messages of summaries are never trimmed, so their seq does not matter.
                 messages.extend(summary.replacement.iter().map(|meta| (summary.from_seq, meta.location)));
             }
             VersionKind::Change(_) => {}
@@ -240,7 +240,7 @@ fn messages(versions: &[Version]) -> Vec<(u64, Location)> {
 fn replacing_lost(meta: &MessageMeta) -> StoredMessage {
     let body = placeholder_for_lost(meta).map_or(NOT_THERE, |placeholder| placeholder.body);
     let message = StoredMessage::new(meta, body);
-    // Without counts of its parts, it would be restored as a text.
+    // Without token counts for its parts, the placeholder would be restored as a single text part.
     let part_tokens = message.part_tokens.or_else(|| Some(vec![(meta.token_count, 0)]));
     StoredMessage { part_tokens, ..message }
 }

@@ -22,9 +22,9 @@ use crate::formats::others::mark_references;
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// What a message or another version takes in addition to its JSON.
 const VERSION_BYTES: usize = 32;
-/// What the token counts and the tool link of a part add to that.
+/// The additional bytes for the token counts and the tool link of each part.
 const PART_BYTES: usize = 24;
-/// What the id of an event adds to that.
+/// The additional bytes for the ID of an event.
 const EVENT_ID_BYTES: usize = 24;
 
 /// Some versions, with the command that restores them.
@@ -134,8 +134,8 @@ impl Pieces {
         self.bytes = 0;
     }
 
-    /// As [`Pieces::finish`], but a last piece has only checkpoints and the end. An interrupted restore can
-    /// send such a piece again.
+    /// Returns the pieces, with a separate last piece for the graph checkpoints and `end`. That piece
+    /// contains no versions, so an interrupted restore can send it again.
     pub(super) fn finish_with(
         mut self,
         keys: Option<RestoredKeys>,
@@ -160,7 +160,8 @@ impl Pieces {
         self.done
     }
 
-    /// Adds a queue after the last piece. Each request once fitted into a command, so it gets a piece.
+    /// Appends pieces that restore the queued messages: one piece for each request that queued some, since
+    /// each request once fitted into a command.
     pub fn add_queued(pieces: &mut Vec<Piece>, queued: &[Queued]) {
         let Some(upto) = pieces.last().map(|last| last.upto) else { return };
         for request in queued.chunk_by(|a, b| a.number == b.number) {
@@ -233,7 +234,7 @@ pub fn new_message(message: StoredMessage) -> Result<NewMessage, String> {
         return Err("a message has another number of parts than counts of tokens".to_owned());
     }
     let facts = match message.part_tokens {
-        // It was recorded as a text when it was appended, whatever it would count as today.
+        // The message was recorded as a text when it was appended, however it would be classified today.
         None => vec![PartFacts { kind: PartKind::TEXT, tool: ToolRef::None, marker: None }],
         Some(_) => facts(&body, tokens)?,
     };
@@ -252,7 +253,7 @@ pub fn new_message(message: StoredMessage) -> Result<NewMessage, String> {
     })
 }
 
-/// What the parts counted as when they were appended.
+/// Classifies the parts as they were classified when the message was appended.
 fn facts(body: &Body<'_>, tokens: &[(u32, u32)]) -> Result<Vec<PartFacts>, String> {
     let facts = body.parts.iter().map(|part| inspect_part(part.get()));
     let mut facts = facts.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
@@ -263,9 +264,9 @@ fn facts(body: &Body<'_>, tokens: &[(u32, u32)]) -> Result<Vec<PartFacts>, Strin
         body.metadata.get(),
     );
     mark_references(body.parts.iter().map(|part| part.get()).zip(&mut facts), &body.role);
-    // A call always has a marker. If a call has no marker tokens, the node that appended it did not know this
-    // provider's calls, and the cluster plans windows accordingly. So it must not become a call, nor its
-    // result a result.
+    // A tool call always has marker tokens. If it has none, the node that appended it did not recognise this
+    // provider's calls, and the cluster plans windows accordingly. So neither the call nor its result may get
+    // a tool link now.
     let mut unknown = BTreeSet::new();
     for (part, (_, marker_tokens)) in facts.iter_mut().zip(tokens) {
         let is_unknown = match part.tool {

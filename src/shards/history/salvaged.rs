@@ -1,4 +1,4 @@
-//! Reads conversations for a backup from stores that no node serves: those of a salvaged data directory.
+//! Reads conversations for a backup from the stores of a salvaged data directory, which no node serves.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

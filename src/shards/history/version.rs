@@ -45,7 +45,7 @@ pub struct StoredVersion {
 pub enum StoredKind {
     Event {
         seq: u64,
-        /// The id that the message brought.
+        /// The ID that the client gave the message.
         event_id: Option<EventId>,
         message: StoredMessage,
         /// `None` for a single text part, and in rows that older versions archived.
@@ -53,7 +53,8 @@ pub enum StoredKind {
         /// The earlier event that has the same body, if this one is a copy and is not redacted.
         copy_of: Option<u64>,
     },
-    /// Old metadata is not kept. The conversation has the newest.
+    /// A change other than an event. A change of metadata carries no value: only the conversation's newest
+    /// metadata is kept.
     Change(ChangeKind<StoredSummary>),
 }
 
@@ -75,7 +76,7 @@ impl StoredVersion {
             StoredKind::Event { seq, event_id, message, .. } => {
                 hasher.tag(1).number(*seq);
                 hasher.message(message);
-                // Without an id, the digest is that of versions which knew none.
+                // An event without an ID keeps the digest that it had in releases without event IDs.
                 if let Some(event_id) = event_id {
                     hasher.0.update(&event_id.to_bytes());
                 }

@@ -1,4 +1,4 @@
-//! Finds the hits of references again.
+//! Expands references to other chats: looks up the current text of each hit.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::conversation::ConversationId;
 use crate::formats::others::{ChatKey, Hit, Quote, Source};
 use crate::shards::{ListOrder, ListPosition, ReadError, Shards, Unavailable};
 
-/// How long an expansion waits. That outlasts an election.
+/// How long an expansion waits for a group. This is longer than an election takes.
 const WAIT: Duration = Duration::from_secs(3);
-/// How long it waits for a group that it has missed this recently. An agent may call its model a hundred
-/// times in one turn.
+/// The shorter wait for a group that timed out within [`RECENTLY`]. An agent may call its model a hundred
+/// times in one turn, and each call would wait.
 const SHORT_WAIT: Duration = Duration::from_millis(200);
 const RECENTLY: Duration = Duration::from_secs(30);
 
-/// What has become of a hit.
+/// The result of looking up a hit.
 #[derive(Clone)]
 pub struct Expanded {
     pub source: Source,
@@ -73,7 +73,8 @@ impl Shards {
         all
     }
 
-    /// Chats may have the same key, above all imported ones. A hit's check tells them apart.
+    /// Looks for the hits in every chat with this key. Several chats may share a key, above all imported
+    /// ones, and a hit's check identifies the right chat.
     async fn expand_chat(
         &self,
         others: &Others,
@@ -96,7 +97,8 @@ impl Shards {
         Ok(expanded)
     }
 
-    /// The first of the `others` with this key, or the next `after` one. The read is linearizable.
+    /// Returns the first of the `others` with this key, or the next one that follows the chat `after`. The
+    /// read is linearizable.
     pub(super) async fn next_with_key(
         &self,
         others: &Others,
@@ -107,7 +109,8 @@ impl Shards {
         let mut query = others.listing(ListOrder::Created, 1);
         query.cursor = Some(match after {
             Some(id) => ListPosition::new(created_at_ms, id),
-            // The ID only orders the chats of the next millisecond, which are listed first.
+            // Begin one millisecond later. Any ID will do: it only positions the cursor among the chats of
+            // that millisecond, which are listed first.
             None => ListPosition::new(created_at_ms + 1, others.calling.clone()),
         });
         while query.cursor.as_ref().is_some_and(|at| at.time_ms() >= created_at_ms) {

@@ -1,4 +1,5 @@
-//! Extracts what was said in one chat, on a node that hosts it. So files and tool results never travel.
+//! Extracts the text of one chat's messages on a node that hosts the chat, so that files and tool results are
+//! never sent between nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +25,10 @@ use crate::store::GroupStore;
 const EVENTS_MAX: usize = 16_384;
 const BODY_BYTES_MAX: u64 = 32 << 20;
 const TEXT_BYTES_MAX: usize = 8 << 20;
-/// Reading on needs no more text than one page can take.
+/// Most bytes of text in a scan that reads forward from a seq. Such a scan only has to fill one page.
 const PAGE_BYTES_MAX: usize = 256 << 10;
 
-/// Nodes exchange the types of this file, so new fields need `#[serde(default)]`.
+/// What to read of a chat. Nodes exchange the types of this file, so new fields need `#[serde(default)]`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::shards) enum SaidQuery {
     /// The messages of the transcript: the newest ones, or those from a seq on.
@@ -44,9 +45,9 @@ pub(in crate::shards) struct SaidPage {
     first_version: u64,
     /// The oldest first.
     pub(super) messages: Vec<Said>,
-    /// The first event that a limit has kept from being read.
+    /// The first event that was not read because a limit was reached.
     pub(super) unread_seq: Option<u64>,
-    /// Some messages are trimmed or damaged.
+    /// Whether messages were skipped because they are trimmed or damaged.
     pub(super) has_skipped: bool,
     /// For each hit that is still in the transcript, the seq that its message has now, and its text.
     pub(super) quotes: Vec<Option<(u64, Quote)>>,
@@ -59,7 +60,7 @@ impl SaidPage {
 }
 
 impl Shards {
-    /// The page is empty if the chat is gone.
+    /// Reads the text of a listed chat on a node that hosts it. The page is empty if the chat is gone.
     pub(super) async fn said(&self, (id, listed): &Listed, query: SaidQuery) -> Result<SaidPage, ReadError> {
         let ask = |options| {
             let request = ReadRequest::Said(query.clone());
@@ -89,7 +90,8 @@ impl Shards {
     }
 }
 
-/// Like every [scan](crate::shards::reads::scan), this puts nothing into the caches.
+/// Reads the text of a range of messages. Like every [scan](crate::shards::reads::scan), this puts nothing
+/// into the caches.
 fn scan(
     store: &Arc<GroupStore>,
     id: &ConversationId,
@@ -130,7 +132,8 @@ fn scan(
     Ok(Some(page))
 }
 
-/// Every model call reads these bodies again, so they are cached like those of a window.
+/// Reads the current text of each hit. Every model call reads these bodies again, so they are cached like
+/// those of a window.
 async fn quotes(bodies: BodyReader<'_>, hits: &[Hit]) -> Result<Option<SaidPage>, ReadError> {
     let planned = bodies.store.read(bodies.id, |c, context| {
         let transcript = c.transcript_at(bodies.id, context, c.version())?;
@@ -161,8 +164,8 @@ async fn quotes(bodies: BodyReader<'_>, hits: &[Hit]) -> Result<Option<SaidPage>
     Ok(Some(page))
 }
 
-/// The event that has the message of `seq` in the transcript, with the time of `seq` itself. An edit of an
-/// earlier message gives it a new seq, and must not change its excerpts.
+/// Finds the event `seq` or its copy in the transcript, and returns it with the time of `seq` itself. An edit
+/// of an earlier message copies the message to a new seq, which must not change its excerpts.
 fn find(
     c: &Conversation,
     id: &ConversationId,

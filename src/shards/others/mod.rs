@@ -31,7 +31,7 @@ const SEARCHES_MAX: usize = 8;
 #[derive(Clone, Debug)]
 pub struct Others {
     pub calling: ConversationId,
-    /// Not empty.
+    /// The metadata values that a chat must have. Never empty.
     pub stated: Vec<Stated>,
     pub not_metadata: Vec<(String, String)>,
     pub prefix: Option<String>,
@@ -44,7 +44,7 @@ impl Others {
         self.stated.iter().all(|stated| stated.is_in(&description.metadata))
     }
 
-    /// A listing with all these chats, and some that [`Self::include`] rejects.
+    /// A query that lists all these chats, and also some that [`Self::include`] rejects.
     fn listing(&self, order: ListOrder, limit: usize) -> ListQuery {
         ListQuery {
             order,
@@ -64,7 +64,7 @@ impl Others {
 
 type Listed = (ConversationId, Description);
 
-/// What the requests of a node share.
+/// The state that all of a node's reads of other chats share.
 pub(super) struct OthersState {
     searches: Semaphore,
     /// The groups that an expansion has last failed to reach, and when.

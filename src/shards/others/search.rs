@@ -1,4 +1,4 @@
-//! Collects what was said in the chats of a scope, the one that changed last first, until a limit is reached.
+//! Collects the text of the chats of a scope, most recently changed first, until a limit is reached.
 
 use std::time::Duration;
 
@@ -29,10 +29,10 @@ const LISTED: usize = 1_000;
 /// Which messages a search reads. All times are milliseconds since 1970.
 #[derive(Clone, Copy, Default)]
 pub struct Period {
-    /// The messages were written at this time or later.
+    /// Only messages that were written at this time or later.
     pub after: Option<i64>,
     pub before: Option<i64>,
-    /// Their chats last changed at this time or earlier.
+    /// Only chats that last changed at this time or earlier.
     pub older: Option<u64>,
 }
 
@@ -42,7 +42,8 @@ impl Period {
             && self.before.is_none_or(|before| said.written_at_ms < before)
     }
 
-    /// Whether a chat that last changed at this time can have no message of the period.
+    /// Whether the period begins after `updated_at_ms`. A chat that last changed then has no message in the
+    /// period.
     fn follows(self, updated_at_ms: u64) -> bool {
         self.after.is_some_and(|after| (updated_at_ms as i64) < after)
     }
@@ -67,7 +68,7 @@ impl Scanned {
 }
 
 impl Shards {
-    /// Reads the chats of a scope, and lets `write` make a result of them, in a thread for scans.
+    /// Reads the chats of a scope, and calls `write` in a scanning thread to turn them into a result.
     pub async fn search_others<T: Send + 'static>(
         &self,
         others: &Others,
@@ -77,13 +78,15 @@ impl Shards {
         let _turns = self.turn_to_search(others).await?;
         let mut scanned = self.scan_others(others, period).await?;
         if let Some(older) = period.older.filter(|older| scanned.coverage.older_ms >= Some(*older)) {
-            // More chats have this time than one search can read, as after an import.
+            // More chats last changed in this millisecond than one search can read, as after an import. Skip
+            // the rest, so that the next search makes progress.
             scanned.coverage = Coverage { older_ms: older.checked_sub(1), is_partial: true };
         }
         self.in_scanning_thread(move || Ok(write(scanned))).await
     }
 
-    /// As [`Self::search_others`], for one chat from a place on.
+    /// Reads one of the `others` from the place `at` on, and calls `write` in a scanning thread to turn it
+    /// into a result.
     pub async fn read_other<T: Send + 'static>(
         &self,
         others: &Others,
@@ -116,7 +119,8 @@ impl Shards {
         self.in_scanning_thread(move || Ok(write(scanned))).await
     }
 
-    /// One scope gets only some of the node's searches, however many it asks for.
+    /// Waits for permission to search. One scope gets only some of the node's concurrent searches, however
+    /// many it requests.
     async fn turn_to_search(
         &self,
         others: &Others,
@@ -132,14 +136,15 @@ impl Shards {
         let mut scanned = Scanned::default();
         let deadline = Instant::now() + TIME_MAX;
         let mut query = others.listing(ListOrder::Updated, LISTED);
-        // The ID only orders the chats of the millisecond after the first one that is wanted.
+        // Begin one millisecond before the first wanted chat in the order of the list. Any ID will do: it
+        // only positions the cursor among the chats of that millisecond.
         query.cursor = period.older.map(|ms| ListPosition::new(ms.saturating_add(1), others.calling.clone()));
         let mut groups = Vec::from_iter(0..GROUPS);
         let mut bytes = 0;
         loop {
             let (mut page, mut missed) = self.list_within(LEADER_WAIT, groups.clone(), &query).await?;
             scanned.coverage.is_partial |= !missed.is_empty();
-            // The hosts have caught up for the first page, as far as they can.
+            // The first page has made the hosts catch up as far as they can, so later pages need no leader.
             query.consistency = Consistency::Local;
             if !missed.is_empty() {
                 (page, missed) = self.list_within(REPLICA_WAIT, groups.clone(), &query).await?;

@@ -15,7 +15,7 @@ use crate::shards::{ReadError, ReadOptions, Shards};
 pub const COMPARED_MAX: usize = 100_000;
 /// About what an event takes in a response between nodes, besides its body.
 const EVENT_BYTES: u64 = 64;
-/// How much of other branches is compared. Older messages of them count as new ones.
+/// Most events and bytes of other branches that are compared. Older messages of those branches count as new.
 const BRANCH_EVENTS: usize = 10_000;
 const BRANCH_BYTES: u64 = 4 << 20;
 
@@ -42,7 +42,8 @@ pub struct ComparedLog {
     pub version: u64,
     /// False if the base version is from an erased conversation.
     pub has_base: bool,
-    /// Messages are queued, and no reply is open. So a new user message would make them join before it.
+    /// Whether messages are queued while no reply is open. A new user message would then be appended after
+    /// the queued ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_queued: bool,
     /// See [`ClosedCalls::upto_seq`](crate::conversation::ClosedCalls::upto_seq).

@@ -9,8 +9,8 @@ use crate::shards::bodies::BodyReader;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards};
 
-/// See [`Conversation::edits`](crate::conversation::Conversation::edits). Nodes exchange it, so new fields
-/// need `#[serde(default)]`.
+/// A conversation's edits: see [`Conversation::edits`](crate::conversation::Conversation::edits). Nodes
+/// exchange this type, so new fields need `#[serde(default)]`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Edits {
     pub version: u64,
@@ -19,8 +19,8 @@ pub struct Edits {
     pub edits: Vec<LogEdit>,
     /// The messages of the summaries in force, in order.
     pub messages: Vec<SummaryMessage>,
-    /// The current [patches](crate::conversation::Patches) of the events up to `last_seq`, the last one at
-    /// that version.
+    /// The current [patches](crate::conversation::Patches) of the events up to `last_seq`, which is the last
+    /// event at `version`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub patches: Vec<(u64, Bytes)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,5 +1,5 @@
-//! How far an erasure is. Only the leader of its group is asked: it has applied everything that is known of
-//! it.
+//! Reports the progress of an erasure. Only the leader of its group is asked, because the leader has applied
+//! everything that is known about the erasure.
 
 use crate::clock::now_ms;
 use crate::conversation::ErasureRecord;
@@ -15,14 +15,15 @@ use crate::shards::types::erasures::{Obstacle, origin_of};
 use crate::shards::{ErasureStatus, ReadError, Shards, Unavailable};
 use crate::store::KnownErasure;
 
-/// Earlier erasures to look at for what one of them waits for.
+/// Most unfinished erasures to examine when reporting what an erasure waits for.
 const OPEN_MAX: usize = 1_000;
 
 const NO_AGREED_TIME: &str = "cannot date the end of the erasure until the clocks of a majority of the members \
                               agree (see clock_wrong in docs/operations.md)";
 
 impl Shards {
-    /// How far an erasure is. `None` if it is unknown, or was done so long ago that it is forgotten.
+    /// Returns the progress of an erasure. `None` if it is unknown, or was done so long ago that it is
+    /// forgotten.
     pub async fn erasure(&self, number: u64) -> Result<Option<ErasureStatus>, ReadError> {
         let attached = self.attached()?;
         let (group, _) = origin_of(number);

@@ -1,5 +1,6 @@
-//! Lists what was erased, for backups that may still have it. The leader of a group is asked, because it has
-//! applied everything that is known. Only a rescue asks the other replicas, and so finds the best one.
+//! Lists erasures, for backups that may still contain the erased data. The leader of a group is asked,
+//! because it has applied everything that is known. Only a rescue asks all replicas, and uses the most
+//! advanced one.
 
 use futures_util::future::join_all;
 
@@ -17,7 +18,7 @@ use crate::store::StoreError;
 const PAGE: usize = 1_000;
 
 impl Shards {
-    /// A part of what was erased in a group.
+    /// Returns a page of a group's erasures.
     pub async fn erasures(&self, query: ErasuresQuery) -> Result<ErasurePage, ReadError> {
         let attached = self.attached()?;
         if query.group >= META_GROUP {
@@ -45,7 +46,8 @@ impl Shards {
 }
 
 impl Attached {
-    /// Asks all replicas in reach. Takes the one that has applied most, and among equals a whole one.
+    /// Asks all reachable replicas, and returns the page of the one that has applied the most entries. In a
+    /// tie, prefers a replica that has lost no entries.
     async fn erasures_of_best(
         &self,
         query: ErasuresQuery,

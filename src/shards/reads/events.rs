@@ -46,8 +46,9 @@ pub(super) async fn events(
     Ok(Some(page))
 }
 
-/// Gives a planned event its body. A shared version has no patched key: the new value is private, and the one
-/// that it has replaced or removed must not return. Nor does it tell what a reply was sent.
+/// Gives a planned event its body. In a shared version, patched metadata keys are omitted: the new value is
+/// private, and the replaced or removed value must not reappear. A shared version also omits the record of
+/// what the model was sent for a reply.
 pub(super) fn fill(event: &mut StoredEvent, body: Bytes, selection: Option<Selection>) {
     let is_shared = matches!(selection, Some(Selection::SharedVersion(_)));
     let removals = [without_manifest, without_records].into_iter().filter(|_| is_shared);
@@ -71,7 +72,7 @@ fn without_keys(body: &str, patch: &str) -> String {
     fields.collect::<Vec<_>>().join(",")
 }
 
-/// `None` if the query is for a version that is no longer shared.
+/// Plans a page of events. `None` if the query is for a version that is no longer shared.
 pub(super) fn plan(
     c: &Conversation,
     id: &ConversationId,
@@ -288,10 +289,11 @@ async fn find_in_bodies(
     Ok(seqs.transpose()?.unwrap_or_default())
 }
 
-/// A body that no replica and no archive has is empty, so that it does not block the redaction of the others.
+/// Reads bodies, and returns an empty one for a body that no replica and no archive has. So a lost body does
+/// not block the redaction of the other messages.
 async fn unless_lost(bodies: &BodyReader<'_>, wanted: &[(u64, Location)]) -> Result<Vec<Bytes>, ReadError> {
     let mut read = Vec::with_capacity(wanted.len());
-    // A batch with a lost body is halved, until that body is alone.
+    // Split a batch that fails in halves, until the lost body is isolated.
     let mut batches = vec![wanted];
     while let Some(batch) = batches.pop() {
         match bodies.clone().try_read(batch).await {

@@ -1,4 +1,4 @@
-//! What a source gives to its forks: what they begin with, and bodies that they do not have yet.
+//! Serves a fork from its source: the fork's initial state, and the bodies that it has not received yet.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -10,7 +10,8 @@ use crate::shards::history::restore_pieces::new_message;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards, StoredMessage, Unavailable};
 
-/// Returns what a fork with the first `at_seq` events begins with, unless that takes more than `bytes_max`.
+/// Returns the initial state of a fork with the first `at_seq` events. Fails if that state exceeds
+/// `bytes_max`.
 pub(super) async fn fork(
     bodies: BodyReader<'_>,
     at_seq: u64,
@@ -71,7 +72,8 @@ impl Sources for Shards {
                 SourceRef::Id { ref id, .. } => Some(id.clone()),
                 SourceRef::Pin { group, pin, .. } => self.by_lookup_key(group, Due::Source { pin }).await?,
             };
-            // Without a pin, the fork has everything, and this replica is about to learn of it.
+            // If the pin is gone, the fork has been copied completely, and this replica is about to apply
+            // that.
             let id = id.ok_or(Unavailable::BeingCopied)?;
             match self.ask(&id, ReadOptions::default(), ReadRequest::Bodies(seqs)).await? {
                 Some(ReadResponse::Bodies(bodies)) => Ok(bodies),

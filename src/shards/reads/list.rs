@@ -44,7 +44,7 @@ pub(super) struct Parts {
 /// The parts of a page that could be collected in time.
 struct Collected {
     shares: Vec<ListShare>,
-    /// The groups that are not among them, and why.
+    /// The groups that `shares` does not cover, and why.
     missed: Option<(Vec<u16>, ReadError)>,
 }
 
@@ -106,13 +106,13 @@ impl Shards {
         let attached = self.attached()?;
         if attached.local.is_alone_in(&open) {
             match attached.share(open.clone(), query).await {
-                // It is tried again below.
+                // The loop below retries.
                 Err(ReadError::Unavailable(_)) => {}
                 share => return Ok(Collected { shares: vec![share?], missed: None }),
             }
         }
-        // At any time one of all groups may be without a leader for a moment. The rest of the time is for the
-        // last attempt.
+        // With so many groups, one may be without a leader at any moment, so retry for 90% of the time. The
+        // rest is for the last attempt.
         let deadline = Deadline::with_retries(limit, limit * 9 / 10);
         // Only used for its pauses. Hosts are chosen for all groups together.
         let mut search = Search::new(attached, 0);
@@ -257,8 +257,8 @@ fn share_by_id(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<L
     Ok(share)
 }
 
-/// Returns the ids after the cursor of all conversations that can match, if the lists of the store know them
-/// and they are few.
+/// Returns the IDs after the cursor of all conversations that can match. `None` unless the store's lists can
+/// supply these IDs and there are few of them.
 fn few_ids<'a>(stores: &'a [Arc<GroupStore>], query: &ListQuery) -> Result<Option<Found<'a>>, ReadError> {
     let Some(any) = stores.first() else { return Ok(None) };
     let Some(positions) = newest::few(any.lists(), query)? else { return Ok(None) };

@@ -12,8 +12,8 @@ use crate::shards::types::lists::ListShare;
 use crate::shards::{ListOrder, ListPosition, ListQuery, ReadError, Unavailable};
 use crate::store::{Label, Lists, StoreError};
 
-/// How many times to read a page, because a conversation on it changed meanwhile. After the last attempt,
-/// such a conversation is read by its ID.
+/// Most attempts to read a page, which is read again if a conversation on it changed meanwhile. After the
+/// last attempt, such a conversation is read by its ID.
 const ATTEMPTS_MAX: usize = 4;
 
 /// The part of a page that comes from some groups. The merge of all parts sorts it.
@@ -38,7 +38,7 @@ pub(super) fn share(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Res
     Ok(share)
 }
 
-/// Also returns the conversations that it has left out, because they no longer had their positions.
+/// Reads a page once. Also returns the conversations that were omitted because they had moved in the list.
 fn attempt(
     local: &dyn Local,
     groups: &[u16],
@@ -57,7 +57,7 @@ fn attempt(
     let mut bytes = 0;
     let mut looked = 0;
     let mut moved = Vec::new();
-    // One more than the page takes shows whether there is a next page.
+    // Reading one position more than the limit shows whether there is a next page.
     let mut wanted = query.limit.saturating_add(1).min(SCANNED_MAX);
     loop {
         let (label, positions) = shortest(lists, &labels, last.as_ref(), wanted)?;
@@ -89,8 +89,8 @@ fn attempt(
     }
 }
 
-/// The positions of all conversations of the node that can match, if the query names an indexed value and few
-/// have it.
+/// Returns the positions of all conversations of the node that can match. `None` unless the query filters by
+/// an indexed value that few conversations have.
 pub(super) fn few(lists: &Lists, query: &ListQuery) -> Result<Option<Vec<ListPosition>>, ReadError> {
     let labels = labels(lists, query);
     if labels == [Label::ALL] {
@@ -104,7 +104,7 @@ pub(super) fn few(lists: &Lists, query: &ListQuery) -> Result<Option<Vec<ListPos
     }
 }
 
-/// Lists that have every conversation of the query.
+/// The labels of the lists that each contain every conversation that matches the query.
 fn labels(lists: &Lists, query: &ListQuery) -> Vec<Label> {
     let indexed = query.metadata.iter().filter_map(|(key, text)| lists.label(key, text));
     let of_queues = (query.queue.is_some() && query.order == ListOrder::Updated).then_some(Label::QUEUES);
@@ -131,7 +131,7 @@ fn replica(local: &dyn Local, group: u16) -> Result<Arc<dyn LocalReplica>, Unava
     local.replica(group).ok_or(Unavailable::NotHosted)
 }
 
-/// Whether each group is one of these.
+/// A lookup table by group number, which is true for each of `groups`.
 fn table(groups: &[u16]) -> [bool; GROUPS as usize] {
     let mut table = [false; GROUPS as usize];
     groups.iter().for_each(|group| table[usize::from(*group)] = true);

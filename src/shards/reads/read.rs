@@ -24,17 +24,17 @@ use crate::shards::{
 };
 use crate::store::GroupStore;
 
-/// How much of the wait for `min_version` one host on another node gets. Then another host is asked, which
-/// may have the version already.
+/// How long one remote host waits for `min_version`. Then another host is asked, which may have the version
+/// already.
 const HOST_WAIT: Duration = Duration::from_secs(1);
 
-/// Whatever a host has applied.
+/// Options that read whatever state a host has applied, without asking the leader.
 const LOCAL: ReadOptions = ReadOptions { consistency: Consistency::Local, min_version: None };
 
 /// Where a read is served.
 #[allow(clippy::large_enum_variant, reason = "it is only returned, and a box would cost an allocation")]
 enum ReadSource {
-    /// From this state, which is as fresh as asked for.
+    /// From this local store, which is as fresh as the read requires.
     Here(Arc<GroupStore>),
     /// Another node has served it.
     There(Option<ReadResponse>),
@@ -169,7 +169,8 @@ impl Shards {
         self.changes_or_rewrite(id, after_version, limit_bytes, false).await
     }
 
-    /// Like [`Self::changes`]. `with_rewrites`, the versions of a write with copies are summed up instead.
+    /// Returns the changes after an existing version. If `with_rewrites` is set, a write that appends copies
+    /// is returned as one rewrite instead of as its separate versions.
     pub async fn changes_or_rewrite(
         &self,
         id: &ConversationId,
@@ -244,7 +245,7 @@ impl Shards {
         self.ask_within(MIN_VERSION_WAIT, id, options, request).await
     }
 
-    /// Serves a request from whatever the replica on this node has applied. Makes one attempt.
+    /// Serves a request from whatever the replica on `node` has applied. Makes one attempt.
     async fn ask_node(
         &self,
         node: u128,
@@ -265,7 +266,7 @@ impl Shards {
         }
     }
 
-    /// As [`Shards::ask`], for a scan, which first waits for its searcher's turn.
+    /// Waits for the searcher's turn to scan, then serves the request here or forwards it.
     async fn ask_in_turn(
         &self,
         searcher: u64,
@@ -280,7 +281,7 @@ impl Shards {
         timeout(self.0.request_timeout, asking).await.map_err(|_| Unavailable::SearchLate)?
     }
 
-    /// As [`Shards::ask`], but waits for `min_version` up to `version_wait`.
+    /// Serves a request here or forwards it, and waits up to `version_wait` for `min_version`.
     async fn ask_within(
         &self,
         version_wait: Duration,

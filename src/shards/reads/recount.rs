@@ -29,19 +29,20 @@ use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
 use crate::tokens::{Estimator, LARGE_CSV_TOKENS, LARGE_TEXT_BYTES, Measured};
 
-/// Size of the [`CountCache`], and what an entry takes besides its counts.
+/// The size of the [`CountCache`], and the overhead of an entry besides its counts.
 const CACHE_BYTES: u64 = 8 << 20;
 const ENTRY_BYTES: u64 = 128;
-/// A cold read takes three attempts. Appends can cause more, so the last one plans with what it has.
+/// Most attempts to plan. A read with a cold cache takes three, and concurrent appends can cause more. The
+/// last attempt plans with the counts that are cached by then.
 const ATTEMPTS_MAX: usize = 6;
-/// Counts the reasoning of a model that has no estimator.
+/// The estimator that counts the reasoning of a model without an estimator of its own.
 const DEFAULT_ESTIMATOR: &str = "gpt-4o";
 
 /// A hash of the conversation's generation and of the model. So the cache has no IDs for an erasure to
 /// remove.
 type Scope = u64;
 
-/// How the model of a read counts.
+/// How tokens are counted for the model that a read names.
 #[derive(Clone, Copy)]
 pub(super) struct Counting<'a> {
     model: &'a str,
@@ -98,15 +99,16 @@ impl Estimators {
 
 pub(in crate::shards) struct CountCache(Cache<(Scope, Batch), Arc<Counts>, Weight>);
 
-/// What is known of the first messages of a batch.
+/// The cached counts of the first `counted` messages of a batch.
 #[derive(Clone, Default)]
 struct Counts {
     counted: usize,
-    /// Those whose stored count is too low: their position, the checksum of their body, and their count.
+    /// The messages whose stored count is too low: the position, body checksum and new count of each.
     larger: Vec<(usize, u32, Measured)>,
-    /// Likewise the replies with reasoning that the model drops, and their counts without it.
+    /// The replies with reasoning that the model drops: the position, body checksum and count without
+    /// reasoning.
     without_reasoning: Vec<(usize, u32, Measured)>,
-    /// Likewise the messages with a large CSV, and their counts with only its first rows.
+    /// The messages with a large CSV: the position, body checksum and count with only the CSV's first rows.
     first_rows: Vec<(usize, u32, Measured)>,
 }
 
@@ -130,9 +132,9 @@ impl CountCache {
 /// A batch with messages that are not counted yet.
 struct Missing {
     key: (Scope, Batch),
-    /// Without those messages, although it already says that they are `counted`.
+    /// The batch's counts so far. `counted` already includes `messages`, but their counts are still missing.
     counts: Counts,
-    /// The position, location and stored count of each.
+    /// The position, location and stored count of each uncounted message.
     messages: Vec<(usize, Location, u32)>,
 }
 
@@ -147,14 +149,15 @@ struct Recounted<'a> {
     old_reasoning: OldReasoning,
     /// The seq of the newest user message, if the model drops the reasoning before it. Otherwise 0.
     drops_before: u64,
-    /// The seqs of the messages that have lost reasoning, sorted, with its tokens.
+    /// The seq of each message whose reasoning is dropped, with the tokens of that reasoning. Sorted by seq.
     dropped: RefCell<Vec<(u64, u32)>>,
     /// Replies that are not counted yet may be mostly reasoning, and the window then reaches much further
     /// back. So their counts are divided by this, which lets one attempt find many missing batches.
     uncounted_divisor: u32,
-    /// For the same reason, an uncounted message that may be a large CSV counts as empty.
+    /// Whether an uncounted message that may be a large CSV counts as empty. The window may reach much
+    /// further back once the message is counted, so this lets one attempt find many missing batches.
     skips_uncounted_csv: bool,
-    /// The planner reads a run several times.
+    /// Caches the recounted runs, because the planner reads a run several times.
     runs: RefCell<Vec<Arc<EventRun>>>,
     missing: RefCell<Vec<Missing>>,
 }
@@ -240,7 +243,7 @@ impl History for Recounted<'_> {
     }
 }
 
-/// As [`look`], with the counts of a model for the window at a version.
+/// Calls `plan` through [`look`], with the token counts of a model for the window at a version.
 pub(super) async fn look_recounted<Q, T>(
     bodies: &BodyReader<'_>,
     cache: &Arc<CountCache>,
@@ -278,7 +281,7 @@ where
                 is_being_copied: c.copied_from().is_some(),
                 reads_first_rows,
                 old_reasoning,
-                // If this fails, so does the plan.
+                // The error can be ignored here, because planning then fails too.
                 drops_before: if drops {
                     newest_user_message(c, id, history, at_version).unwrap_or(0)
                 } else {

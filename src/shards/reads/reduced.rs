@@ -191,7 +191,7 @@ impl Reduced {
                 && plan.without_reasoning.binary_search(&message.seq).is_ok();
             let shorten = move || {
                 let body = String::from_utf8_lossy(&body);
-                // The plan has counted the text without that block.
+                // The plan has counted the text without its think block, so shorten that text.
                 let answer = if loses_block { without_think_block(&body) } else { None };
                 with_shortened(answer.as_deref().unwrap_or(&body), &results, names_recall)
             };

@@ -21,7 +21,8 @@ use crate::store::{GroupStore, Reading};
 /// Most events and about the most bytes that one call reads.
 const EVENTS_MAX: usize = 4_096;
 const BYTES_MAX: u64 = 8 << 20;
-/// How many bytes are read at a time: at first, since a common word is found immediately, and at most.
+/// How many bytes are read at a time. The first read is small, since a common word is found immediately.
+/// Later reads grow up to the maximum.
 const FIRST_READ_BYTES: u32 = 4 << 10;
 const READ_BYTES_MAX: u32 = 1 << 20;
 
@@ -102,13 +103,14 @@ fn keep_matches(
             Some(_) => has & !scan.found != 0 || has.count_ones() > most_terms,
             None => has == terms.all(),
         };
-        // Beyond ASCII, the standard library's check would take as long as the search.
+        // For text that is not ASCII, the standard library's UTF-8 validation would take as long as the
+        // search.
         let text = simdutf8::basic::from_utf8(&body).unwrap_or_default();
         let Some(found) = terms.in_message(text, search.view, search.in_all, is_wanted) else { continue };
         scan.found |= found.terms;
         let mut event = StoredEvent { hit: Some(found.snippet), ..event };
         if search.found.is_none() {
-            // A slice would keep all that was read with it.
+            // Copy the body, since a slice would keep the whole read buffer alive.
             fill(&mut event, Bytes::copy_from_slice(&body), selection);
             page.events.push(event);
         } else if found.terms.count_ones() > most_terms {
@@ -127,15 +129,15 @@ pub(in crate::shards) struct Bodies<'a> {
     store: &'a GroupStore,
     reading: &'a Reading,
     id: &'a ConversationId,
-    /// Of those that are not read yet.
+    /// The locations of the bodies that are not read yet.
     locations: &'a [Location],
-    /// The next one is last.
+    /// The bodies that were read and not yet returned, in reverse order.
     read: Vec<Option<Bytes>>,
     bytes: u32,
 }
 
 impl<'a> Bodies<'a> {
-    /// For a caller that needs all of them.
+    /// Starts with the largest batch size, for a caller that needs all the bodies.
     pub(in crate::shards) fn of_all(
         store: &'a GroupStore,
         reading: &'a Reading,
@@ -145,7 +147,8 @@ impl<'a> Bodies<'a> {
         Bodies { store, reading, id, locations, read: Vec::new(), bytes: READ_BYTES_MAX }
     }
 
-    /// The body of a trimmed message is empty. A message that no replica can read has none.
+    /// Returns the next body, or `None` at the end. The body of a trimmed message is empty, and that of a
+    /// message that no replica can read is `Some(None)`.
     pub(in crate::shards) fn next(&mut self) -> Result<Option<Option<Bytes>>, ReadError> {
         if let (true, Some(first)) = (self.read.is_empty(), self.locations.first()) {
             let mut bytes = 0;
@@ -157,7 +160,8 @@ impl<'a> Bodies<'a> {
             (batch, self.locations) =
                 self.locations.split_at(self.locations.iter().take_while(fits).count().max(1));
             self.bytes = READ_BYTES_MAX.min(self.bytes * 8);
-            // In this order, the neighbours of a scan from the newest message are read with one call.
+            // A scan from the newest message goes backwards. Reversing the batch lets adjacent bodies be read
+            // with one call.
             let batch: Vec<Location> = batch.iter().rev().copied().collect();
             self.read = match first.is_local() {
                 true => {

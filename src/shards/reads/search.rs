@@ -17,8 +17,8 @@ use crate::shards::{
     Selection, Shards, Unavailable,
 };
 
-/// About how many bytes one page scans. Looking at a conversation and listing more of them count as the next
-/// two amounts.
+/// About how many bytes one page scans. Each conversation is charged an additional `CONVERSATION_BYTES`, and
+/// each listing `LISTING_BYTES`.
 const PAGE_BYTES: u64 = 128 << 20;
 const CONVERSATION_BYTES: u64 = 16 << 10;
 const LISTING_BYTES: u64 = 1 << 20;
@@ -26,7 +26,8 @@ const LISTING_BYTES: u64 = 1 << 20;
 const PAGE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Most scans of one conversation for one page.
 const SCANS_MAX: usize = 4;
-/// How many conversations are listed at a time: at first, since a common word is in all of them, and later.
+/// How many conversations are listed at a time. The first listing is small, since a common word matches
+/// nearly every conversation.
 const FIRST_LISTED_MIN: usize = 32;
 const LISTED: usize = 1_000;
 
@@ -42,7 +43,7 @@ pub struct SearchQuery {
     pub resume: Option<Resume>,
 }
 
-/// Where the page before stopped inside a conversation.
+/// Where the previous page stopped inside a conversation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Resume {
     /// Identifies the conversation, since another one may have taken its position.
@@ -69,14 +70,14 @@ pub enum Hit {
         is_gap: bool,
         snippet: Snippet,
     },
-    /// In the value of this key.
+    /// A match in the metadata value of this key.
     Metadata(String, Snippet),
 }
 
 #[derive(Default)]
 struct Searched {
     hit: Option<Hit>,
-    /// Set if it is not decided yet.
+    /// Where to continue, if the scan stopped before it could decide whether the conversation matches.
     resume: Option<Resume>,
     bytes: u64,
     has_skipped_trimmed: bool,
@@ -180,7 +181,8 @@ impl Shards {
         }
         let metadata = std::str::from_utf8(&description.metadata).unwrap_or_default();
         searched.bytes += metadata.len() as u64;
-        // All conversations have the values of the filters, such as the ID of their user.
+        // Skip the values that the listing filters by, such as the user's ID, since every listed conversation
+        // has them.
         let is_searched = |key: &str, value: &str| {
             query.metadata_keys.as_ref().is_none_or(|keys| keys.iter().any(|it| it == key))
                 && !query.list.metadata.iter().any(|filter| filter.0 == key && filter.1 == value)
@@ -194,8 +196,9 @@ impl Shards {
     }
 }
 
-/// Reads a state that is at least as new as the listing. Nearly always the first one is, and waiting for a
-/// version would cache the record. `None` if the conversation is gone, even if its ID is in use again.
+/// Reads a state that is at least as new as the listing. Tries without `min_version` first: that state is
+/// nearly always new enough, and waiting for a version would cache the record. `None` if the conversation is
+/// gone, even if its ID is in use again.
 pub(in crate::shards) async fn read_as_listed<
     Page,
     Read: Future<Output = Result<Option<Page>, ReadError>>,

@@ -78,7 +78,8 @@ pub(super) fn leave_gaps(
 }
 
 impl Window {
-    /// The gaps for those of the caller's `sections` that the window reuses. `None` if it names another one.
+    /// Returns a gap for each of the caller's `sections` that the window reuses. `None` if the window refers
+    /// to a section that is not in `sections`.
     pub fn gaps(&self, sections: &[Arc<Section>]) -> Option<Vec<Gap>> {
         let gap = |reused: &Reused| {
             Some(Gap { before: reused.before, section: sections.get(reused.section)?.clone() })
@@ -86,7 +87,7 @@ impl Window {
         self.reused.iter().map(gap).collect()
     }
 
-    /// Makes later reads get the messages at these positions again.
+    /// Keeps the messages at these positions out of reusable sections, so that later reads fetch them again.
     pub fn keep_out_of_sections(&mut self, positions: &[usize]) {
         for at in positions {
             if let Some(fingerprint) = self.fingerprints.get_mut(*at) {

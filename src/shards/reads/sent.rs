@@ -14,7 +14,8 @@ use crate::shards::bodies::BodyReader;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards, StoredEvent};
 
-/// Nodes exchange the types of this file, so new fields need `#[serde(default)]`.
+/// Asks for a page of the events that a manifest names. Nodes exchange the types of this file, so new fields
+/// need `#[serde(default)]`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SentQuery {
     pub manifest: Manifest,
@@ -32,7 +33,7 @@ pub struct SentPage {
     pub summaries: Vec<SentSummary>,
     /// The events that were sent, as they are now.
     pub events: Vec<StoredEvent>,
-    /// The seqs of those that were removed since.
+    /// The seqs of the `events` that have been removed since they were sent.
     pub removed: Vec<u64>,
     pub has_more: bool,
 }

@@ -16,7 +16,8 @@ pub(in crate::shards) const CONCURRENT: usize = 4;
 pub(in crate::shards) struct ScanTurns {
     /// Searches get half of the cores.
     threads: Arc<Semaphore>,
-    /// At most one for each request in progress, and those that have ended since the last one began.
+    /// The concurrency limit of each searcher. There is at most one entry for each request in progress, plus
+    /// the entries of ended requests, which are removed when the next entry is added.
     searchers: Mutex<HashMap<u64, Weak<Semaphore>>>,
 }
 

@@ -9,11 +9,11 @@ use crate::shards::blocking::run_blocking;
 use crate::shards::{ReadError, Window, WindowMessage, WindowNote};
 use crate::tokens::LARGE_TEXT_BYTES;
 
-/// Content is withheld in steps of one part in this many of the budget, since each step misses the prompt
-/// cache.
+/// Content is withheld in steps of `1 / STEPS` of the budget, since each step misses the prompt cache.
 const STEPS: u64 = 4;
 
-/// `spare_tokens` is the part of the budget that the plan has left.
+/// Withholds unplanned content until the window fits. `spare_tokens` is the part of the budget that the plan
+/// has left.
 pub(super) async fn fit(
     window: &mut Window,
     spare_tokens: u64,
@@ -34,7 +34,7 @@ pub(super) async fn fit(
             is_open_turn = false;
             continue;
         };
-        // The next window may decide otherwise.
+        // Keep this message out of reusable sections, since the next window may withhold other content.
         window.fingerprints[at] = None;
         let is_required = age == 0 || is_files && is_open_turn && at >= after_gaps;
         is_open_turn &= !is_files;

@@ -62,8 +62,8 @@ impl Shards {
 }
 
 impl Watcher {
-    /// The conversation's newest version here, or more than any if it is erased. `None` if the group is
-    /// hosted elsewhere.
+    /// The conversation's newest version here, or [`ERASED`], which exceeds every version. `None` if the
+    /// group is hosted elsewhere.
     pub fn version(&self) -> Option<u64> {
         self.local.as_ref().map(LocalWatch::version)
     }
@@ -82,7 +82,8 @@ impl Watcher {
         let mut search = Search::new(attached, group);
         let mut pause = PAUSE_MIN;
         if self.is_erased() {
-            // This was reported before. What is awaited may be a new generation, which has another channel.
+            // The erasure was reported before. The caller may now wait for a new generation, which has
+            // another channel.
             self.local = None;
         }
         loop {
@@ -115,13 +116,14 @@ impl Watcher {
 
 /// Follows the version of this node's replica.
 ///
-/// Hundreds of streams on all cores may wake for one message. Each lock that they share moves between the
-/// cores, so this takes few of them.
+/// Hundreds of streams on all cores may wake for one message. Each lock that they share bounces between the
+/// cores' caches, so this type takes few locks.
 struct LocalWatch {
     versions: watch::Receiver<u64>,
     /// The version that was last marked as seen. Reading the channel takes its lock.
     known: u64,
-    /// Says that groups may have moved. In a set, a stream is polled only once it was woken itself.
+    /// Yields when groups may have moved. `SelectAll` polls its stream only after that stream was woken, not
+    /// on every wake-up of the task.
     moves: SelectAll<BoxStream<'static, ()>>,
 }
 
@@ -133,7 +135,7 @@ impl LocalWatch {
     async fn beyond(&mut self, seen: u64) -> News {
         // A caller that finds nothing new calls again immediately. It must not occupy its thread forever.
         consume_budget().await;
-        // Not `known`: the version falls if an erased id gets a new generation.
+        // Compare the current version, not `known`: the version falls if an erased ID gets a new generation.
         while self.version() <= seen {
             tokio::select! {
                 biased;

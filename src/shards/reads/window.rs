@@ -32,8 +32,8 @@ const REQUEST_BYTES_MAX: u64 = 20_000_000;
 const RUNS_READ_MAX: usize = 8;
 /// Most messages that a [`Forecast`] has counted again. An older billed input is only used for its surplus.
 const RECOUNTED_MESSAGES: usize = 32;
-/// Most messages that are read to find a model's name. A response may be several, and a stopped one may lack
-/// it.
+/// Most messages that are read to find a model's name. One reply may be stored as several messages, and a
+/// stopped reply may lack the name.
 const REPLIES_READ_MAX: usize = 4;
 /// Larger messages are not read to confirm a [`Stall`]. They are mostly files.
 const STALL_BODY_BYTES_MAX: u32 = 64 << 10;
@@ -125,8 +125,8 @@ pub(super) async fn resolve_alias(
         let name = named_by(body);
         let rule = match name.as_deref().map(Model::named) {
             Some(model) if !model.is_unknown() => model.binding,
-            // It may be any Claude, and a framework's parts do not show their signatures. No version needs
-            // outdated reasoning of earlier turns, and the newer ones reject it.
+            // The model may be any Claude, and a framework's parts do not show their signatures. No Claude
+            // model needs outdated reasoning of earlier turns, and the newer ones reject it.
             _ if !for_request && is_from_signing_provider(body) => Some(ReasoningRule::NeededInOpenTurn),
             _ => None,
         };
@@ -137,7 +137,7 @@ pub(super) async fn resolve_alias(
     Ok((None, None))
 }
 
-/// What the bodies say about the calls of a stall.
+/// Reads the messages of a stall, and returns the model calls that they describe.
 async fn stalled_calls(bodies: &BodyReader<'_>, stall: &Stall) -> Result<Vec<unread::Call>, ReadError> {
     let mut calls = Vec::new();
     for call in stall.calls.iter().take_while(|call| call.reply.1.len <= STALL_BODY_BYTES_MAX) {

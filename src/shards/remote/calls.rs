@@ -55,7 +55,8 @@ impl From<ReadError> for ReadFailed {
 }
 
 impl ReadResult {
-    /// Tries both kinds in turn. Deriving this would first build a tree of the whole response.
+    /// Tries to decode each variant in turn. A derived decoder would first build a tree of the whole
+    /// response.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Undecodable> {
         decode(bytes).map(Self::Some).or_else(|error| decode(bytes).map(Self::None).map_err(|_| error))
     }
@@ -100,7 +101,7 @@ impl ListCall {
         }
     }
 
-    /// What another node asks for. The method of the call says in which order.
+    /// Converts another node's call into a query. `order` comes from the call's method.
     pub(super) fn query(self, order: ListOrder) -> Result<ListQuery, Unavailable> {
         Ok(ListQuery {
             order,

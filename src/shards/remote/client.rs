@@ -26,7 +26,7 @@ use crate::store::Topic;
 /// How much longer than its limit the response to a wait may take.
 const WAIT_GRACE: Duration = Duration::from_secs(2);
 
-/// The other nodes, as far as `T` reaches them.
+/// Calls other nodes over the transport `T`.
 pub(in crate::shards) struct Client<T>(pub T);
 
 impl<T: RequestTransport> Client<T> {
@@ -65,7 +65,7 @@ impl<T: RequestTransport> Links for Client<T> {
         };
         Box::pin(async move {
             let response = self.0.call(to, Method::ForwardWrite, body, limit).await?;
-            // It may have been applied.
+            // If the response cannot be decoded, the write may still have been applied.
             WriteOutcome::decode(response).map_err(|error| CallError::Lost(bad_leader_response(error)))
         })
     }
@@ -156,7 +156,7 @@ impl<T: RequestTransport> Links for Client<T> {
     ) -> BoxFuture<'_, Result<ErasurePage, Missed>> {
         Box::pin(async move {
             match self.ask::<_, ErasuresResponse>(to, Method::Erasures, query, limit).await {
-                // No cluster with such a node has ever erased anything.
+                // A node that does not know this method is so old that its cluster has never erased anything.
                 Err(Unavailable::Call(CallError::Rejected(why)))
                     if why == unknown_method(Method::Erasures as u16) =>
                 {

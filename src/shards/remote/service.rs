@@ -124,7 +124,8 @@ impl Shards {
         command: Bytes,
     ) -> Result<WriteOutcome, String> {
         let entry = self.admit(&command).map_err(|error| error.to_string())?;
-        // Its node may have waited for the cluster's protocol, and then for a leader.
+        // The forwarding node may have waited for the cluster's protocol, and then for a leader, so allow two
+        // timeouts.
         let stamp = attached.check_stamp(&entry, 2 * self.0.request_timeout);
         check(group, entry)?;
         if let Err(why) = stamp {
@@ -172,7 +173,7 @@ impl Shards {
         Ok(response.map_or(ReadResult::None(ReadFailed::Absent), ReadResult::Some))
     }
 
-    /// As [`Self::acquire_read_permit`], for a request about one conversation.
+    /// Waits for a permit to serve this read of another node. Reads for a fork have a separate limit.
     async fn acquire_permit_for(&self, request: &ReadRequest) -> Result<OwnedSemaphorePermit, Unavailable> {
         if request.is_for_a_fork() {
             return self.0.served.acquire_source_read(self.0.request_timeout).await;
@@ -262,7 +263,7 @@ fn check(group: u16, entry: GroupCommand) -> Result<(), String> {
         }
         GroupCommand::ErasuresDone(_) | GroupCommand::AbsentArchive(_) => true,
         GroupCommand::RestoredErasures(restored) => group == u16::from(restored.group),
-        // Only the leader joins writes.
+        // A forwarded entry has exactly one write, since only the leader joins writes.
         GroupCommand::Chunks(writes) => matches!(&writes[..], [(write, _)] if belongs(&write.id)),
     };
     if all_belong { Ok(()) } else { Err("the conversation belongs to another group".to_owned()) }

@@ -24,7 +24,7 @@ pub(in crate::shards) trait RequestTransport: Send + Sync + 'static {
 /// The range of the methods below.
 pub(in crate::shards) const METHODS: std::ops::RangeInclusive<u16> = 16..=31;
 
-/// Makes the enum and the search by number from one list, so that neither can lack a method.
+/// Generates the enum and its lookup by number from one list, so that neither can lack a method.
 macro_rules! methods {
     ($( $(#[doc = $what:literal])+ $method:ident = $number:literal, )+) => {
         /// Calls that nodes make for requests. Other versions use the same numbers, so they must not change.
@@ -45,7 +45,8 @@ macro_rules! methods {
     };
 }
 
-/// The words with which a node rejects a method that it does not know. They must not change.
+/// The error message with which a node rejects a method that it does not know. Callers compare it, so it must
+/// not change.
 pub(in crate::shards) fn unknown_method(number: u16) -> String {
     format!("unknown method {number}")
 }
@@ -61,11 +62,11 @@ methods! {
     WaitBeyond = 19,
     /// Asks for a page of the listing of some groups, in the order of ids.
     List = 20,
-    /// Like [`Self::List`], with the newest first.
+    /// Asks for a page of the listing of some groups, the most recently updated first.
     ListNewest = 21,
-    /// Asks the leader of an erasure's group how far the erasure is.
+    /// Asks the leader of an erasure's group for the erasure's progress.
     Erasure = 22,
-    /// Asks the leader of a group which erasures there were.
+    /// Asks the leader of a group for a page of its erasures.
     Erasures = 23,
     /// Asks for a page of the listing of some groups, the most recently created first.
     ListCreated = 24,

@@ -31,7 +31,7 @@ pub(in crate::shards) enum ReadResult {
     None(ReadFailed),
 }
 
-/// Why a read has no [`ReadResponse`]. No variant may have the name of one of those.
+/// Why a read has no [`ReadResponse`]. No variant may share its name with a variant of [`ReadResponse`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::shards) enum ReadFailed {
     /// The conversation does not exist.
@@ -98,7 +98,7 @@ pub(in crate::shards) enum ListResponse {
     Internal(String),
 }
 
-/// How far an erasure is.
+/// The progress of an erasure.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(in crate::shards) enum ErasureResponse {
     Known(ErasureStatus),

@@ -21,7 +21,7 @@ pub trait Assembler: Send + Sync + 'static {
     fn assemble(&self, reply: &ClosedReply) -> Finished;
 }
 
-/// What a reply adds up to.
+/// The result of assembling a reply's chunks.
 #[derive(Debug)]
 pub struct Finished {
     pub status: ReplyStatus,
@@ -47,7 +47,7 @@ pub struct ClosedReply {
     /// The body of the message that it continues.
     pub continued: Option<Bytes>,
     pub status: ReplyStatus,
-    /// The note of the writer's end comes last.
+    /// The reply's chunks. If the writer ended the reply with a note, the note comes last.
     pub chunks: Vec<Bytes>,
 }
 
@@ -80,7 +80,8 @@ impl Shards {
         Ok(finished?.0)
     }
 
-    /// Returns the reply's current state, and what its chunks add up to unless it has ended.
+    /// Returns the reply's current state and, unless the reply has ended, the result of assembling its
+    /// chunks.
     pub(super) async fn assemble(
         &self,
         id: &ConversationId,
@@ -115,7 +116,8 @@ impl Shards {
             let _memory = memory;
             assembler.assemble(&closed)
         });
-        // A reply that cannot end would block its conversation. So it ends without events if it must.
+        // A reply that cannot end would block its conversation. So if the assembler panics, the reply ends
+        // without events.
         let assembled = match assembled.await {
             Ok(assembled) => assembled,
             Err(error) if error.is_panic() => {
@@ -127,8 +129,8 @@ impl Shards {
         Ok((current, Some(assembled)))
     }
 
-    /// `None` if the body is unreadable. The reply's first chunks have the parts of that message, so it can
-    /// end all the same.
+    /// Reads the body of the message that a reply continues. `None` if the body is unreadable: the reply's
+    /// first chunks contain that message's parts, so the reply can still end.
     async fn continued_body(&self, id: &ConversationId, seq: u64) -> Result<Option<Bytes>, ReadError> {
         match self.events(id, EventsQuery::only(seq), ReadOptions::default()).await {
             Err(error @ ReadError::Unavailable(_)) => Err(error),
@@ -136,7 +138,7 @@ impl Shards {
         }
     }
 
-    /// Reads from a state that has the closing of this reply.
+    /// Reads a closed reply linearizably, so that the state includes the closing.
     async fn read_closed(
         &self,
         id: &ConversationId,

@@ -24,8 +24,9 @@ impl Shards {
         }
     }
 
-    /// The seq of the newest interrupted reply at the end of the transcript, or 0. Only its body says so,
-    /// which apply cannot read. Any replica will do, since apply knows the replies of the last minutes.
+    /// The seq of the newest interrupted reply at the end of the transcript, or 0. Only a message's body
+    /// marks it as interrupted, and applying a command cannot read bodies. Any replica will do, since the
+    /// record itself remembers the replies of the last minutes.
     pub async fn interrupted_seq(&self, id: &ConversationId) -> Result<u64, ReadError> {
         let query = EventsQuery {
             descending: true,
@@ -43,7 +44,8 @@ impl Shards {
         Ok(events.iter().find(|event| is_interrupted(&event.body)).map_or(0, |event| event.seq))
     }
 
-    /// Rejects if the reply has output that its end would append after the messages that it takes now.
+    /// Rejects taking queued messages while the reply has unsaved output. The reply's end would append that
+    /// output after the taken messages.
     pub async fn check_between_rounds(&self, id: &ConversationId, reply: &ReplyId) -> Result<(), ReplyError> {
         let mut page =
             self.reply(id, reply, None, ReadOptions::default()).await?.ok_or(Rejection::NotFound)?;

@@ -35,7 +35,7 @@ impl Shards {
         self.ask_replies(id, query, options).await
     }
 
-    /// A page that has the end of a reply. Its chunk is the reply's report, if that has one.
+    /// Reads an ended reply. The page's only chunk is the reply's report, if it has one.
     pub async fn reply_report(
         &self,
         id: &ConversationId,
@@ -55,7 +55,8 @@ impl Shards {
         Ok(None)
     }
 
-    /// The last reply with its report, if it ended without events and the conversation has not gone on.
+    /// The last reply with its report, if it ended without events and the conversation has not continued
+    /// since.
     pub async fn last_empty_reply(
         &self,
         id: &ConversationId,

@@ -1,5 +1,5 @@
-//! Clears the way for a command, and proposes it again: stops the open replies if it asks for that, and lets
-//! queued messages join before its own.
+//! Removes what has blocked a command, and proposes the command again. Stops the open replies if the command
+//! asks for that, and appends queued messages before the command's own.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ use crate::shards::{Shards, Unavailable, WriteError};
 const ROUNDS_MAX: usize = 4;
 
 impl Shards {
-    /// Goes on with a command whose `outcome` is that replies are open, or messages are queued.
+    /// Retries a command that was rejected with `outcome` because replies are open or messages are queued.
     pub(in crate::shards) async fn take_turn(
         &self,
         command: Bytes,
@@ -44,7 +44,7 @@ impl Shards {
             for reply in replies {
                 match self.stop_reply(&command.id, reply).await {
                     Ok(stopped) => version = version.max(stopped.end.map(|end| end.version)),
-                    // The next attempt tells what has become of the conversation.
+                    // The next attempt of the command reports the conversation's new state.
                     Err(ReplyError::Rejected(_)) => {}
                     Err(ReplyError::Write(error @ (WriteError::Draining | WriteError::Full))) => {
                         return Err(error);
@@ -61,7 +61,8 @@ impl Shards {
         Ok(outcome)
     }
 
-    /// `version` is the one at which everything else about the command held.
+    /// Appends the queued messages ahead of `command`. `version` is the version at which the command's other
+    /// preconditions held.
     async fn take_queued_before(&self, command: &mut Command, version: u64) -> Result<(), WriteError> {
         let take = Action::TakeQueued(TakeQueued { by: None, interrupts: true });
         let guard = Guard { version: Some(version), ..Guard::default() };
@@ -69,7 +70,7 @@ impl Shards {
             self.stamped(Command { guard, ..Command::new(command.id.clone(), command.now_ms, take) }).await?;
         match self.replicate(group_of(&command.id), take).await {
             Ok(Outcome::Written(written)) => command.follow_replies(written.version),
-            // The next attempt tells what has become of the conversation.
+            // The next attempt of the command reports the conversation's new state.
             Ok(_) => {}
             // Whatever became of the queue, the command itself was not applied.
             Err(WriteError::UnknownOutcome(why)) => return Err(Unavailable::Reported(why.to_string()).into()),

@@ -10,12 +10,12 @@ use crate::conversation::{
 use crate::shards::routing::placement::group_of;
 use crate::shards::{ReadError, Shards, WriteError};
 
-/// What a beginning has done.
+/// The result of beginning a reply.
 #[derive(Debug)]
 pub enum Begun {
     New(ReplyInfo),
     TakenOver(ReplyInfo),
-    /// Nothing: the reply had begun before. The caller is not its writer.
+    /// The reply had already begun, so nothing has changed. The caller is not its writer.
     Repeated(ReplyInfo),
 }
 
@@ -94,7 +94,8 @@ impl Shards {
         self.finish_reply(id, closed).await
     }
 
-    /// Takes a step for this very reply. Returns its new state, and whether the step had an effect.
+    /// Proposes a step for this reply, and not for a later reply with the same ID. Returns the reply's new
+    /// state, and whether the step had an effect.
     pub(in crate::shards) async fn step_reply(
         &self,
         id: &ConversationId,

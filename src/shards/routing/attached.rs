@@ -72,7 +72,7 @@ impl Attached {
         self.placement.borrow().clone()
     }
 
-    /// Has an item whenever groups may have moved, from now on. Ends when the node stops.
+    /// Yields an item whenever groups may have moved, from now on. Ends when the node stops.
     pub(in crate::shards) fn placement_changes(&self) -> impl Stream<Item = ()> + use<> {
         let mut placement = self.placement.clone();
         placement.mark_unchanged();
@@ -97,7 +97,7 @@ impl Attached {
         }
     }
 
-    /// Sets that node. `None` forgets it.
+    /// Sets the node to ask first for a group that is not hosted here. `None` forgets the node.
     pub(super) fn remember_node(&self, group: u16, node: Option<u128>) {
         let mut remembered = self.remembered.lock();
         match node {

@@ -23,7 +23,7 @@ impl Deadline {
         Self::with_retries(limit, limit.min(RETRY_MAX))
     }
 
-    /// A deadline with new attempts for as long as `retries` says.
+    /// A deadline that allows new attempts for the duration `retries`.
     pub(in crate::shards) fn with_retries(limit: Duration, retries: Duration) -> Self {
         let now = Instant::now();
         Self { retry_until: now + retries, respond_by: now + limit }

@@ -1,4 +1,5 @@
-//! Waiting for what a fork lacks. It is on its way, so few clients have to know of it.
+//! Retries requests that need data which is still being copied to a fork. The data arrives soon, so few
+//! clients see an error.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(320);
 
-/// The attempts at a request about a conversation that may be a fork.
+/// The deadline and backoff for retrying a request about a conversation that may be a fork.
 pub(in crate::shards) struct CopyWait {
     until: Instant,
     pause: Duration,

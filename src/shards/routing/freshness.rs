@@ -76,8 +76,9 @@ impl Attached {
         missed.pop().map_or(Ok(()), |(_, why)| Err(why))
     }
 
-    /// As [`Attached::refresh_all`], but tries again as long as the deadline permits. Replicas that are up to
-    /// date stay so. On a busy machine hardly ever do all of hundreds of groups have a leader at one moment.
+    /// Brings many replicas up to date, and retries the failed ones as long as the deadline permits. Replicas
+    /// that have succeeded are not refreshed again: on a busy machine, hundreds of groups hardly ever all
+    /// have a leader at the same moment.
     pub(in crate::shards) async fn refresh_each(
         &self,
         replicas: &[Arc<dyn LocalReplica>],

@@ -62,7 +62,7 @@ impl Indexes {
             let mut indexes = self.many(key.0, &[key.1]).await;
             let index = indexes.pop().expect("one group, one index");
             for waiter in waiters {
-                // The read was cancelled.
+                // Sending fails only if the read was cancelled.
                 let _ = waiter.send(index.clone());
             }
             let mut waiting = self.waiting.lock();

@@ -37,17 +37,17 @@ const INTERVAL_MAX: Duration = Duration::from_millis(240);
 /// What a write in progress adds to the interval of a node with one core, for each replica of its group.
 /// Between the bounds, a core thus stores about 2,000 writes a second.
 const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(500);
-/// The interval lasts at least as long as this many commits. They slow down with whatever is short: the CPU,
+/// The interval lasts at least as long as this many commits. Commits slow down with any bottleneck: the CPU,
 /// the disk or another node.
 const INTERVAL_COMMITS: u32 = 3;
-/// About how many commits their usual time is averaged over.
+/// About how many commits the moving average of the commit time covers.
 const AVERAGED_COMMITS: u32 = 64;
-/// An entry waits for the other writers of its group for up to one of this many parts of the interval.
+/// An entry waits for the other writers of its group for up to `1 / GATHER_PARTS` of the interval.
 const GATHER_PARTS: u32 = 4;
 /// A writer that sends this much in one write has more waiting. Pacing would only slow it down.
 const BULK_BYTES: usize = CHUNK_PAGE_BYTES / 2;
-/// Waits end at common times, so that the entries of many groups share a sync and a packet. Short
-/// intervals have twice as many of these times.
+/// Waits end on a common grid of times, so that the entries of many groups share a sync and a packet. Short
+/// intervals use a grid with half this spacing.
 const GRID: Duration = Duration::from_millis(20);
 /// How long to wait for an entry's outcome before it counts as unknown.
 const COMMIT_MAX: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ pub(super) struct ReplyLanes {
 
 /// What the entries of all lanes have in common.
 struct Commits {
-    /// How long they take from proposal to outcome: a moving average.
+    /// The moving average of an entry's time from proposal to outcome.
     usual: Mutex<Duration>,
     metrics: Metrics,
 }
@@ -79,15 +79,17 @@ struct Lane {
 
 #[derive(Default)]
 struct Gathered {
-    /// A task will propose these. Proposals are limited in bytes, which bounds this queue.
+    /// The writes that a task will propose next. Proposals are limited in bytes, which bounds this queue.
     waiting: Vec<Waiting>,
-    /// How often the waiting writes were taken. A task that comes too late leaves the next ones alone.
+    /// How often `waiting` was taken. A task that finds another count than at its start is late, and takes
+    /// nothing.
     taken: u64,
     /// The end of the newest interval.
     respond_at: Option<Instant>,
-    /// How many writes that interval has.
+    /// How many writes have arrived in the newest interval.
     writes: usize,
-    /// How many the one before it had. Once as many have arrived, no more are waited for.
+    /// How many writes arrived in the previous interval. Once as many have arrived again, the lane stops
+    /// waiting for more.
     expected: usize,
 }
 
@@ -158,9 +160,10 @@ impl Attached {
         Ok(outcome)
     }
 
-    /// Proposes the beginning of a reply, unless the group has too many open ones.
+    /// Proposes the beginning of a reply, unless the group has too many open replies.
     ///
-    /// Apply cannot judge that: after a snapshot, other conversations may be ahead of the entry.
+    /// The limit cannot be checked when the entry is applied: after a snapshot, other conversations may be
+    /// ahead of the entry.
     pub(super) async fn begin_reply_here(&self, replica: &dyn LocalReplica, command: Bytes) -> Written {
         let _turn = self.reply_lanes.lanes[usize::from(replica.group())].beginning.lock().await;
         let store = replica.store();
@@ -268,7 +271,8 @@ async fn propose(
     }
 }
 
-/// Unlike a timer, this does not round a time that has passed up to the next millisecond.
+/// Sleeps until `time`. Returns immediately if that has passed, whereas a timer would round it up to the next
+/// millisecond.
 async fn wait_until(time: Instant) {
     if Instant::now() < time {
         sleep_until(time).await;

@@ -73,7 +73,7 @@ impl CallLimits {
         acquire(&self.reads, deadline).await
     }
 
-    /// As [`Self::acquire_read`], for a read of a fork's source.
+    /// Waits until one more read of a fork's source may be sent to another node.
     pub(in crate::shards) async fn acquire_source_read(
         &self,
         deadline: &Deadline,
@@ -81,7 +81,7 @@ impl CallLimits {
         acquire(&self.source_reads, deadline).await
     }
 
-    /// `None` if this node already waits at other hosts as often as it may.
+    /// Returns a permit to wait at another host. `None` if this node has reached its limit of such waits.
     pub(in crate::shards) fn try_acquire_wait(&self) -> Option<SemaphorePermit<'_>> {
         self.waits.try_acquire().ok()
     }
@@ -135,7 +135,7 @@ impl ServedLimits {
         permit.ok().and_then(Result::ok).ok_or(Unavailable::HostBusy)
     }
 
-    /// As [`Self::acquire_read`], for a read of a fork's source.
+    /// Waits until one more read of a fork's source may be served.
     pub(in crate::shards) async fn acquire_source_read(
         &self,
         wait_max: Duration,
@@ -144,7 +144,7 @@ impl ServedLimits {
         permit.ok().and_then(Result::ok).ok_or(Unavailable::HostBusy)
     }
 
-    /// `None` if too many nodes wait here.
+    /// Returns a permit to serve another node's wait. `None` if too many waits are in progress here.
     pub(in crate::shards) fn try_acquire_wait(&self) -> Option<SemaphorePermit<'_>> {
         self.waits.try_acquire().ok()
     }

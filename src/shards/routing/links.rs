@@ -26,7 +26,7 @@ pub(in crate::shards) const WAIT_MAX: Duration = Duration::from_secs(10);
 /// its replicas are not cut off.
 pub(in crate::shards) const NOTICE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The other nodes. They never forward what they are asked.
+/// Calls to the other nodes, which never forward a request that they receive.
 pub(in crate::shards) trait Links: Send + Sync + 'static {
     fn is_up(&self, node: u128) -> bool;
     /// The most bytes that every node in reach accepts in one call.
@@ -73,7 +73,7 @@ pub(in crate::shards) trait Links: Send + Sync + 'static {
         to: u128,
         query: &'a NoticeQuery,
     ) -> BoxFuture<'a, Result<Notice, Unavailable>>;
-    /// Asks the leader of an erasure's group how far the erasure is.
+    /// Asks the leader of an erasure's group for the erasure's progress.
     fn erasure(
         &self,
         to: u128,
@@ -125,7 +125,7 @@ pub(in crate::shards) enum ReadIndex {
 pub(in crate::shards) struct ForwardedRead<'a> {
     pub id: &'a ConversationId,
     pub options: ReadOptions,
-    /// How long that node waits for `min_version`, if not as long as this one would.
+    /// How long the host waits for `min_version`. `None` for the default.
     pub wait: Option<Duration>,
     pub request: &'a ReadRequest,
 }

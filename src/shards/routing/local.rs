@@ -32,8 +32,8 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     fn others_take_appends(&self) -> bool;
     /// Tells other nodes whether this one is ready, or would be if its disk had space.
     fn show_ready(&self, ready: bool);
-    /// How many more bytes must be free on the disk before the journal can shrink. 0 if that is not what it
-    /// lacks.
+    /// How many more bytes must be free on the disk before the journal can shrink. 0 if disk space is not the
+    /// obstacle.
     fn missing_to_reclaim(&self) -> u64;
     /// Whether a write to the disk has been stuck for so long that other nodes should lead.
     fn disk_hangs(&self) -> bool;
@@ -51,8 +51,8 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     fn is_halted_on(&self, node: u128, group: u16) -> bool;
     /// Whether this node has the newest state of all these groups and needs to ask no other one for that.
     fn is_alone_in(&self, groups: &[u16]) -> bool;
-    /// On the leader of these groups: as [`LocalReplica::read_index`], for all of them together. `None` for a
-    /// group that has to be asked separately.
+    /// On the leader of these groups: returns the [`LocalReplica::read_index`] of each, confirmed for all
+    /// groups together. `None` for a group that has to be confirmed separately.
     fn read_indexes<'a>(&'a self, groups: &'a [u16]) -> BoxFuture<'a, Vec<Option<u64>>>;
     /// On a follower of these groups: their read indexes, if its votes and the leader's confirm them all.
     fn read_indexes_from<'a>(
@@ -74,9 +74,9 @@ pub(in crate::shards) trait LocalReplica: Send + Sync + 'static {
     /// Waits until [`LocalReplica::leader`] may have changed.
     fn leader_changed(&self) -> BoxFuture<'_, ()>;
     fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Outcome, WriteFailure>>;
-    /// Whether its state has every write that was acknowledged, and no other node needs to be asked for that.
+    /// Whether this replica is known to have applied every acknowledged write, without asking another node.
     fn is_current(&self) -> bool;
-    /// Whether it knows that it may lack entries that it had acknowledged.
+    /// Whether this replica knows that it may lack entries that it had acknowledged.
     fn has_lost_entries(&self) -> bool;
     /// On the leader: returns a log index. State applied up to it includes every write acknowledged before
     /// the call.

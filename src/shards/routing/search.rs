@@ -96,7 +96,8 @@ impl<'a> Search<'a> {
         self.attached.remember_node(self.group, Some(node));
     }
 
-    /// Remembers a host that has what another one lacked. The next search begins there.
+    /// Remembers a host that had a version which an earlier attempt did not find. The next search begins
+    /// there.
     pub(in crate::shards) fn found_at(&self, node: u128) {
         if self.attempt > 0 {
             self.attached.remember_node(self.group, Some(node));

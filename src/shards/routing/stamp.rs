@@ -19,7 +19,7 @@ impl Shards {
         let attached = self.attached()?;
         let group = group_of(&command.id);
         if !attached.local.knows_time_for(group) {
-            // Boxed, since nearly all writes do without it and should not take memory for it.
+            // Boxed, so that this rarely used future does not enlarge the future of every write.
             Box::pin(attached.await_time(group, Deadline::after(self.0.request_timeout))).await?;
         }
         command.now_ms = now_ms();
@@ -42,8 +42,9 @@ impl Attached {
         Ok(())
     }
 
-    /// Rejects a forwarded command whose time a majority of the members contradicts. Its proposer may not
-    /// reach them. `age_max` is how long the command may have been under way.
+    /// Rejects a forwarded command whose time contradicts the clocks of a majority of the members. The
+    /// proposing node may be cut off from that majority. `age_max` is how long the command may have been in
+    /// transit.
     pub(in crate::shards) fn check_stamp(
         &self,
         entry: &GroupCommand,

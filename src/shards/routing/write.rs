@@ -24,8 +24,8 @@ use crate::trace::{self, Kind};
 const ENTRY_BYTES: usize = 4 << 10;
 
 impl Attached {
-    /// Replicates a command. Returns [`WriteError::UnknownOutcome`] immediately. If the command certainly was
-    /// not applied, tries again until the deadline.
+    /// Replicates a command. Retries until the deadline if the command certainly was not applied, and returns
+    /// [`WriteError::UnknownOutcome`] without a retry.
     pub(in crate::shards) async fn write(
         &self,
         group: u16,
@@ -105,8 +105,8 @@ impl Attached {
         self.local.can_spare_reserve() && (replica.group() == META_GROUP || frees_space())
     }
 
-    /// Rejects a command that is too large for the log. A node that does not accept it would be sent the
-    /// command for ever, and all later entries would have to wait.
+    /// Rejects a command that is too large for some node to accept. The leader would resend the entry to that
+    /// node for ever, and all later entries would have to wait.
     fn check_size(&self, command: &Bytes) -> Result<(), Unavailable> {
         let bytes = command.len();
         let bytes_max = self.links.body_bytes_max();

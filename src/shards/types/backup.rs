@@ -46,12 +46,12 @@ pub struct Cursor {
     pub version: u64,
     /// The number of the next idempotency key to read.
     pub key: u64,
-    /// How many keys were read before that.
+    /// How many idempotency keys have been read so far.
     pub keys: u64,
     /// Set once some checkpoints of a graph were read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoints: Option<CheckpointCursor>,
-    /// Whether the reader takes copies without their bodies. Release 0.3.0 cannot restore those.
+    /// Whether the reader accepts copies without their bodies. Release 0.3.0 cannot restore such copies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_copies: bool,
 }

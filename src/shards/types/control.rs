@@ -27,7 +27,7 @@ pub trait ClusterControl: Send + Sync + 'static {
     fn undemote<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
     /// Removes a node from the cluster for good.
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
-    /// Has the members do a task. Returns their reports by their names.
+    /// Runs a task on the members. Returns each member's report, by the member's name.
     fn delegate(&self, task: NodeTask) -> BoxFuture<'_, Result<BTreeMap<String, TaskReport>, ControlError>>;
 }
 
@@ -44,7 +44,7 @@ pub enum NodeTask {
     GiveUp(ConversationId),
     /// Keep the upgrade from becoming final.
     HoldUpgrade,
-    /// End that, and make the upgrade final.
+    /// End the hold, and make the upgrade final.
     FinishUpgrade,
 }
 
@@ -52,26 +52,26 @@ pub enum NodeTask {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskReport {
-    /// Why it has failed or has not responded.
+    /// Why the member failed or did not respond.
     pub error: Option<String>,
     /// The conversations with lost messages, each with the damaged files.
     pub lost: BTreeMap<String, Vec<String>>,
-    /// The conversations on which its replicas differ from those of another node, by that node's name.
+    /// The conversations on which the member's replicas differ from another node's, by that node's name.
     pub differing: BTreeMap<String, BTreeSet<String>>,
-    /// The groups that it could not compare in full, by the other node and the reason.
+    /// The groups that the member could not compare in full, by the other node and the reason.
     pub uncompared: BTreeMap<String, Vec<u16>>,
-    /// How many messages it has taken from the backup.
+    /// How many messages the member has repaired from the backup.
     pub repaired: u64,
-    /// The seqs that it has redacted.
+    /// The seqs that the member has redacted.
     pub redacted: Vec<u64>,
-    /// How many messages of summaries it has replaced.
+    /// How many messages of summaries the member has replaced.
     pub summaries: u64,
-    /// How many lost bodies it could not give up, because they are neither events nor summaries.
+    /// How many lost bodies the member could not give up, because they are neither events nor summaries.
     pub others: u64,
 }
 
 impl TaskReport {
-    /// Whether it has given up a conversation's lost messages, or has found that it cannot.
+    /// Whether the member has given up a conversation's lost messages, or has found that it cannot.
     pub fn has_judged_lost(&self) -> bool {
         !self.redacted.is_empty() || self.summaries > 0 || self.others > 0
     }
@@ -142,11 +142,11 @@ pub enum ZoneObstacle {
 /// An upgrade that is not final yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UpgradeStatus {
-    /// When it becomes final at the latest, as a Unix time in milliseconds. `None` while it waits.
+    /// When the upgrade becomes final at the latest, as a Unix time in milliseconds. `None` while it waits.
     pub final_at_ms: Option<u64>,
     /// The names of the nodes that are not upgraded yet.
     pub waits_for: Vec<String>,
-    /// The names of the nodes on which an operator holds it.
+    /// The names of the nodes on which an operator holds the upgrade.
     pub held_by: Vec<String>,
 }
 
@@ -203,7 +203,7 @@ pub enum LinkStatus {
         round_trip: Option<Duration>,
     },
     Down {
-        /// `None` if it was not tried yet.
+        /// How long the link has been down. `None` if no connection was attempted yet.
         lasting: Option<Duration>,
         why: Option<String>,
     },

@@ -1,4 +1,4 @@
-//! Erasures: the numbers that clients get for them, and how far each one is.
+//! Erasures: the numbers that clients get for them, and their progress.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::conversation::{ConversationId, Erasure, ErasureRecord, IdDigest, Iden
 use crate::shards::routing::placement::group_of;
 use crate::store::WipeReport;
 
-/// A number holds the group in its lowest bits, so that any node knows whom to ask. There are fewer groups
-/// than this.
+/// An erasure's number holds the group in its lowest bits, so that any node knows which group to ask. There
+/// are fewer groups than this.
 const GROUPS_MAX: u64 = 512;
 
 /// The number of an erasure that an entry at this log index has made. Unique in the cluster, and below 2^53
@@ -25,27 +25,28 @@ pub(in crate::shards) fn origin_of(number: u64) -> (u16, u64) {
     ((number % GROUPS_MAX) as u16, number / GROUPS_MAX)
 }
 
-/// How far an erasure is. Times are Unix times in milliseconds. Nodes send it to each other, so new fields
+/// The progress of an erasure. Times are Unix times in milliseconds. Nodes exchange this type, so new fields
 /// need `#[serde(default)]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasureStatus {
     /// The event that was redacted, or 0 if the whole conversation was erased.
     pub seq: u64,
     pub erased_at_ms: u64,
-    /// When it must be done.
+    /// The deadline by which the erasure must be done.
     pub due_at_ms: u64,
-    /// At this time no file of any member and no row of the archive had it any more.
+    /// When the erasure was done: no file of any member and no row of the archive contained the data any
+    /// more.
     pub done_at_ms: Option<u64>,
-    /// Empty once it is done.
+    /// What still holds the erased data. Empty once the erasure is done.
     pub waits_for: Vec<Obstacle>,
     /// Nodes that were removed from the cluster before they had wiped their files.
     pub left_with: Vec<String>,
-    /// It is done because an operator declared that no archive exists.
+    /// Whether the erasure counts as done because an operator declared that no archive exists.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub assumes_no_archive: bool,
 }
 
-/// What still has something that was erased.
+/// A place that still holds erased data, and so keeps an erasure from being done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     Node {
@@ -63,7 +64,7 @@ pub enum Obstacle {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasuresQuery {
     pub group: u16,
-    /// Only those by entries of the group's log after this index.
+    /// Only the erasures after this index of the group's log.
     pub after: u64,
     /// Always 0, and ignored. Nodes of release 0.7.0 require the field.
     pub since_ms: u64,
@@ -91,15 +92,16 @@ pub struct ErasurePage {
     pub source: Option<u128>,
 }
 
-/// Something that was erased. Nothing here tells whose it was, since backups keep this.
+/// An erased conversation or a redacted event. It contains no conversation ID, since backups keep these
+/// records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erased {
     /// Stands for the id of the conversation.
     pub id: IdDigest,
     /// The event that was redacted, or 0 if the whole conversation was erased.
     pub seq: u64,
-    /// For a conversation, all its versions are below this, and none of a later one by the same id is. For an
-    /// event, the version that redacted it.
+    /// For an erased conversation: a bound above all its versions. A later conversation with the same ID has
+    /// no version below it. For a redacted event: the version of the redaction.
     pub below_version: u64,
     pub at_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -115,7 +117,7 @@ impl From<&ErasureRecord> for Erased {
 
 /// Tells how far the members of the cluster have wiped their files.
 pub trait AskMembers: Send + Sync + 'static {
-    /// Asks all of them. Takes some seconds at most, even if nodes are out of reach.
+    /// Asks all members for their reports. Takes some seconds at most, even if nodes are out of reach.
     fn wiped(&self) -> BoxFuture<'_, Result<MemberReports, Unavailable>>;
 }
 
@@ -131,7 +133,7 @@ pub struct MemberReports {
 }
 
 impl MemberReports {
-    /// The nodes that were removed from the cluster since then.
+    /// The nodes that were removed from the cluster at `at_ms` or later.
     pub(in crate::shards) fn left_since(&self, at_ms: u64) -> Vec<String> {
         let left = self.removed.iter().filter(|(_, removed_ms)| *removed_ms >= at_ms);
         let mut names: Vec<String> = left.map(|(name, _)| name.clone()).collect();
@@ -165,7 +167,7 @@ impl MemberReports {
     }
 }
 
-/// A duration for people: two digits are enough.
+/// Formats a duration for people, rounded down to seconds, minutes, hours or days.
 pub fn rounded(duration: Duration) -> String {
     match duration.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
@@ -177,8 +179,8 @@ pub fn rounded(duration: Duration) -> String {
 
 /// Tells whether the archive still has rows of what was erased.
 pub trait AskArchive: Send + Sync + 'static {
-    /// The first of these erasures whose rows are still there: the log index of its entry, and why they are.
-    /// `erased` has each erasure with its log index, the oldest first.
+    /// Finds the oldest of these erasures that still has rows in the archive. Returns its log index, and why
+    /// the rows remain. `erased` contains each erasure with its log index, oldest first.
     fn oldest_with_rows(&self, group: u16, erased: &[(u64, ErasureRecord)]) -> Option<(u64, String)>;
 }
 

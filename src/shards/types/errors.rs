@@ -57,7 +57,7 @@ pub enum ReadError {
 /// Why a request was not served at present. It had no effect, so another attempt is safe.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    // This node.
+    // Causes on this node.
     #[error("the node is recovering its files")]
     Starting,
     #[error("the node has failed and is stopping")]
@@ -69,7 +69,7 @@ pub enum Unavailable {
     )]
     WrongClock,
 
-    // The group, as this node knows it.
+    // Causes in the group, as this node knows it.
     #[error("its group has no leader")]
     NoLeader,
     #[error("a majority of the group's nodes is out of reach")]
@@ -93,17 +93,16 @@ pub enum Unavailable {
     Group(#[from] ReadFailure),
     #[error("version {version} was not reached within {waited:?}")]
     Behind { version: u64, waited: Duration },
-    /// A fork lacks some of what was asked for, and its source cannot give it at present.
+    /// A fork lacks some of the requested data, and its source cannot supply it at present.
     #[error("the conversation is still being copied")]
     BeingCopied,
     #[error("a message is damaged on this node, and no other replica has supplied it yet")]
     Damaged,
 
-    // Another node.
-    /// For a write.
+    // Causes on another node. `NotLeader` is for a write.
     #[error("this node does not lead its group")]
     NotLeader,
-    /// For a read.
+    /// The node that was asked for a read does not lead the group.
     #[error("the node asked does not lead the group")]
     PeerNotLeader,
     #[error("the group is not hosted by the node asked")]
@@ -117,8 +116,7 @@ pub enum Unavailable {
     )]
     CommandTooLarge { bytes: usize, bytes_max: usize },
 
-    // Older nodes.
-    /// A member of the cluster cannot read the command.
+    // Causes during an upgrade: a member of the cluster cannot read the command.
     #[error("{name} speaks protocol {protocol}: upgrade it, or finish the upgrade if it is held")]
     OlderNode { name: String, protocol: u16 },
     #[error("the cluster did not agree in time that all nodes can read this command")]
@@ -138,7 +136,7 @@ pub enum Unavailable {
     #[error("the node asked has too many reads of other nodes")]
     HostBusy,
 
-    /// The words of another node or of a lower layer.
+    /// An error message from another node or from a lower layer.
     #[error("{0}")]
     Reported(String),
 }
@@ -148,7 +146,7 @@ pub enum Unavailable {
 pub enum UnknownOutcome {
     #[error("the command got no response in time")]
     Late,
-    /// The words of the leader or of the link to it.
+    /// An error message from the leader or from the link to it.
     #[error("{0}")]
     Reported(String),
 }

@@ -36,7 +36,7 @@ impl ListOrder {
         }
     }
 
-    /// The opposite of [`ListOrder::cursor`]. `None` if the text is not a position in this order.
+    /// Parses a [`ListOrder::cursor`]. `None` if the text is not a position in this order.
     pub fn position_at(self, cursor: &str) -> Option<ListPosition> {
         let (time, id) = match self {
             Self::Id => ("0", cursor),

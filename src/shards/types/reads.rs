@@ -52,7 +52,8 @@ pub struct WindowRead {
     /// The model whose token counts apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
-    /// Whether that is an alias, so that the model which the newest reply names decides about reasoning.
+    /// Whether `model` is an alias. If so, the model that the newest reply names decides how reasoning is
+    /// treated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_alias: bool,
     #[serde(flatten)]
@@ -112,7 +113,7 @@ pub struct Window {
     pub forecast: Option<Forecast>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<Receipt>,
-    /// What the receipt is to say about each event, as far as planning decides that.
+    /// What the receipt will record about each event, as far as planning decides that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest: Option<Manifest>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -129,10 +130,10 @@ pub struct Window {
     /// For [an alias](WindowRead::is_alias): the model that the newest reply names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reply_model: Option<String>,
-    /// The order of roles that the model needs. The edge sets it.
+    /// The order of roles that the model needs. The API layer sets it.
     #[serde(skip)]
     pub roles: Roles,
-    /// The model that the read names, or that its alias stands for. The edge sets it.
+    /// The model that the read names, or that its alias stands for. The API layer sets it.
     #[serde(skip)]
     pub model: Model,
     /// For a request: the seqs of the messages that were edited in place or lack parts, sorted.
@@ -141,7 +142,7 @@ pub struct Window {
     /// For a request, see [`ClosedCalls::upto_seq`](crate::conversation::ClosedCalls::upto_seq).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub closed_upto: u64,
-    /// Replies up to this seq leave no step of the fallback in force.
+    /// A fallback step that was recorded by a reply up to this seq no longer applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reset_after: Option<u64>,
     pub segments: Vec<Segment>,
@@ -166,8 +167,8 @@ pub struct Window {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Forecast {
     pub learned: Learned,
-    /// The messages from this seq on are to be counted again, so no gap hides them. If there is a billed
-    /// input, they begin with its reply.
+    /// The messages from this seq on are counted again, so none of them is left in a reused section. If there
+    /// is a billed input, the first of them is the reply that reported it.
     pub recount_from: u64,
 }
 
@@ -184,7 +185,7 @@ pub struct CompactionRead {
     pub query: CompactionQuery,
     /// The name of the estimator that counts the summary input.
     pub estimator: String,
-    /// As for a window.
+    /// The model whose token counts apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -231,7 +232,7 @@ pub struct StoredEvent {
     pub body: Bytes,
     pub token_count: u32,
     pub inserted_at_ms: u64,
-    /// It was rewound. Never set in streams, which deliver the rewind itself.
+    /// Whether the event was rewound. Never set in streams, which deliver the rewind itself.
     #[serde(default, rename = "taken_back", skip_serializing_if = "std::ops::Not::not")]
     pub rewound: bool,
     /// The token counts of its parts, if the query asked for them.
@@ -240,12 +241,13 @@ pub struct StoredEvent {
     /// The keys that were merged into its metadata, see [`Patches`](crate::conversation::Patches).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patch: Option<Bytes>,
-    /// If the query asked for versions: its original if it is a copy, and its versions if it has others.
+    /// Set if the query asked for message versions: `copy_of` is the original of a copy, and `versions` lists
+    /// the message's versions if it has several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<u64>,
-    /// If it ends the transcript, the versions of what followed it before a rewind.
+    /// For the last event of the transcript: the versions of the message that followed it before a rewind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub next_versions: Vec<u64>,
     /// If the query asked for them, see [`Tree::other_texts`](crate::conversation::Tree::other_texts).
@@ -297,7 +299,7 @@ pub struct EventsQuery {
     pub limit: usize,
     /// About how many bytes of bodies to return. At least one event is returned.
     pub limit_bytes: u64,
-    /// Read this instead of the log.
+    /// Read this part of the log instead of the whole log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<Selection>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -354,7 +356,7 @@ pub struct Search {
     /// Return every message that is scanned, for a caller that ranks them. Older hosts return only matches.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_all: bool,
-    /// Stands for the user, as far as the request tells. Searchers take turns.
+    /// Identifies the user, as far as the request reveals one. Scans are shared fairly between searchers.
     #[serde(skip)]
     pub searcher: u64,
 }
@@ -362,7 +364,7 @@ pub struct Search {
 /// How far a search has come in a conversation.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Scan {
-    /// The last event that it looked at.
+    /// The last event that was scanned.
     pub last_seq: Option<u64>,
     pub bytes: u64,
     pub found: TermSet,
@@ -387,7 +389,8 @@ pub struct EventPage {
     /// Set for a search.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scan: Option<Scan>,
-    /// The last of the copies that follow its events, if the reader has their messages already.
+    /// If the page's events are followed by copies of messages that the reader already has, the seq of the
+    /// last such copy. The next page begins after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub passed_seq: Option<u64>,
     /// If the query asked for them, see [`ClosedCalls::calls`](crate::conversation::ClosedCalls::calls).
@@ -415,13 +418,14 @@ pub type StreamedVersion = crate::conversation::StreamedVersion<StoredEvent>;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ChangePage {
     pub changes: Vec<StreamedVersion>,
-    /// Stands for the next changes, if the read asked for that. Then there are no others.
+    /// A summary of the next write, if that write appends copies and the read asked for rewrites. `changes`
+    /// is then empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rewrite: Option<Rewrite>,
     /// The conversation's version when the page was read.
     pub version: u64,
     pub status: Status,
-    /// As in [`EventPage`].
+    /// The version of the conversation's creation. It is not 0 if the ID had an earlier generation.
     #[serde(default)]
     pub first_version: u64,
 }

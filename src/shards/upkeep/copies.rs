@@ -1,16 +1,16 @@
-//! Copies forks. The leader of a source's group copies to each fork what the fork lacks: first the older
-//! records, then the bodies, the newest first. What is erased in the source meanwhile comes before more
-//! bodies. After all that it releases the pin.
+//! Copies forks. The leader of a source's group sends each fork what the fork lacks: first the older records,
+//! then the bodies, newest first. Redactions made in the source meanwhile are sent before further bodies.
+//! Finally the leader releases the pin.
 //!
-//! The pins are in the source's record, and the fork says itself what it lacks. So a new leader goes on
-//! where the old one was stopped, and it does no harm if two of them copy at the same time.
+//! The pins are in the source's record, and the fork itself reports what it lacks. So a new leader continues
+//! where the old one stopped, and it does no harm if two leaders copy at the same time.
 //!
 //! A node that dies between pinning the source and creating the fork leaves a pin without a fork. That pin is
 //! released once all members confirm that they are not creating the fork, or else after a long timeout.
 //!
 //! While any group on this node has pins, the node looks for them every 100 ms. That includes groups that
-//! another node leads, since this one may become their leader. Without pins it waits until the store tells
-//! of a new one.
+//! another node leads, since this one may become their leader. Without pins it waits until the store reports
+//! a new one.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -43,7 +43,7 @@ use crate::store::GroupStore;
 
 /// How often to look for pins while there are some.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A fork is created right after its pin. This is how long the first scan waits for that.
+/// How long the first scan after a new pin waits for the fork, which is created right after its pin.
 const CREATION: Duration = Duration::from_millis(20);
 /// Pause before a copy that failed is tried again, and the longest one if the fork does not exist yet.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -60,7 +60,8 @@ const BODIES_MAX: usize = 1_000;
 const BODIES_BYTES: u64 = 256 << 10;
 /// What this node copies in a second, so that clients get their share of the disk.
 const BYTES_PER_SECOND: u64 = 32 << 20;
-/// The command that creates a fork is no longer on its way once its pin is this many request timeouts old.
+/// Once a pin is this many request timeouts old, the command that creates its fork can no longer be in
+/// flight.
 const CREATION_TIMEOUTS: u32 = 6;
 /// The members are asked about a pin without a fork once it is this old.
 const ASK_AFTER: Duration = Duration::from_secs(2);
@@ -72,7 +73,7 @@ const IN_TRANSIT: Duration = Duration::from_secs(5);
 struct PendingCopy {
     /// The id of the source.
     id: ConversationId,
-    /// What the fork knows it by.
+    /// How the fork refers to the source.
     source: ForkSource,
     pin: ForkPin,
 }
@@ -128,8 +129,8 @@ impl Copier {
             Ok(true) => {
                 self.copies.succeeded();
             }
-            // The fork is about to be created, or the source is a fork that lacks something itself. Neither
-            // takes long as a rule.
+            // The fork is about to be created, or the source is itself a fork that is still being copied.
+            // Neither usually takes long.
             Ok(false) | Err(ForkError::Read(ReadError::Unavailable(Unavailable::BeingCopied))) => {
                 sleep(since.elapsed().min(PAUSE)).await;
             }
@@ -181,7 +182,7 @@ impl Shards {
         Ok(true)
     }
 
-    /// Returns true if the fork either exists by now or never will. `age` is the least age of its pin.
+    /// Returns true if the fork either exists by now or never will. `age` is a lower bound of its pin's age.
     async fn settle_creation(&self, pending: &PendingCopy, age: Duration) -> Result<bool, ForkError> {
         let ForkRef::In(group) = pending.pin.fork else { return Ok(false) };
         if age < ASK_AFTER {
@@ -195,7 +196,8 @@ impl Shards {
             return Ok(false);
         }
         sleep(IN_TRANSIT).await;
-        // An entry without effect. Once it is applied, any earlier one is applied too, or lost for good.
+        // Commit an entry without effect in the fork's group. Once it is applied, every earlier entry is
+        // applied too, or lost for good.
         self.end(group, OverdueConversations::new(now_ms(), Vec::new())).await?;
         Ok(true)
     }
@@ -223,7 +225,8 @@ impl Shards {
             let uncopied = match self.apply_to(&fork, Action::Fill(fill)).await? {
                 Outcome::Filled(Uncopied::NOTHING) => return Ok(true),
                 Outcome::Filled(uncopied) => uncopied,
-                // If the id has another conversation, that may be erased, and only stay for its own forks.
+                // The ID may belong to another conversation, even an erased one that only remains for its own
+                // forks.
                 Outcome::Rejected(Rejection::NotFound | Rejection::ConversationExists) => return Ok(false),
                 outcome => return Err(unexpected(&outcome)),
             };
@@ -232,12 +235,13 @@ impl Shards {
         }
     }
 
-    /// Also works while the node takes no writes of clients: what is copied is there already.
+    /// Proposes a step of a copy, even while the node rejects clients' writes: the copied data was accepted
+    /// before.
     async fn apply_to(&self, id: &ConversationId, action: Action) -> Result<Outcome, ForkError> {
         Ok(self.propose_to(group_of(id), id, action).await?)
     }
 
-    /// Reads what a fork lacks next from its source.
+    /// Reads from the source the next part that a fork lacks.
     async fn next_part(&self, pending: &PendingCopy, uncopied: Uncopied) -> Result<FillPart, ReadError> {
         let Uncopied { records_before, bodies_before, erased_after } = uncopied;
         let PendingCopy { id, source, .. } = pending;
@@ -253,7 +257,8 @@ impl Shards {
             limit_bytes: BODIES_BYTES,
         };
         let bodies = BodyReader::new(&store, id, &self.0.archive, self);
-        // Looked up at the same moment. So each of these bodies is the one that the fork expects.
+        // Redactions and locations are looked up under one lock, so each body is the one that the fork
+        // expects.
         let planned = store.read_also_hidden(id, |c, history| {
             let erased = c.next_erased(id, history, erased_after, source.at_seq)?;
             let range = match erased {
@@ -314,7 +319,7 @@ async fn records_of(
     Ok(run_blocking(read).await?.ok_or(Unavailable::NotHosted)??)
 }
 
-/// The pins of a group's conversations. None while its state cannot be read: they are looked for again.
+/// The pins of a group's conversations. Empty while the group's state cannot be read: the next scan retries.
 fn pending_copies_in(store: &GroupStore) -> Vec<PendingCopy> {
     let mut pending = Vec::new();
     for id in store.pinned(SOURCES_MAX).unwrap_or_default() {

@@ -18,7 +18,7 @@ use crate::shards::types::erasures::{AskArchive, AskMembers, MemberReports};
 use crate::shards::{Shards, Unavailable};
 use crate::store::OpenErasures;
 
-/// How often to ask, as a part of the promised time.
+/// The members are asked this many times within the erasure deadline, but within the bounds below.
 const ROUNDS: u32 = 100;
 const ROUND_MIN: Duration = Duration::from_millis(250);
 const ROUND_MAX: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ pub(in crate::shards) async fn finish_erasures(shards: Weak<ShardsState>) {
 /// What a node needs to finish erasures. Each part is set once.
 #[derive(Default)]
 pub(in crate::shards) struct ErasureUpkeep {
-    /// The promised time.
+    /// The time within which an erasure must be done.
     within: OnceLock<Duration>,
     members: OnceLock<Arc<dyn AskMembers>>,
     archive: OnceLock<Arc<dyn AskArchive>>,
@@ -80,18 +80,18 @@ impl ErasureUpkeep {
 }
 
 impl Shards {
-    /// Sets after which time nothing that was erased may be left. Only the first call counts.
+    /// Sets the time within which erased data must be gone. Only the first call counts.
     pub fn promise_erasure(&self, within: Duration) {
         let _ = self.0.erasing.within.set(within);
     }
 
-    /// Sets who asks the members of the cluster. Only the first call counts.
+    /// Sets how the members' wipe reports are fetched. Only the first call counts.
     pub fn ask_members_by(&self, cluster: Arc<dyn AskMembers>) {
         let _ = self.0.erasing.members.set(cluster);
     }
 
-    /// Sets who asks the archive. Without it, erasures of conversations that were archived stay open. Only
-    /// the first call counts.
+    /// Sets how the archive's progress is checked. Without this, erasures of conversations that were archived
+    /// stay open. Only the first call counts.
     pub fn ask_archive_by(&self, archive: Arc<dyn AskArchive>) {
         let _ = self.0.erasing.archive.set(archive);
     }
@@ -112,7 +112,7 @@ impl Shards {
         metrics.erasure_oldest_seconds.set(age as i64);
         let promised = self.0.erasing.within().as_secs();
         metrics.erasure_late_seconds.set(age.saturating_sub(promised) as i64);
-        // The time in the entry decides which erasures are forgotten.
+        // The entry's time decides which erasures are forgotten, so propose nothing unless the clocks agree.
         if !attached.local.is_time_agreed() {
             return;
         }
@@ -146,7 +146,8 @@ impl Shards {
         let has_archive = self.has_archive();
         let left = self.0.erasing.oldest_with_rows(replica, &records);
         let upto = left.map_or(u64::MAX, |(at, _)| at - 1);
-        // One entry names the same nodes for all of its erasures.
+        // An entry has one list of removed nodes for all its erasures, so it only covers erasures with the
+        // same list.
         let (_, oldest) = records.first()?;
         let left_with = members.left_since(oldest.named_ms);
         let same = records

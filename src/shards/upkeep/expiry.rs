@@ -1,13 +1,13 @@
-//! Ends conversations whose time is over.
+//! Erases conversations that have expired.
 //!
-//! The leader of their group proposes that. Each replica then judges by the conversation's record and by the
-//! time in the entry, so a conversation that was written to in the last moment stays.
+//! The leader of their group proposes the erasure. Each replica then decides by the conversation's record and
+//! by the time in the entry, so a conversation that was written to in the last moment stays.
 //!
 //! Unless the clocks of a majority of the members agree, a leader proposes nothing: it might end
 //! conversations too early.
 //!
-//! The store knows when the next conversation of each group ends. The node waits for the first of these
-//! times, or until the store tells of an earlier one.
+//! The store knows when the next conversation of each group expires. The node waits for the first of these
+//! times, or until the store reports an earlier one.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::shards::handle::{Shards, ShardsState};
 use crate::shards::routing::local::LocalReplica;
 use crate::store::StoreError;
 
-/// Least time between two scans for conversations whose time is over. So one entry ends many of them.
+/// The shortest time between two scans for expired conversations, so that one entry ends many of them.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often to compare the next end with the clock, which may be set forward.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
@@ -103,14 +103,14 @@ impl Shards {
         let ended = overdue
             .into_iter()
             .map(|(group, overdue)| self.end(group, OverdueConversations::new(now_ms, overdue)));
-        // What fails is found again by the next scan.
+        // The next scan finds the conversations of a failed entry again.
         let ended = join_all(ended).await.into_iter().flatten();
         attached.metrics().expired_conversations_total.inc_by(ended.map(u64::from).sum());
         Ok(())
     }
 }
 
-/// Conversations whose time is over, of each group that is led by the node `here` and can commit their end.
+/// The expired conversations of each group that the node `here` leads with a majority in reach.
 fn overdue(
     replicas: &[Arc<dyn LocalReplica>],
     here: u128,
@@ -119,11 +119,12 @@ fn overdue(
     let mut found = Vec::new();
     for replica in replicas {
         let can_end = replica.leader() == Some(here) && replica.has_majority();
-        // Other groups are asked for one conversation, too. Only that finds out when their next one ends.
+        // Groups that cannot end conversations here are asked for one too, since that updates their next
+        // expiry time.
         match replica.store().overdue(now_ms, if can_end { MAX_OVERDUE } else { 1 }) {
             Ok(overdue) if overdue.is_empty() || !can_end => {}
             Ok(overdue) => found.push((replica.group(), overdue)),
-            // The replica was removed just now, or gets another state.
+            // The replica was just removed, or a snapshot is replacing its state.
             Err(error) if error.is_unreadable() => {}
             Err(error) => return Err(error),
         }

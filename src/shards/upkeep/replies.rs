@@ -1,10 +1,11 @@
-//! Looks after the replies of the groups that are led here: abandons those whose writer is silent, finishes
-//! those that were closed and left, packs long ones, and forgets old ones.
+//! Maintains the replies of the groups that are led here: abandons replies whose writer is silent, finishes
+//! those that were closed but not finished, packs long ones, and forgets old ones.
 //!
 //! Silence is measured on this node's own clock, from when it first saw the writer's last entry. So a new
-//! leader waits a whole idle period, and so does one that could not take chunks for a while.
+//! leader waits a whole idle period, and so does a leader that could not accept chunks for a while.
 //!
-//! On a full disk no reply can go on or end. A conversation then no longer waits for its replies to expire.
+//! On a full disk no reply can continue or end. An overdue conversation then expires without waiting for its
+//! replies.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -27,7 +28,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Most replies that are processed concurrently.
 const CONCURRENT_MAX: usize = 64;
 
-/// A reply that needs something.
+/// A reply that needs an action by the leader.
 struct Due {
     group: u16,
     id: ConversationId,
@@ -35,8 +36,8 @@ struct Due {
     need: ReplyNeed,
 }
 
-/// What a scan has done nothing about yet, and since when: for each reply, by its group and its beginning.
-/// The number is [`ReplyNeed::Watch::heard`], or `None` once the reply is closed.
+/// The state of each watched reply at the last scan, and since when it is unchanged. The key is the reply's
+/// group and its `begun`. The state is [`ReplyNeed::Watch::heard`], or `None` once the reply is closed.
 type Seen = HashMap<(u16, u64), (Option<u64>, Instant)>;
 
 enum Job {
@@ -65,7 +66,7 @@ pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Be
         let jobs = plan(due, &mut seen, Instant::now());
         let shards = &shards;
         let work = stream::iter(jobs).for_each_concurrent(CONCURRENT_MAX, |(due, job)| async move {
-            // What fails is found again by the next scan.
+            // The next scan finds a failed job again.
             match shards.tend(&due.id, due.reply, job).await {
                 Err(ReplyError::Read(error @ (ReadError::Lost(_) | ReadError::Internal(_)))) => {
                     warn!(event = "reply_upkeep_failed", %error)
@@ -99,7 +100,7 @@ fn plan(due: Vec<Due>, seen: &mut Seen, now: Instant) -> Vec<(Due, Job)> {
                 }
             }
             ReplyNeed::Abandon => Some(Job::Abandon { heard: u64::MAX }),
-            // The node that has closed it gets the time until the next scan.
+            // Give the node that closed the reply until the next scan to finish it.
             ReplyNeed::Finish => (!unchanged_for(None).is_zero()).then_some(Job::Finish),
             ReplyNeed::Forget => Some(Job::Forget),
         }
@@ -108,10 +109,10 @@ fn plan(due: Vec<Due>, seen: &mut Seen, now: Instant) -> Vec<(Due, Job)> {
 }
 
 impl Shards {
-    /// The replies that need something, in the groups that are led here and can commit.
+    /// The replies that need an action, in the groups that are led here and can commit.
     async fn due_replies(&self) -> Result<Vec<Due>, ReadError> {
         let Ok(attached) = self.attached() else { return Ok(Vec::new()) };
-        // Without an agreed time, only what needs no date is done.
+        // Without an agreed time, use 0, which selects only the actions that do not depend on the date.
         let now_ms = if attached.local.is_time_agreed() { now_ms() } else { 0 };
         let mut replicas = attached.local.hosted();
         replicas.retain(|replica| {
@@ -137,7 +138,7 @@ impl Shards {
         }
         idle_seconds.retain(|_, seconds| stalled_for.as_secs() >= u64::from(*seconds));
         let expire = |(group, id)| async move {
-            // What fails is found again by the next scan.
+            // After a failure, the next scan tries again.
             if let Err(error) = self.expire_if_overdue(group, id).await {
                 debug!(event = "reply_upkeep_deferred", %error);
             }
@@ -152,7 +153,7 @@ impl Shards {
         let read = move || replica.store().read(&read_id, |c, _| Some((c.expiry()?.due_ms, c.version())));
         let expiry = run_blocking(read).await?.flatten();
         let Some((_, version)) = expiry.filter(|(due_ms, _)| *due_ms <= now_ms()) else { return Ok(()) };
-        // Whatever moves the expiry makes a new version.
+        // Every change of the expiry makes a new version, so this precondition fails if the expiry has moved.
         let guard = Guard { version: Some(version), ..Guard::default() };
         if let Outcome::Erased { .. } = self.propose_if(&id, guard, Action::Expire).await? {
             attached.metrics().expired_conversations_total.inc();
@@ -192,7 +193,7 @@ fn due_in(replicas: &[Arc<dyn LocalReplica>], now_ms: u64) -> Result<Vec<Due>, S
             Ok(found) => {
                 due.extend(found.into_iter().map(|(id, reply, need)| Due { group, id, reply, need }))
             }
-            // The replica was removed just now, or gets another state.
+            // The replica was just removed, or a snapshot is replacing its state.
             Err(error) if error.is_unreadable() => {}
             Err(error) => return Err(error),
         }

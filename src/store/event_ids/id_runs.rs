@@ -1,6 +1,6 @@
-//! Ids of events in the index. The IDs of one run of messages share a record, which has the number of that
-//! run: the seq of its first message. It may be there before the run is full, and is not there if no message
-//! brought an id.
+//! The IDs of events in the index. The IDs of one run of messages share a record, which has the number of
+//! that run: the seq of its first message. The record may exist before the run is full, and does not exist if
+//! no message of the run has an ID.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,7 +27,7 @@ pub(in crate::store) struct IdRun {
 }
 
 impl IdRun {
-    /// Adds ids. One that an event has already is replaced.
+    /// Adds IDs, replacing any ID that an event already has.
     pub(in crate::store) fn follow(&mut self, ids: impl IntoIterator<Item = (u64, EventId)>) {
         self.ids.extend(ids);
     }

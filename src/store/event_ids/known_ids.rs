@@ -59,7 +59,7 @@ impl KnownIds {
             if *seq >= known.0 {
                 std::mem::swap(known, &mut other);
             }
-            // A redaction brings the id of the same event again.
+            // A redaction records the ID of the same event again, which must not count as an earlier event.
             if other.0 != known.0 {
                 earlier.insert((own.id, other.0), other.1);
             }

@@ -108,7 +108,8 @@ impl GroupStore {
             }
             None => {
                 let erased = view.newest_erasure(id)?;
-                // The same: the snapshot was taken after this entry, and after the conversation was erased.
+                // A snapshot that was taken after this entry, and after the conversation's erasure, already
+                // has its effect.
                 if erased.is_some_and(|(by, _)| by >= index) {
                     return Ok(None);
                 }
@@ -118,7 +119,7 @@ impl GroupStore {
                     }
                     (None, effects) => {
                         if let Some((_, record)) = erased {
-                            // The entry names it again.
+                            // The entry has written the erased ID to the log again, so it needs another wipe.
                             self.note_erasure(erasures, index, record.named_again(command.now_ms));
                         }
                         return Ok(Some(effects.outcome));

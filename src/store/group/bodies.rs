@@ -44,7 +44,8 @@ impl GroupStore {
         self.salvage(id, locations, self.shared.bodies.read(locations)?).all(locations)
     }
 
-    /// Like [`Self::bodies`], for callers that read everything once, and go on without what is lost.
+    /// Returns bodies without using the body cache, and without failing on lost ones. For callers that read
+    /// everything once.
     pub(crate) fn scanned_bodies(
         &self,
         _reading: &Reading,
@@ -54,7 +55,8 @@ impl GroupStore {
         self.bodies_uncached(id, locations)
     }
 
-    /// Like [`Self::scanned_bodies`], for callers that keep the files from being removed.
+    /// Returns bodies without using the body cache, and without failing on lost ones. Takes no [`Reading`],
+    /// so the caller must keep the files from being removed.
     pub(in crate::store) fn bodies_uncached(
         &self,
         id: &ConversationId,

@@ -1,7 +1,7 @@
 //! Reads all that the store has of a conversation, or all IDs and erasures of a group, as of one moment.
 //!
-//! Both hold `index_lock`, so that no checkpoint changes the index, and copy what the index lacks while they
-//! hold the state for a moment. Entries are applied while the rest is read.
+//! Both reads hold `index_lock`, so that no checkpoint changes the index. They lock the state only briefly,
+//! to copy what the index lacks. So entries can be applied while the rest is read.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(in crate::store) struct Contents {
     pub(in crate::store) event_runs: Vec<EventRun>,
     pub(in crate::store) change_runs: Vec<ChangeRun>,
     pub(in crate::store) keys: Vec<KeyRecord>,
-    /// Each with the number of its run. None is empty.
+    /// The IDs of the events, by the number of their run. Runs without IDs are omitted.
     pub(in crate::store) event_ids: Vec<(u64, IdRun)>,
 }
 
@@ -56,7 +56,7 @@ impl GroupStore {
         Ok((applied, Some(contents)))
     }
 
-    /// The overview has only the erasures after the log index `erased_after`.
+    /// Returns the group's conversation IDs, and its erasures after the log index `erased_after`.
     pub(in crate::store) fn overview(&self, erased_after: u64) -> Result<Overview, StoreError> {
         self.ensure_verified()?;
         let _index = self.index_lock.lock();

@@ -19,7 +19,7 @@ pub(crate) struct ConversationDigest {
     pub(crate) changed_index: u64,
     /// `None` if the conversation does not exist.
     pub(crate) digest: Option<u64>,
-    /// How many records and runs were read for it.
+    /// How many records and runs were read to compute the digest.
     pub(crate) records: usize,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct ErasureDigests {
     pub(crate) entries: Vec<(u64, u64)>,
     /// The page may lack erasures up to this log index.
     pub(crate) forgotten: u64,
-    /// The page lacks no other erasure up to this log index.
+    /// Above `forgotten`, the page is complete up to this log index.
     pub(crate) upto: u64,
     pub(crate) is_last: bool,
 }
@@ -55,7 +55,7 @@ impl GroupStore {
         Ok(None)
     }
 
-    /// Also returns the log index of the newest change in the digest.
+    /// Digests the group's whole state. Also returns the log index of the newest change in the digest.
     fn digest_all(&self) -> Result<(u128, u64), StoreError> {
         let Overview { ids, done, erasures, .. } = self.overview(0)?;
         let mut hasher = Xxh3::new();
@@ -99,7 +99,8 @@ impl GroupStore {
     /// Reads about `limit` records of erasures after a log index, so it does IO.
     pub(crate) fn erasure_digests(&self, after: u64, limit: usize) -> Result<ErasureDigests, StoreError> {
         self.ensure_verified()?;
-        // In this order, the bounds hold although entries are applied meanwhile.
+        // Read `applied` before the records and `forgotten` after them, so that both bounds hold although
+        // entries are applied meanwhile.
         let applied = self.applied().map_or(0, |at| at.index);
         let records = self.erasures_from(after.saturating_add(1), limit)?;
         let forgotten = self.done_erasures()?.forgotten();

@@ -1,5 +1,6 @@
-//! Finding the conversations of a group that need attention without a request: those whose time is over (see
-//! [`super::overdue`]), and those that forks copy from. The same list finds the conversations of a pin.
+//! Finds the conversations of a group that need attention without a request: those that have expired (see
+//! [`super::overdue`]), and those that forks copy from. The same index keys also map a fork pin to its source
+//! and its fork.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -12,8 +13,8 @@ use crate::store::state::GroupState;
 
 impl GroupStore {
     /// Returns up to `limit` conversations that are due within a range of times, the earliest first, each
-    /// with its time. One that is due at several of these times is there for each. Reads the index, which
-    /// need not be verified yet: that would read all of it.
+    /// with its time. A conversation that is due at several of these times appears once for each. Reads the
+    /// index without verifying it first, since verifying would read all of it.
     pub(super) fn due(
         &self,
         times: RangeInclusive<Due>,
@@ -55,12 +56,12 @@ impl GroupStore {
     pub(crate) fn pinned(&self, limit: usize) -> Result<Vec<ConversationId>, StoreError> {
         let state = self.lock_readable()?;
         let pinned = self.due_in(&state, &(Due::Pinned..=Due::Pinned), limit)?;
-        // Pins are applied under the same lock. So this is never false while there is one.
+        // Pins are applied under the same lock, so the flag is never false while a pin exists.
         self.may_be_pinned.store(!pinned.is_empty(), Ordering::Relaxed);
         Ok(pinned.into_iter().map(|(_, id)| id).collect())
     }
 
-    /// The source or the fork of a pin.
+    /// Returns the conversation that a fork pin's key identifies: the source or the fork.
     pub(crate) fn by_lookup_key(&self, lookup_key: Due) -> Result<Option<ConversationId>, StoreError> {
         let mut found = self.due(lookup_key..=lookup_key, 1)?;
         if found.is_empty() {
@@ -72,7 +73,8 @@ impl GroupStore {
         Ok(found.pop().map(|(_, id)| id))
     }
 
-    /// A conversation has changed, and is due at these times.
+    /// Updates the group's hints and wakes the upkeep tasks, after a conversation has become due at these
+    /// times.
     pub(super) fn note_due(&self, times: &BTreeSet<Due>) {
         for due in times {
             match *due {
@@ -83,8 +85,8 @@ impl GroupStore {
                 Due::Replies { at_ms } => _ = self.next_reply_ms.fetch_min(at_ms, Ordering::Relaxed),
                 Due::Expires { at_ms } => {
                     let known = self.next_end_ms.fetch_min(at_ms, Ordering::Relaxed);
-                    // It is 0 until the first scan. That may come long after the start, since only hosted
-                    // groups are scanned.
+                    // `next_end_ms` is 0 until the first scan. That may come long after the start, since only
+                    // hosted groups are scanned.
                     if known == 0 || at_ms < known {
                         self.shared.earlier_ends.send_replace(());
                     }
@@ -94,7 +96,7 @@ impl GroupStore {
         }
     }
 
-    /// Any number of conversations have changed.
+    /// Resets the group's hints and wakes the upkeep tasks, because any conversation may have become due.
     pub(super) fn look_for_due(&self) {
         self.may_be_pinned.store(true, Ordering::Relaxed);
         self.next_end_ms.store(0, Ordering::Relaxed);

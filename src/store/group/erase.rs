@@ -37,7 +37,7 @@ pub(crate) struct KnownErasure {
     pub(crate) record: ErasureRecord,
     /// The log index of the last entry that named what was erased.
     pub(crate) named_at: u64,
-    /// Set once nothing is left of it on any node or in the archive.
+    /// Set once nothing is left of the erased data on any node or in the archive.
     pub(crate) done: Option<DonePortion>,
     /// See [`DoneErasures::assumes_no_archive`].
     pub(crate) assumes_no_archive: bool,
@@ -76,7 +76,8 @@ impl GroupStore {
         erasure: Erasure,
         is_archived: bool,
     ) -> Result<(), StoreError> {
-        // Snapshots of release 0.5.0 and earlier have a conversation as it was, and yet all erasures since.
+        // A snapshot of release 0.5.0 or earlier may contain an old state of a conversation together with its
+        // later erasures. So this erasure may be recorded already.
         if erasures.newest_of(id, &self.index)?.is_none_or(|(known, _)| known < at) {
             let named_ms = erasure.at_ms;
             let record = ErasureRecord { id: id.digest(), seq: 0, erasure, named_ms, is_archived };
@@ -85,17 +86,19 @@ impl GroupStore {
         Ok(())
     }
 
-    /// What entries up to this log index have erased is not needed any more. A conversation that a later
-    /// entry has erased may stay for its forks. Until it is removed, its erasure is not done, and the
-    /// archive must not delete its rows: forks may have to read them.
+    /// Returns the log index up to which erasures are *settled*: no fork needs the erased data any more. A
+    /// conversation that a later entry has erased may remain for its forks. Until it is removed, its erasure
+    /// is not done, and the archive must not delete its rows: forks may have to read them.
     ///
-    /// `None` until the index is verified after a start. It may lack such a conversation.
+    /// `None` until the index is verified after a start, since an unverified index may lack such a
+    /// conversation.
     pub(crate) fn settled_erasures(&self) -> Result<Option<u64>, StoreError> {
         let mut settled = self.newest_erasure()?;
         if !self.state.lock().progress.is_verified() {
             return Ok(None);
         }
-        // Looked for after that, so that none up to there is missed.
+        // Look for hidden conversations after reading the newest erasure, so that none up to that index is
+        // missed.
         let pinned = if self.may_be_pinned() { self.pinned(usize::MAX)? } else { Vec::new() };
         for id in pinned {
             let hidden_by = self.read_also_hidden(&id, |c, _| c.hidden_by())?.flatten();
@@ -117,8 +120,8 @@ impl GroupStore {
         if let Some((known, record)) = erasures.newest_of(id, &self.index)?
             && known < at
         {
-            // Releases up to 0.6.0 took every such entry for one about the archive. Their erasures have no
-            // identity.
+            // Releases up to 0.6.0 treated every such entry as being about the archive. Their erasures have
+            // no identity.
             let is_archived = is_about_archive || record.erasure.identity.is_none();
             let again = record.named_again(record.erasure.at_ms);
             self.note_erasure(erasures, at, ErasureRecord { is_archived, ..again });
@@ -178,7 +181,8 @@ impl GroupStore {
         let erasures = ErasureLog::load(&self.index)?;
         self.may_have_erased.store(erasures.has_records(), Ordering::Relaxed);
         erasures.open().for_each(|(at, named_ms)| self.shared.wipes.schedule(named_ms, self.group(), at));
-        // Files from an older copy may still have what was wiped everywhere since.
+        // Schedule done erasures too: files restored from an older copy may still contain what was wiped
+        // everywhere since.
         let done = erasures.done();
         if done.upto() > 0 {
             let done_ms = done.portion_of(done.upto()).map_or(done.forgotten_ms(), |newest| newest.at_ms);
@@ -281,7 +285,7 @@ impl GroupStore {
         limit: usize,
     ) -> Result<Vec<(u64, ErasureRecord)>, StoreError> {
         let state = self.lock_readable()?;
-        // More than one entry can be about.
+        // `surplus` exceeds the number of records of any one entry, so the last entry is read completely.
         let surplus = MAX_OVERDUE + MAX_WATERMARKS + MAX_TRIMS + MAX_CHUNK_WRITES + MAX_RESTORED_ERASURES;
         let mut records = state.erasures.records_from(from, limit.saturating_add(surplus), &self.index)?;
         if let Some((last, _)) = records.get(limit.saturating_sub(1)).copied() {
@@ -290,7 +294,7 @@ impl GroupStore {
         Ok(records)
     }
 
-    /// What this group still has to prove to be gone. `None` if nothing.
+    /// The group's erasures that are not done yet. `None` if there are none.
     pub(crate) fn open_erasures(&self) -> Option<OpenErasures> {
         if !self.may_have_erased() {
             return None;
@@ -308,7 +312,7 @@ impl GroupStore {
         Ok(self.lock_readable()?.erasures.done().clone())
     }
 
-    /// No erasure has a greater log index.
+    /// An upper bound of the log indexes of the group's erasures.
     pub(crate) fn newest_erasure(&self) -> Result<u64, StoreError> {
         Ok(self.lock_readable()?.erasures.newest())
     }

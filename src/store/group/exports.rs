@@ -1,5 +1,5 @@
-//! How a group's snapshots for other replicas are going. That decides where the group should be led, because
-//! only its leader sends them.
+//! The state of a group's snapshot transfers to other replicas. It affects where the group should be led,
+//! because only the leader sends snapshots.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -57,11 +57,13 @@ impl GroupStore {
         let add = |id: &ConversationId, conversation: &Conversation| {
             let lists = &self.shared.lists;
             let listed = lists.listed(conversation);
-            // They may have it already, also in a run.
+            // The lists may contain the conversation already, even in a saved run, so remove it before adding
+            // it.
             lists.moved(self.group(), id, Some(&listed), None);
             lists.moved(self.group(), id, None, Some(&listed));
         };
-        // The index may lack these. What is created from now on is listed by the command that creates it.
+        // The index may lack the records in memory. A conversation created from now on is listed by the
+        // command that creates it.
         self.state.lock().records.iter().for_each(|(id, conversation)| add(id, conversation));
         let mut last: Option<ConversationId> = None;
         loop {
@@ -80,8 +82,8 @@ impl GroupStore {
         }
     }
 
-    /// Removes all conversations from the lists, because the group's state will be deleted. Leaves out what
-    /// cannot be read: the lists forget it once it is looked for.
+    /// Removes all conversations from the lists, because the group's state will be deleted. Skips records
+    /// that cannot be read: the lists drop their positions when a listing meets them.
     pub(super) fn unlist_all(&self, state: &GroupState) {
         let remove = |id: &ConversationId, conversation: &Conversation| {
             let lists = &self.shared.lists;

@@ -81,7 +81,7 @@ pub struct GroupStore {
     /// See [`halt`].
     is_halted: AtomicBool,
     pub(super) exports: Exports,
-    /// Whom to ask for damaged bodies.
+    /// The other replicas, which are asked for bodies that are damaged here.
     replicas: Mutex<Option<Weak<dyn Replicas>>>,
 }
 
@@ -155,7 +155,7 @@ impl GroupStore {
             return Ok(());
         }
         let _index = self.index_lock.lock();
-        // Another thread may have done it while this one waited for the lock.
+        // Another thread may have verified the index while this one waited for the lock.
         if is_verified() { Ok(()) } else { self.verify_locked() }
     }
 
@@ -216,7 +216,8 @@ impl GroupStore {
     /// Loads a conversation into memory, if it exists and is not there.
     fn load(&self, state: &mut GroupState, id: &ConversationId) -> Result<(), StoreError> {
         if state.unsaved.is_erased(id) {
-            // The index still has it. If it has begun a new generation, that is in memory.
+            // The index still has the erased record. If the ID has begun a new generation, its record is in
+            // memory.
             return Ok(());
         }
         Ok(state.records.load(id, &self.index, &self.shared.record_memory)?)

@@ -1,4 +1,4 @@
-//! Finding the conversations of a group whose time is over.
+//! Finds the conversations of a group that have expired.
 
 use std::sync::atomic::Ordering;
 
@@ -12,18 +12,18 @@ impl GroupStore {
         self.next_end_ms.load(Ordering::Relaxed)
     }
 
-    /// Whether the time of a conversation may be over.
+    /// Whether a conversation may have expired by `now_ms`.
     pub(crate) fn may_be_overdue(&self, now_ms: u64) -> bool {
         self.next_end_ms() <= now_ms
     }
 
-    /// Returns up to `limit` conversations whose time is over, the earliest end first. Reads the index if
-    /// there may be any.
+    /// Returns up to `limit` expired conversations, the earliest expiry first. Reads the index if there may
+    /// be any.
     pub(crate) fn overdue(&self, now_ms: u64, limit: usize) -> Result<Vec<OverdueConversation>, StoreError> {
         if !self.may_be_overdue(now_ms) {
             return Ok(Vec::new());
         }
-        // A change that is applied from here on lowers it again.
+        // Reset the hint before reading. A change that is applied from here on lowers it again.
         self.next_end_ms.store(u64::MAX, Ordering::Relaxed);
         let ends = self.due(Due::Expires { at_ms: 0 }..=Due::Expires { at_ms: u64::MAX }, limit);
         let next = ends.as_ref().map_or(0, |ends| ends.first().map_or(u64::MAX, |(due, _)| due.at_ms()));

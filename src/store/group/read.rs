@@ -27,8 +27,8 @@ impl GroupStore {
         Ok(found?.flatten())
     }
 
-    /// As [`Self::read`], but also finds a conversation that is erased and stays for the forks that copy from
-    /// it.
+    /// Calls `look` with a conversation under the group's lock, even if it is hidden: erased, but kept for
+    /// the forks that copy from it.
     pub(crate) fn read_also_hidden<T>(
         &self,
         id: &ConversationId,
@@ -43,8 +43,9 @@ impl GroupStore {
         Ok(Some(result))
     }
 
-    /// As [`Self::read`], but caches nothing. For reads of many conversations, which must not evict those
-    /// that are in use.
+    /// Calls `look` with a conversation under the group's lock, and caches nothing. For reads of many
+    /// conversations, which must not evict those that are in use. `None` if the conversation does not exist,
+    /// or is hidden.
     pub(crate) fn peek<T>(
         &self,
         id: &ConversationId,

@@ -16,7 +16,8 @@ impl GroupStore {
         self.unlist_all(&state);
         state.reset(&self.shared.record_memory);
         self.is_halted.store(false, Ordering::Release);
-        // Otherwise a later replica would not tell of its ends that come after the last known one.
+        // Reset the hints. Otherwise a later replica would not report expiries that follow the last known
+        // one.
         self.look_for_due();
         self.shared.wipes.forget(self.group());
         self.shared.runs.clear();
@@ -36,10 +37,12 @@ impl GroupStore {
         self.state.lock().condition.set_retired(false);
     }
 
-    /// Empties the memory, has `write` change the group's part of the index, and goes on from there. `write`
-    /// gets the meta record that the index has, and returns the new one. Nothing can be read meanwhile, nor
-    /// afterwards if `write` fails. `is_whole` if `write` replaces all records. `is_new` if no file has
-    /// anything of this replica from before.
+    /// Empties the memory, lets `write` change the group's part of the index, and continues from the new
+    /// state. `write` receives the current meta record, and returns the new one. Nothing can be read
+    /// meanwhile, nor afterwards if `write` fails.
+    ///
+    /// Set `is_whole` if `write` replaces all records, and `is_new` if no file contains earlier data of this
+    /// replica.
     pub(in crate::store) fn replace(
         &self,
         is_whole: bool,
@@ -54,13 +57,14 @@ impl GroupStore {
             }
             state.begin_install(&self.shared.record_memory)
         };
-        // If a crash interrupts the change, the saved lists must not pass for those of the records.
+        // Invalidate the saved lists first. If a crash interrupts the change, they must not seem to match the
+        // records.
         self.shared.lists.group_saved(self.group(), None);
         self.shared.lists.save()?;
         let saved = write(&self.index, &self.shared.runs, previous)?;
         self.shared.lists.group_saved(self.group(), saved.applied);
-        // An unlocked read may still hold a run that `write` has replaced. It must find this out before it
-        // may cache runs again.
+        // An unlocked read may still hold a run that `write` has replaced. This keeps that read from caching
+        // the run.
         self.shared.runs.note_replacement();
         if is_new {
             self.shared.wipes.skip(self.group(), self.index.done_erasures()?.upto());

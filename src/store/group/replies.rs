@@ -62,7 +62,7 @@ impl GroupStore {
         &self,
         now_ms: u64,
     ) -> Result<Vec<(ConversationId, ReplyInfo, ReplyNeed)>, StoreError> {
-        // A change that is applied from here on lowers it again.
+        // Reset the hint before reading. A change that is applied from here on lowers it again.
         self.next_reply_ms.store(u64::MAX, Ordering::Relaxed);
         let found = self.due(replies_due_by(now_ms), DUE_MAX).and_then(|due| {
             let next =

@@ -20,7 +20,7 @@ use crate::store::{StoreError, by_block};
 
 /// About how many bytes are read at a time.
 const PORTION_BYTES: usize = 1 << 20;
-/// What reading a record counts for the pace, in bytes.
+/// The number of bytes that reading a record is charged for pacing.
 const RECORD_BYTES: usize = 512;
 /// How many events are looked at under the group's lock at a time.
 const EVENTS_AT_A_TIME: usize = 4_096;
@@ -52,7 +52,7 @@ pub(crate) struct Found {
 pub(crate) enum OwnCopy {
     Whole(Bytes),
     Damaged,
-    /// Its conversation has no such body: not yet, or not any more.
+    /// The conversation has no such body on this replica: not yet, or not any more.
     Unknown,
 }
 
@@ -76,7 +76,7 @@ impl Found {
 }
 
 impl GroupStore {
-    /// Sets whom to ask for damaged bodies.
+    /// Sets the other replicas, which are asked for bodies that are damaged here.
     pub(crate) fn set_replicas(&self, replicas: Weak<dyn Replicas>) {
         *self.replicas.lock() = Some(replicas);
     }
@@ -201,13 +201,14 @@ impl GroupStore {
         Ok(assessment)
     }
 
-    /// Like [`Self::assess`], for all files that are known to be damaged.
+    /// Finds out what a repair could do for a conversation's bodies in all files that are known to be
+    /// damaged.
     pub(crate) fn assess_now(&self, id: &ConversationId) -> Result<Assessment, StoreError> {
         self.assess(id, &self.shared.damage.files(), &mut |_| Ok(()))
     }
 
-    /// Keeps those of these bodies for the next repair that the conversation has lost. Returns how many.
-    /// Blocks.
+    /// Keeps for the next repair those `bodies` that match a lost body of the conversation. Returns how many
+    /// match. Blocks.
     pub(crate) fn offer(&self, id: &ConversationId, bodies: &[Bytes]) -> Result<usize, StoreError> {
         let offered: HashMap<_, _> =
             bodies.iter().map(|body| ((body.len() as u32, crc32c::crc32c(body)), body)).collect();
@@ -221,8 +222,8 @@ impl GroupStore {
         Ok(taken)
     }
 
-    /// The events of a conversation that have one of these `bodies`. Of a message's copies it has only one,
-    /// since a redaction reaches the others. Does IO.
+    /// The events of a conversation that have one of these `bodies`. Returns only one event for a message and
+    /// its copies, since redacting one redacts them all. Does IO.
     pub(crate) fn events_with(
         &self,
         id: &ConversationId,

@@ -27,7 +27,8 @@ impl GroupStore {
         }
     }
 
-    /// The number of the current tracking, or `None` if there is none. Each start gets a new number.
+    /// Identifies the current period of tracking, or `None` while nothing is tracked. Each start gets a new
+    /// number.
     pub(crate) fn tracking_unarchived(&self) -> Option<u64> {
         self.state.lock().unarchived.number()
     }
@@ -37,7 +38,8 @@ impl GroupStore {
         self.state.lock().unarchived.lag()
     }
 
-    /// Whether taking or scanning could find something. Reads no file.
+    /// Whether [`Self::take_unarchived`] or [`Self::scan_unarchived`] could find a conversation. Reads no
+    /// file.
     pub(crate) fn may_find_unarchived(&self) -> bool {
         self.state.lock().unarchived.may_find()
     }

@@ -17,7 +17,7 @@ impl GroupStore {
         self.watch_topic(id, Topic::Version)
     }
 
-    /// Like [`Self::watch`], for any topic.
+    /// Watches a conversation's number for a topic. [`Self::watch`] describes the channel.
     pub(crate) fn watch_topic(
         &self,
         id: &ConversationId,

@@ -40,10 +40,10 @@ pub struct SledIndex {
     cache_bytes: u64,
     /// Where records are read and written.
     engine: RwLock<Arc<SledEngine>>,
-    /// Set while the index moves. Writers share this lock. To copy a portion, or to replace the engine, it is
-    /// taken alone.
+    /// The new engine, while the index moves. Writers take this lock shared. Copying a portion and replacing
+    /// the engine take it exclusively.
     successor: RwLock<Option<Successor>>,
-    /// Held while the index moves, so that it moves once at a time.
+    /// Held while the index moves, so that only one move runs at a time.
     moving: Mutex<()>,
 }
 
@@ -55,7 +55,7 @@ impl SledIndex {
         if other.exists()
             && let Err(error) = files::remove_dir(other)
         {
-            // The next move tries again, and fails if this is still there.
+            // The next move tries again, and fails if the directory is still there.
             warn!(event = "index_leftover", dir = %other.display(), %error);
         }
         let engine = Arc::new(SledEngine::open(current, cache_bytes)?);
@@ -123,7 +123,8 @@ impl SledIndex {
 
     /// Makes the whole copy the index. Returns the old engine.
     fn replace_engine(&self, new: Arc<SledEngine>) -> Result<Arc<SledEngine>, IndexError> {
-        // Most of it reaches the disk before writers have to wait.
+        // Sync once before taking the lock, so that most of the copy reaches the disk before writers have to
+        // wait.
         new.sync().map_err(of_copy)?;
         let mut held = self.successor.write();
         held.take().map_or(Ok(()), |successor| successor.check())?;
@@ -187,7 +188,7 @@ struct Successor {
     engine: Arc<SledEngine>,
     /// Records from this key on are not copied yet. `None` once all are.
     rest: Option<Vec<u8>>,
-    /// Why a change could not be repeated here.
+    /// Why a write could not be repeated in the new engine.
     failure: OnceLock<IndexError>,
 }
 
@@ -258,12 +259,12 @@ impl IndexPaths {
         }
     }
 
-    /// The directory of the index, and the other one.
+    /// The directory that holds the index, and the unused one.
     fn in_use(&self) -> (&Path, &Path) {
         if self.moved.exists() { (&self.second, &self.first) } else { (&self.first, &self.second) }
     }
 
-    /// Makes the other directory that of the index. Durable on return.
+    /// Makes the unused directory the one that holds the index. Durable on return.
     fn swap(&self) -> io::Result<()> {
         if self.moved.exists() {
             files::remove(&self.moved)

@@ -161,7 +161,7 @@ impl GroupIndex {
         Writer::new(&*self.engine, tally)
     }
 
-    /// Removes all that a conversation has. What the same batch writes after this is there again.
+    /// Removes all records of a conversation. Records that the same batch writes afterwards are kept.
     pub(in crate::store) fn erase(
         &self,
         writer: &mut Writer<'_>,

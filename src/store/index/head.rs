@@ -19,7 +19,7 @@ impl Head {
         Some(Self { id, key, record })
     }
 
-    /// Reads how far the conversation, its archive and its trimming are.
+    /// Reads the conversation's version, and how much of it is archived and trimmed.
     pub(in crate::store) fn progress(&self) -> Result<ArchiveProgress, IndexError> {
         let (_, payload) = value::decode(&self.key, &self.record)?;
         let beginning = &payload[..payload.len().min(PROGRESS_BYTES)];

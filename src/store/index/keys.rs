@@ -23,7 +23,7 @@ pub(crate) enum Kind {
     KeyRun = 6,
     /// What erasures have left behind. See [`super::erasures`].
     Erasure = 7,
-    /// Says when a conversation is due. The key has it all.
+    /// When a conversation is due. The key holds all the information, and the value is empty.
     Due = 8,
     /// The ids of the events in a run of messages, by its first seq.
     EventIds = 10,

@@ -19,7 +19,7 @@ const VERSION: u8 = 2;
 /// What the index holds of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::store) struct Meta {
-    /// The last entry whose effect it has. `None` if there is none.
+    /// The last entry whose effect is in the index. `None` if there is none.
     pub(in crate::store) applied: Option<Applied>,
     /// The membership at that entry. Encoded by the Raft layer; the store does not look inside.
     pub(in crate::store) membership: Bytes,

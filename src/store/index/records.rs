@@ -116,8 +116,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Replaces a logical value with the result of `change`. No bytes stand for no value, both ways. `change`
-    /// returns `None` if the old value is malformed.
+    /// Replaces a logical value with the result of `change`. Empty bytes mean that there is no value, in both
+    /// the argument and the result. `change` returns `None` if the old value is malformed.
     pub(crate) fn update(
         &mut self,
         key: &[u8],

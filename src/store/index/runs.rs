@@ -28,7 +28,7 @@ pub(in crate::store) trait FullRun: Clone + 'static {
 
     /// The number that identifies the run within its conversation.
     fn number(&self) -> u64;
-    /// The runs of this kind up to this one.
+    /// How many runs of this kind a conversation has, up to and including this one.
     fn upto(&self) -> RunCounts;
     /// Whether the conversation has reached the run with this number.
     fn is_full_in(conversation: &Conversation, number: u64) -> bool;
@@ -151,12 +151,12 @@ impl RunCounts {
         Self { events: self.events.max(other.events), changes: self.changes.max(other.changes) }
     }
 
-    /// The numbers of these runs of messages, except for the first ones.
+    /// The numbers of the runs of messages that `self` counts and `first` does not.
     pub(in crate::store) fn events_after(self, first: Self) -> impl Iterator<Item = u64> {
         (first.events..self.events).map(|run| 1 + run * EVENT_RUN)
     }
 
-    /// Like [`Self::events_after`], for runs of changes.
+    /// The numbers of the runs of changes that `self` counts and `first` does not.
     pub(in crate::store) fn changes_after(self, first: Self) -> impl Iterator<Item = u64> {
         first.changes..self.changes
     }
@@ -184,7 +184,7 @@ impl UnsavedRuns {
         R::unsaved_mut(self).insert(at, Arc::new(run));
     }
 
-    /// What there is of a conversation, which has these runs.
+    /// Copies the unsaved runs of one conversation. `runs` is how many full runs the conversation has.
     pub(in crate::store) fn of(&self, id: &ConversationId, runs: RunCounts) -> Self {
         Self {
             events: select(&self.events, id, runs.events_after(RunCounts::default())),
@@ -192,7 +192,7 @@ impl UnsavedRuns {
         }
     }
 
-    /// Drops what there is of a conversation, which has these runs.
+    /// Drops the unsaved runs of one conversation. `runs` is how many full runs the conversation has.
     pub(in crate::store) fn forget(&mut self, id: &ConversationId, runs: RunCounts) {
         for number in runs.events_after(RunCounts::default()) {
             self.events.remove(&(id.clone(), number));
@@ -249,13 +249,14 @@ impl RunCaches {
         R::cache(self).insert(at, run);
     }
 
-    /// Removes a run that is being replaced. The caches are asked before the index.
+    /// Removes a run that is being replaced. Lookups try the caches before the index, and would find the old
+    /// run.
     pub(in crate::store) fn forget<R: FullRun>(&self, at: &RunKey) {
         self.note_replacement();
         R::cache(self).remove(at);
     }
 
-    /// Removes the outlines of a run of messages some of which are being replaced by others.
+    /// Removes the outlines that cover a run in which messages are being replaced.
     pub(in crate::store) fn forget_outlines(&self, id: &ConversationId, first_seq: u64) {
         const STRETCH: u64 = STRETCH_RUNS * EVENT_RUN;
         let stretch = (first_seq - 1) / STRETCH * STRETCH + 1;
@@ -263,8 +264,8 @@ impl RunCaches {
         self.outlines.remove(&outline_key(id, stretch, true));
     }
 
-    /// Removes everything of a conversation, which has these runs. Its id may begin a new generation, whose
-    /// runs have the same numbers.
+    /// Removes all cached runs and outlines of a conversation that has `runs` full runs. Its ID may begin a
+    /// new generation, whose runs have the same numbers.
     pub(in crate::store) fn forget_all(&self, id: &ConversationId, runs: RunCounts) {
         self.note_replacement();
         for number in runs.events_after(RunCounts::default()) {
@@ -307,7 +308,7 @@ impl RunCaches {
         self.outlines.get(&outline_key(id, first_seq, runs > 1))
     }
 
-    /// Caches such an outline.
+    /// Caches the outline of `runs` full runs from `first_seq` on.
     pub(in crate::store) fn keep_outline(
         &self,
         id: &ConversationId,

@@ -1,7 +1,7 @@
 //! One sled database, which is the engine of the index in one directory.
 //!
-//! It turns panics into errors, and makes [`SledEngine::sync`] mean what it says. It keeps removed records in
-//! its files for an unknown time; [`super::engines`] deals with that.
+//! The wrapper turns sled's panics into errors, and makes [`SledEngine::sync`] really durable. sled keeps
+//! removed records in its files for an unknown time; [`super::engines`] deals with that.
 
 use std::fs::File;
 use std::io;
@@ -84,8 +84,8 @@ impl SledEngine {
         catch_panics(|| self.db.apply_batch(sled_batch))?.map_err(engine)
     }
 
-    /// Writes one record, or removes it. While sled applies a batch, all readers in the process wait. They do
-    /// not wait for this.
+    /// Writes or removes one record. Unlike a batch, which blocks all of sled's readers in the process, this
+    /// blocks no reader.
     pub(super) fn set(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), IndexError> {
         let set = || match value {
             Some(value) => self.db.insert(key, value),

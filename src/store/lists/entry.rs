@@ -40,7 +40,8 @@ impl ListPosition {
 impl Label {
     /// The list of all conversations.
     pub(crate) const ALL: Self = Self(0);
-    /// The list of those whose queue needs something. It is not kept in the order of creation.
+    /// The list of the conversations whose queue needs attention. It has no counterpart in the order of
+    /// creation.
     pub(crate) const QUEUES: Self = Self(2);
 
     /// The list of the same conversations in the order of their creation.

@@ -14,7 +14,7 @@ use super::entry::ListEntry;
 /// again, and reads a block of each. So a gap has at least about as many entries as a block.
 pub(super) const STEPS_MIN: usize = if cfg!(test) { 1 } else { 64 };
 
-/// Nothing is listed after `after`, up to `upto` and at it.
+/// A stretch without listed entries, from `after` (exclusive) to `upto` (inclusive).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Gap {
     pub(super) after: ListEntry,
@@ -69,7 +69,7 @@ pub(super) struct Steps {
     gaps: Vec<Gap>,
     /// The last entry that is listed, or where the read began.
     after: ListEntry,
-    /// The last removed entry since then, and the number of them.
+    /// The last removed entry since `after`, and the number of removed entries since then.
     upto: ListEntry,
     removed: usize,
 }

@@ -10,7 +10,7 @@ use super::Lists;
 use super::entry::{Label, ListEntry};
 use crate::conversation::{Conversation, ConversationId, field_texts};
 
-/// Where the lists have a conversation.
+/// The times and labels that determine a conversation's entries in the lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::store) struct Listed {
     created_at_ms: u64,
@@ -35,8 +35,8 @@ impl Listed {
         of_metadata.chain(self.has_queue.then_some(Label::QUEUES))
     }
 
-    /// Its entries, without those by creation that it also has as `other`. So an append changes none of
-    /// those.
+    /// The conversation's entries. Omits the entries by creation if `other` has the same ones, so that an
+    /// append does not rewrite them.
     pub(super) fn entries(
         &self,
         id: &ConversationId,
@@ -56,7 +56,8 @@ impl Listed {
 impl KnownLabels {
     pub(in crate::store) fn listed(&mut self, lists: &Lists, conversation: &Conversation) -> Listed {
         let metadata = conversation.metadata();
-        // A change replaces the bytes. The same bytes cannot have been freed, since they are kept here.
+        // Comparing pointers is enough: a change replaces the buffer, and the old buffer's address cannot be
+        // reused while it is kept here.
         if !lists.keys().is_empty() && metadata.as_ptr() != self.metadata.as_ptr() {
             *self = Self { metadata: metadata.clone(), labels: lists.labels(metadata) };
         }
@@ -70,7 +71,7 @@ impl KnownLabels {
 }
 
 impl Lists {
-    /// Where a conversation belongs, for callers that ask once.
+    /// Computes a conversation's place in the lists without caching its labels, for callers that ask once.
     pub(in crate::store) fn listed(&self, conversation: &Conversation) -> Listed {
         KnownLabels::default().listed(self, conversation)
     }

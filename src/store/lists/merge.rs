@@ -15,10 +15,10 @@ pub(super) struct Merge<'a> {
 
 /// What is known of a source's next change.
 enum Head {
-    /// It was not read yet. Its entry is greater than this.
+    /// The change is not read yet. Its entry is greater than this one.
     Unread(ListEntry),
     Read(ListChange),
-    /// There is none.
+    /// The source has no more changes.
     End,
 }
 
@@ -46,7 +46,7 @@ impl<'a> Merge<'a> {
         self.sources.push((Head::Unread(above), Box::new(source)));
     }
 
-    /// The source with the least next entry, and the newest one of several.
+    /// The source with the smallest next entry. In a tie, the newest source.
     fn first(&self) -> Option<usize> {
         let heads = self.sources.iter().enumerate();
         heads.filter_map(|(at, (head, _))| Some((head.entry()?, at))).min().map(|(_, at)| at)

@@ -66,7 +66,7 @@ pub(crate) struct Lists {
     /// Set by [`Lists::open`]. Before that, all groups are listed and no metadata is.
     settings: OnceLock<ListSettings>,
     state: Mutex<State>,
-    /// The number of the next run. Held while runs are written, merged or checked.
+    /// The number of the next run. The lock is held while runs are written, merged or checked.
     next_run: Mutex<u32>,
     waiters: Arc<Waiters>,
     change_log: ChangeLog,
@@ -82,9 +82,10 @@ struct State {
     saving: Arc<Changes>,
     /// Newest first.
     runs: Arc<Vec<Run>>,
-    /// Found since the last save. They name erased conversations, so they must not stay for long.
+    /// The gaps found since the last save. They contain IDs of erased conversations, so they must not be kept
+    /// for long.
     gaps: Gaps,
-    /// How far the index has each group. The runs belong to this.
+    /// The applied position of each group in the index. The saved runs correspond to these positions.
     groups: BTreeMap<u16, Option<Applied>>,
 }
 
@@ -92,7 +93,8 @@ struct State {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Completeness {
     Complete,
-    /// They had when the node stopped. The index may have lost some of it since, without an error.
+    /// The lists were complete when the node stopped. The index may have lost a part of them since, without
+    /// an error.
     Unchecked,
     /// Conversations that did not change since the start are missing.
     Partial,
@@ -119,12 +121,12 @@ impl Lists {
         }
     }
 
-    /// Whether they have every conversation, so that they can be read.
+    /// Whether the lists contain every conversation, so that they can be read.
     pub(crate) fn are_complete(&self) -> bool {
         self.state.lock().completeness == Completeness::Complete
     }
 
-    /// Makes them incomplete, as they are after an upgrade.
+    /// Makes the lists incomplete, as they are after an upgrade.
     #[cfg(test)]
     pub(crate) fn make_incomplete(&self) {
         self.state.lock().completeness = Completeness::Partial;
@@ -212,7 +214,7 @@ impl Lists {
         limit: usize,
         found: &mut Vec<ListPosition>,
     ) -> Result<Option<ListEntry>, StoreError> {
-        // A page of few entries finds gaps, too.
+        // Read at least enough changes to find a gap, even for a small page.
         let fresh_max = limit.max(gaps::STEPS_MIN);
         let Sources { fresh, saving, runs, gap } = self.state.lock().sources(from, fresh_max)?;
         let gap = gap.filter(|gap| label.has(&gap.after));
@@ -256,7 +258,8 @@ impl Lists {
             found.truncate(before);
             return Ok(Some(from.clone()));
         }
-        // Otherwise something may have been added meanwhile that is no longer among the fresh changes.
+        // Remember the gaps only if no save has begun. Otherwise an entry may have been added in a gap, and
+        // no longer be among the fresh changes.
         if Arc::ptr_eq(&saving, &state.saving) {
             steps.finish().into_iter().for_each(|gap| state.remember(gap));
         }
@@ -266,11 +269,11 @@ impl Lists {
 
 /// What a read merges, newest first.
 struct Sources {
-    /// The first changes after some entry.
+    /// The first unsaved changes after the entry at which the read begins.
     fresh: Vec<ListChange>,
     saving: Arc<Changes>,
     runs: Arc<Vec<Run>>,
-    /// The first gap that ends after that entry.
+    /// The first gap that ends after the entry at which the read begins.
     gap: Option<Gap>,
 }
 

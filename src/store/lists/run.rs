@@ -16,7 +16,7 @@ const BLOCKS: [u8; 3] = [0xFF, 0xFF, 1];
 /// Bytes of changes in a block, so that it fits one chunk of the index. The engine reads several neighbouring
 /// records at a time, so larger blocks would cost more than they save.
 const BLOCK_BYTES: usize = 2_000;
-/// In the length of an entry: it was removed.
+/// The flag in an entry's length that marks the entry as removed.
 const REMOVED: u16 = 1 << 15;
 /// Blocks to write or remove in one batch.
 const BLOCKS_PER_BATCH: usize = if cfg!(test) { 2 } else { 64 };
@@ -29,7 +29,7 @@ pub(super) type ListChange = (ListEntry, bool);
 pub(super) struct Run {
     pub(super) number: u32,
     pub(super) changes: u64,
-    /// No entry in it is newer.
+    /// The time of the run's newest entry.
     pub(super) newest_ms: u64,
     /// Number and digest of its blocks.
     pub(super) blocks: Tally,
@@ -146,7 +146,7 @@ pub(super) struct RunReader<'a> {
 }
 
 impl RunReader<'_> {
-    /// The next change in the current block, wherever the reader was to begin.
+    /// The next change in the current block, even if it precedes the entry at which the reader begins.
     fn next_in_block(&mut self) -> Option<(&[u8], bool)> {
         let (length, rest) = self.block.get(self.at..)?.split_first_chunk::<2>()?;
         let length = u16::from_le_bytes(*length);

@@ -1,9 +1,9 @@
-//! Saving the lists to the index, and finding them there at the next start.
+//! Saves the lists to the index, and finds them there at the next start.
 //!
-//! A header names the runs, and has a fingerprint of what they were made of: how far the index had each
-//! group, and the indexed keys. If that is no longer so at a start, the lists are made again. A crash
-//! between the checkpoint of the first group and the header has that effect, and so has a version without
-//! lists that has run meanwhile.
+//! A header names the runs, and has a fingerprint of what they were built from: the applied position of each
+//! group in the index, and the indexed keys. If the fingerprint does not match at a start, the lists are
+//! rebuilt. That happens after a crash between the first group's checkpoint and the write of the header, and
+//! after a release without lists has run.
 
 use std::mem;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const VERSION: u8 = 1;
 /// What the index has of the lists.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Header {
-    /// Of [`State::fingerprint`].
+    /// The [`State::fingerprint`] when the header was written.
     fingerprint: u64,
     next_run: u32,
     /// Newest first.
@@ -137,14 +137,14 @@ impl Lists {
     /// Call it once every conversation was added.
     pub(crate) fn completed(&self) -> Result<(), IndexError> {
         {
-            // A check that has begun before would find them incomplete.
+            // Wait for a running check, which would otherwise mark the lists as incomplete again.
             let _next_run = self.next_run.lock();
             self.state.lock().completeness = Completeness::Complete;
         }
         self.save()
     }
 
-    /// The index has this group up to here.
+    /// Records a group's applied position in the index.
     pub(in crate::store) fn group_saved(&self, group: u16, upto: Option<Applied>) {
         self.state.lock().groups.insert(group, upto);
     }
@@ -191,10 +191,10 @@ impl Lists {
         merge
     }
 
-    /// As [`Self::save`], but writes the whole lists again. Until then a removed entry still names its
-    /// conversation.
+    /// Saves the lists and merges all their runs into one. Until then, a removed entry still keeps its
+    /// conversation's ID in the index.
     pub(crate) fn renew(&self) -> Result<(), IndexError> {
-        // A run that lost something must not pass for a whole one once it is merged.
+        // Check first, because merging would hide that a run has lost blocks.
         self.check()?;
         self.save_and_merge(<[u64]>::len)
     }
@@ -241,7 +241,7 @@ impl Lists {
         Ok(Some(writer.finish()?).filter(|run| run.changes > 0))
     }
 
-    /// Writes the header, and reads from its runs from now on. They have what was being saved.
+    /// Writes the header, and makes reads use its runs, which include the changes that were being saved.
     fn install(&self, header: Header) -> Result<(), IndexError> {
         let mut batch = Batch::default();
         for (physical, record) in value::encode(&HEADER, &header.encode()) {
@@ -257,7 +257,8 @@ impl Lists {
 }
 
 impl State {
-    /// Stands for what the lists are made of. 0 if they lack conversations.
+    /// A hash of what the lists are built from: the groups' saved positions and the indexed keys. 0 if the
+    /// lists lack conversations.
     fn fingerprint(&self, keys: &[String]) -> u64 {
         if self.completeness == Completeness::Partial {
             return 0;
@@ -281,8 +282,8 @@ impl State {
 
 /// How many of the newest runs to merge, given the number of changes in each run, newest first.
 ///
-/// It merges each run that is no larger than all newer ones together. So a change is written again only when
-/// the lists around it have doubled, and what is in vain takes no more room than the rest.
+/// Each run that is no larger than all newer ones together is merged. So a change is written again only when
+/// the lists around it have doubled, and obsolete changes take no more room than current ones.
 fn runs_to_merge(changes: &[u64]) -> usize {
     if changes.len() <= RUNS_MAX {
         return 0;

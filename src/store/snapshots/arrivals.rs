@@ -1,8 +1,8 @@
 //! Seals the bodies of a snapshot as they arrive, so that the receiver needs no more disk than the sender.
 //!
-//! The journal gets the bodies' locations in their place. The files are hidden from reclaiming until the
-//! snapshot is installed or abandoned. After a crash or an abandoned transfer they are unused, and the next
-//! round removes them.
+//! The journal stores the bodies' locations instead of the bodies. The sealed files are hidden from
+//! reclaiming until the snapshot is installed or abandoned. After a crash or an abandoned transfer they are
+//! unused, and the next round of reclaiming removes them.
 
 use std::io;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Arrivals {
 
     fn add(&mut self, body: &[u8]) -> io::Result<Location> {
         if body.is_empty() {
-            // Nothing would refer to it, so the next wipe would write its file again.
+            // Do not store an empty body. Nothing would refer to it, so the next wipe would rewrite its file.
             return Ok(Location::default());
         }
         if self.draft.as_ref().is_some_and(Draft::is_full) {

@@ -21,8 +21,8 @@ pub(super) type VisitLocations<'a> = &'a mut dyn FnMut(&mut dyn FnMut(&mut Locat
 /// One piece of a snapshot. Ordinals are sent and persisted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Block {
-    /// Bodies of the next messages of the document that follows. One is empty if it came before, for another
-    /// message of the conversation with the same location, or if no replica can read it.
+    /// Bodies of the next messages of the document that follows. A body is empty if it was already sent for
+    /// another message of the conversation with the same location, or if no replica can read it.
     Bodies(Vec<Bytes>),
     /// Replaces [`Block::Bodies`] in the journal of a receiver that has [sealed](super::arrivals) them. It is
     /// never sent.

@@ -1,9 +1,9 @@
-//! What a snapshot or a local snapshot says about each conversation, while the group goes on.
+//! Copies a group's conversations for a snapshot or a local snapshot, while the group keeps applying entries.
 //!
-//! A copy is not a point-in-time view. Its receiver applies the log from an earlier index on, and must
-//! arrive at the same state as all other replicas. That holds because of one rule: **all that a copy has
-//! about one conversation's ID is of one moment.** That is its record, runs, keys and event IDs, and the
-//! records of its erasures. Apply skips the entries up to that moment, which it tells from the
+//! A copy is not a point-in-time view. Its receiver applies the log from an earlier index on, and must arrive
+//! at the same state as all other replicas. That holds because of one rule: **all that a copy contains about
+//! one conversation's ID is read at one moment.** That is its record, runs, keys and event IDs, and the
+//! records of its erasures. Apply skips the entries up to that moment, which it derives from the
 //! `changed_index` of the record or, if there is no record, from the newest erasure. Later entries find
 //! exactly what they found on the other replicas.
 //!
@@ -26,8 +26,8 @@ pub(super) type Emit<'a> = &'a mut dyn FnMut(Block) -> Result<(), StoreError>;
 /// A copy of a group that is under way.
 pub(super) struct GroupCopy<'a> {
     store: &'a GroupStore,
-    /// As it was at the beginning. What is done later comes by the log: it may have made the group forget an
-    /// erasure that entries before it depend on.
+    /// Which erasures were done when the copy began. Later completions reach the receiver through the log:
+    /// they may have made the group forget an erasure that earlier entries depend on.
     done: DoneErasures,
     /// The erasures since the beginning that are not in the copy, up to the log index `collected_upto`.
     later: HashMap<IdDigest, Vec<(u64, ErasureRecord)>>,
@@ -59,7 +59,7 @@ impl<'a> GroupCopy<'a> {
     ) -> Result<Option<Contents>, StoreError> {
         let (applied, contents) = self.store.contents(id)?;
         if self.store.newest_erasure()? > self.collected_upto {
-            // None of them is forgotten yet: that takes a wipe on every node.
+            // None of these erasures is forgotten yet, since that takes a wipe on every node.
             let erasures = self.store.erasures_from(self.collected_upto + 1, usize::MAX)?;
             for (at, record) in erasures.into_iter().take_while(|(at, _)| *at <= applied) {
                 self.later.entry(record.id).or_default().push((at, record));

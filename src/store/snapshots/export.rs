@@ -17,15 +17,15 @@ use crate::store::{GroupStore, StoreError};
 /// Bytes of message bodies to collect into one block before it is sent. A larger message gets a block of its
 /// own. With one more message, a block must still fit into the smallest segment of a journal.
 const BODIES_BLOCK_BYTES: usize = 256 << 10;
-/// Conversations in one block of those that exist.
+/// Most conversations in one [`Block::Generations`].
 const GENERATIONS_PER_BLOCK: usize = if cfg!(test) { 3 } else { 10_000 };
 
 /// What the receiver has from an interrupted transfer of the same group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Resume {
-    /// Its conversations are as of this log index or later.
+    /// The conversations that have arrived are as of this log index or later.
     pub(crate) since: u64,
-    /// The greatest conversation id that it has, with all before it. `None` if it has all conversations.
+    /// The receiver has all conversations up to this ID. `None` if it has all conversations.
     pub(crate) upto: Option<ConversationId>,
 }
 
@@ -80,7 +80,7 @@ impl Exporter<'_> {
         Ok(())
     }
 
-    /// Returns the first version of the conversation's generation.
+    /// Emits the blocks of one conversation. Returns the first version of its generation.
     fn conversation(
         &self,
         id: &ConversationId,
@@ -103,7 +103,8 @@ impl Exporter<'_> {
         Ok(state.first_version())
     }
 
-    /// `sent` has the positions of the conversation's bodies so far, unless every copy needs its own.
+    /// Emits the bodies of a document. `sent` holds the positions of the bodies already emitted, so that
+    /// copies share a body. It is `None` for a conversation without relations, whose bodies are all emitted.
     fn emit_bodies(
         &self,
         id: &ConversationId,
@@ -119,8 +120,9 @@ impl Exporter<'_> {
         by_block(&locations, BODIES_BLOCK_BYTES).try_for_each(|block| {
             let new: Vec<Location> = block.iter().copied().filter(|at| *at != Location::default()).collect();
             let found = self.store.bodies_uncached(id, &new)?;
-            // The receiver may have the last good copy, which the snapshot would replace. A receiver of
-            // release 0.3.0, which accepts no gap, never says that it has none.
+            // Fail unless the receiver has confirmed that it lacks the body too: it may have the last good
+            // copy, which the snapshot would replace. A receiver of release 0.3.0, which accepts no gap,
+            // never confirms that.
             let is_uncertain = found.is_transient || found.unreachable.contains(&self.receiver);
             if let Some(error) = found.lack(&new).filter(|_| is_uncertain) {
                 return Err(error);

@@ -76,7 +76,7 @@ impl GroupStore {
             if is_whole {
                 index.clear()?;
                 if had_state {
-                    // What there was under an id may be another generation of it.
+                    // The cached runs of an ID may belong to another generation of it.
                     caches.clear();
                 }
             }
@@ -128,7 +128,7 @@ struct Importer<'a> {
     arrived: HashMap<(u32, u32), Location>,
     /// Keys of the next conversation.
     keys: Option<(ConversationId, Keys)>,
-    /// What was written of the ids of the next conversation's events.
+    /// The event IDs that were written so far for the next conversation.
     event_ids: Option<(ConversationId, WrittenIds)>,
     /// Conversations in the current batch. None may be written twice in one.
     in_batch: HashSet<ConversationId>,
@@ -136,7 +136,7 @@ struct Importer<'a> {
     arriving: Option<(ConversationId, RunCounts)>,
     /// Which erasures are done.
     done: Option<DoneErasures>,
-    /// The conversations that exist, as far as they are named yet.
+    /// The conversations that the snapshot's [`Block::Generations`] have named so far.
     generations: HashSet<(IdDigest, u64)>,
 }
 
@@ -272,8 +272,8 @@ impl Importer<'_> {
         self.flush_if_large()
     }
 
-    /// Removes the runs that a conversation does not have. They are of an earlier generation: one that was
-    /// here, in the record `old`, or one that was erased while it was sent.
+    /// Removes the runs beyond those that `state` counts. They belong to an earlier generation: either the
+    /// one in the record `old`, or one that was erased while it was sent.
     fn remove_runs_beyond(
         &mut self,
         id: &ConversationId,
@@ -297,8 +297,8 @@ impl Importer<'_> {
         Ok(beyond.iter().try_for_each(|key| self.writer.remove(key))?)
     }
 
-    /// Removes the conversation whose runs have arrived, unless it is this one. Its record did not follow, so
-    /// it was erased while a node of release 0.5.0 or earlier sent it.
+    /// Removes the conversation whose runs have arrived, unless it is `id`. Its record did not follow, so it
+    /// was erased while a node of release 0.5.0 or earlier sent it.
     fn drop_arriving_but(&mut self, id: &ConversationId) -> Result<(), StoreError> {
         if self.arriving.as_ref().is_none_or(|(arriving, _)| arriving == id) {
             Ok(())
@@ -334,7 +334,7 @@ impl Importer<'_> {
         self.flush()
     }
 
-    /// Removes a conversation of which the current batch has nothing.
+    /// Removes a conversation. The current batch must contain nothing of it.
     fn remove(&mut self, id: &ConversationId) -> Result<(), StoreError> {
         if let Some(old) = self.index.conversation(id)? {
             let group = self.index.group();
@@ -347,7 +347,7 @@ impl Importer<'_> {
 
     /// Adds records of erasures to those that are here.
     fn erasures(&mut self, done: DoneErasures, records: &[(u64, ErasureRecord)]) -> Result<(), StoreError> {
-        // A transfer that was resumed brings some of them again.
+        // A resumed transfer repeats some records, and a key may appear only once in a batch.
         self.flush()?;
         let group = self.index.group();
         let mut newest = HashMap::new();
@@ -366,7 +366,7 @@ impl Importer<'_> {
         self.flush()
     }
 
-    /// Call it after the last block.
+    /// Finishes the import. Call it after the last block.
     fn end(&mut self) -> Result<(), StoreError> {
         self.drop_arriving()?;
         let Some(done) = self.done.take() else { return Ok(()) };
@@ -436,7 +436,7 @@ fn nowhere(id: &ConversationId, body: &Location) -> Location {
     Location { segment: NO_FILE, offset, ..*body }
 }
 
-/// What was brought for the conversation that follows. Nothing if it was for another one.
+/// Returns the collected value if it belongs to the conversation `id`, and an empty one otherwise.
 fn of_conversation<T: Default>(brought: Option<(ConversationId, T)>, id: &ConversationId) -> T {
     brought.filter(|(of, _)| of == id).map(|(_, what)| what).unwrap_or_default()
 }

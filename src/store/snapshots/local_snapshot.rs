@@ -19,9 +19,9 @@ use crate::store::group::Contents;
 use crate::store::index::runs::FullRun;
 use crate::store::{GroupStore, StoreError};
 
-/// How many times to read a conversation until all its messages are moved. The second time usually finds
-/// that, since new messages are above the floor. But a switch or a rewind may meanwhile take a message out of
-/// a run that is not moved yet.
+/// Most times to read a conversation until all its messages are moved. The second read usually finds them all
+/// moved, since new messages are above the floor. But a switch or a rewind may meanwhile take a message out
+/// of a run that is not moved yet.
 const ATTEMPTS_MAX: usize = 6;
 
 /// Writes a block to the journal and returns where it begins.
@@ -51,7 +51,8 @@ struct LocalSnapshotWriter<'a> {
 }
 
 impl LocalSnapshotWriter<'_> {
-    /// Moves the messages until one reading of the conversation needs none of the files, and writes that one.
+    /// Moves the messages until a read of the conversation refers to no vacated file, then writes the state
+    /// of that read.
     fn run(&mut self, copy: &mut GroupCopy<'_>) -> Result<(), StoreError> {
         for _ in 0..ATTEMPTS_MAX {
             self.relocate_record()?;

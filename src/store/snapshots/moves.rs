@@ -89,7 +89,7 @@ impl Moves {
         }
     }
 
-    /// The moves of these bodies alone.
+    /// Returns a copy that contains only the moves of these `bodies`.
     pub(super) fn of(&self, bodies: &[Location]) -> Self {
         let moved = bodies.iter().filter_map(|old| Some((key(old), *self.moved.get(&key(old))?)));
         Self { moved: moved.collect(), ..Self::new(&self.id) }
@@ -146,8 +146,9 @@ impl Moves {
         Ok(())
     }
 
-    /// Takes the bodies that equal an earlier one out of `bodies`, and returns each with that one. A restore
-    /// brings a body for each copy, and so did the forks and wipes of earlier releases.
+    /// Removes from `bodies` each body that equals an earlier one, and returns it paired with the earlier
+    /// one. Such duplicates exist because a restore writes a body for each copy, as did the forks and wipes
+    /// of earlier releases.
     fn take_duplicates(
         &mut self,
         group: &GroupStore,

@@ -18,7 +18,7 @@ use crate::journal::{FIRST_SEALED, Position};
 use crate::store::index::runs::FullRun;
 use crate::store::{GroupStore, StoreError};
 
-/// What reading a record counts for the pace, in bytes.
+/// The number of bytes that reading a record is charged for pacing.
 const RECORD_BYTES: usize = 512;
 
 /// Called with the number of bytes that were read. It may wait, or end the sealing with an error.

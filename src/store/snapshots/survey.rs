@@ -39,7 +39,8 @@ pub(crate) struct Survey {
 /// Which group uses a sealed file, and how much of its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SealedUse {
-    /// `None` if several groups do. Release 0.3.0 could give the number of a lost file to a new one.
+    /// `None` if several groups use the file. Release 0.3.0 could give the number of a lost file to a new
+    /// one.
     pub(crate) group: Option<u16>,
     pub(crate) text_bytes: u64,
 }
@@ -80,7 +81,8 @@ impl GroupStore {
 }
 
 impl Survey {
-    /// What `groups` hold, if this is what `sampled` of them do. The sealed files stay those of the sample.
+    /// Scales a survey of `sampled` groups up to an estimate for `groups` groups. The sealed files stay those
+    /// of the sample.
     pub(crate) fn extrapolated(mut self, sampled: u64, groups: u64) -> Self {
         for bytes in self.live.values_mut().chain(self.idle.values_mut()).chain([&mut self.record_bytes]) {
             *bytes = *bytes * groups / sampled;
@@ -113,8 +115,8 @@ impl Survey {
         } else {
             return Vec::new();
         };
-        // After an error, the chunks are from before and after a checkpoint. Skip the record: writing a local
-        // snapshot verifies all records anyway.
+        // A decoding error means that the chunks are from before and after a checkpoint. Skip the record:
+        // writing a local snapshot verifies all records anyway.
         let Ok(newest_ms) = newest_ms else { return Vec::new() };
         let is_idle = group < CONVERSATION_GROUPS && self.idle_before_ms.is_some_and(|ms| newest_ms <= ms);
         let (sealed, in_segments) = found.into_iter().partition(|body| body.segment >= FIRST_SEALED);

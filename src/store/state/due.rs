@@ -30,7 +30,7 @@ pub(in crate::store) struct DueTimes {
 pub(in crate::store) struct Changes(HashMap<ConversationId, DueChange>);
 
 struct DueChange {
-    /// What the index has before this is written.
+    /// The times that the index has before this change is written.
     saved: Times,
     now: Times,
 }
@@ -61,7 +61,7 @@ impl DueTimes {
         due.collect()
     }
 
-    /// Returns what to write. It is still known here until [`Self::end_checkpoint`].
+    /// Returns the changes to write. They can still be read here until [`Self::end_checkpoint`].
     pub(in crate::store) fn begin_checkpoint(&mut self) -> Arc<Changes> {
         self.writing = Arc::new(std::mem::take(&mut self.newest));
         self.writing.clone()

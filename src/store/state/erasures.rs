@@ -1,5 +1,5 @@
-//! What a group remembers of its erasures: a record of each, which ones are done, and what of this the index
-//! does not have yet.
+//! What a group remembers of its erasures: a record of each, which ones are done, and the changes that the
+//! index does not have yet.
 //!
 //! Records are read from the index when they are needed. Only an open erasure takes memory, about 24 bytes
 //! until it is done. A group without erasures looks nothing up.
@@ -32,12 +32,12 @@ pub(in crate::store) struct NewErasures {
     records: BTreeMap<(u64, IdDigest), ErasureRecord>,
     /// The log index of the newest record of each conversation.
     newest: HashMap<IdDigest, u64>,
-    /// If that has changed.
+    /// Which erasures are done, if that has changed since the last checkpoint.
     done: Option<DoneErasures>,
 }
 
 impl ErasureLog {
-    /// What the index has.
+    /// Loads the state of the group's erasures from the index.
     pub(in crate::store) fn load(index: &GroupIndex) -> Result<Self, IndexError> {
         let done = index.done_erasures()?;
         let open = index.erasures_from(done.upto().saturating_add(1));
@@ -55,7 +55,7 @@ impl ErasureLog {
         !self.open.is_empty() || self.done.upto() > self.done.forgotten()
     }
 
-    /// No erasure has a greater log index.
+    /// An upper bound of the log indexes of the group's erasures.
     pub(in crate::store) fn newest(&self) -> u64 {
         self.open.last_key_value().map_or(0, |(at, _)| *at).max(self.done.upto())
     }
@@ -78,7 +78,7 @@ impl ErasureLog {
         if self.has_records() { self.newest_of_digest(&id.digest(), index) } else { Ok(None) }
     }
 
-    /// Like [`Self::newest_of`], by the digest of the id.
+    /// The newest record of the erased conversation with this ID digest, and the log index that it is for.
     pub(in crate::store) fn newest_of_digest(
         &self,
         id: &IdDigest,
@@ -117,7 +117,7 @@ impl ErasureLog {
     }
 
     /// Adds a record for the entry at this log index. Does nothing if a snapshot has brought a later state,
-    /// in which this is done.
+    /// in which the erasure is already done.
     pub(in crate::store) fn add(&mut self, at: u64, record: ErasureRecord) {
         if at > self.done.upto() {
             self.open.insert(at, record.named_ms);
@@ -128,8 +128,8 @@ impl ErasureLog {
         }
     }
 
-    /// Applies the entry at log index `at`, which says that erasures are done. Returns how many entries had
-    /// made them. Does nothing if a snapshot has brought the effect of this entry.
+    /// Applies the entry at log index `at`, which marks erasures as done. Returns the number of erasing
+    /// entries that it finishes. Does nothing if a snapshot has brought the effect of this entry.
     pub(in crate::store) fn finish(&mut self, at: u64, done: &ErasuresDone) -> u32 {
         if at <= self.done.changed_index() {
             return 0;
@@ -169,7 +169,7 @@ impl ErasureLog {
 }
 
 impl NewErasures {
-    /// Also removes the records that are forgotten.
+    /// Adds the new records to a batch, and removes the records that are forgotten.
     pub(in crate::store) fn write(
         &self,
         index: &GroupIndex,

@@ -27,7 +27,7 @@ use crate::conversation::{Conversation, ConversationId};
 
 /// What one group has in memory.
 pub(super) struct GroupState {
-    /// Whether the rest can be read.
+    /// Whether the other fields can be read.
     pub(super) condition: Condition,
     /// How far the group's log is applied, and how far that is in the index.
     pub(super) progress: Progress,
@@ -88,8 +88,8 @@ impl GroupState {
         self.progress.saved().clone()
     }
 
-    /// `saved` is the meta record that the index has now, and `erasures` what it has of those. `is_whole` if
-    /// all records were replaced.
+    /// Makes the state readable again after an install. `saved` and `erasures` are the meta record and the
+    /// erasures that the index has now. `is_whole` if all records were replaced.
     pub(super) fn end_install(&mut self, saved: Meta, erasures: ErasureLog, is_whole: bool) {
         self.condition.end_install();
         self.erasures = erasures;

@@ -196,9 +196,10 @@ impl LiveRecord {
         self.add_up_bytes(memory, id);
     }
 
-    /// Counts the bytes again after a command. For those of the conversation it visits all open messages, of
-    /// which there may be many. So appends wait for that until they have added an eighth of them. Keys and
-    /// ids count immediately: the first command that looks one up has read them all.
+    /// Counts the bytes again after a command. Counting the conversation visits all messages of its open run,
+    /// which may be many. So after appends, the conversation is only counted once an eighth of those messages
+    /// are new. Keys and IDs are counted immediately, since the first command that looks one up reads them
+    /// all.
     pub(in crate::store) fn count_changed_bytes(&mut self, memory: &RecordMemory, command: &Command) {
         let last_seq = self.conversation.last_seq();
         let added = last_seq.saturating_sub(self.counted_seq);
@@ -334,8 +335,8 @@ impl LiveRecords {
         }
     }
 
-    /// Evicts records as [`Self::sweep`] does. That visits every record of the group, so it waits until a
-    /// quarter as many were loaded.
+    /// Calls [`Self::sweep`] once the loads since the last sweep reach a quarter of the records in memory. A
+    /// sweep visits every record of the group, so it must not follow each load.
     pub(in crate::store) fn sweep_after_loads(&mut self, memory: &RecordMemory) {
         if self.loads_since_sweep * 4 >= self.by_id.len() {
             self.sweep(memory);

@@ -12,7 +12,7 @@ use crate::conversation::ConversationId;
 /// Most changed conversations to remember for one group. For 256 groups this takes about 20 MB.
 pub(in crate::store) const CHANGED_MAX: usize = 1_024;
 
-/// How far a scan has come, in id order. The further, the greater.
+/// How far a scan has come, in ID order. Further progress compares as greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::store) enum ScanProgress {
     Nothing,
@@ -72,7 +72,8 @@ impl Unarchived {
         self.tracking = None;
     }
 
-    /// The number of the current tracking, or `None` if there is none. Each start gets a new number.
+    /// Identifies the current period of tracking, or `None` while nothing is tracked. Each start gets a new
+    /// number.
     pub(in crate::store) fn number(&self) -> Option<u64> {
         self.tracking.is_some().then_some(self.starts)
     }

@@ -25,8 +25,8 @@ pub(in crate::store) struct Unsaved {
 /// What one checkpoint writes.
 #[derive(Default)]
 pub(in crate::store) struct Changes {
-    /// Conversations that were erased. Older changes of them do not count, nor does what the index has. Newer
-    /// ones are of another generation.
+    /// Conversations that were erased. Their older changes and their records in the index are obsolete. Newer
+    /// changes belong to another generation.
     erased: HashSet<ConversationId>,
     runs: UnsavedRuns,
     /// By number. `None` stands for a key that was removed.
@@ -60,7 +60,7 @@ impl Unsaved {
         self.newest.runs.insert(id, run);
     }
 
-    /// Drops a conversation that is erased, which has these runs.
+    /// Drops the unsaved data of an erased conversation. `of_it` is how many full runs it has.
     pub(in crate::store) fn erase(&mut self, id: &ConversationId, of_it: RunCounts) {
         let Changes { erased, runs, keys, event_ids } = &mut self.newest;
         runs.forget(id, of_it);
@@ -69,7 +69,7 @@ impl Unsaved {
         erased.insert(id.clone());
     }
 
-    /// A copy of what is unsaved of one conversation, which has these runs.
+    /// Copies the unsaved data of one conversation. `runs` is how many full runs it has.
     pub(in crate::store) fn of(&self, id: &ConversationId, runs: RunCounts) -> Self {
         let writing = self.writing.as_ref().map(|writing| Arc::new(writing.of(id, runs)));
         Self { newest: self.newest.of(id, runs), writing }
@@ -84,7 +84,7 @@ impl Unsaved {
         self.newest_first(&at.0).find_map(|changes| changes.runs.get(at)).cloned()
     }
 
-    /// What is remembered under a number. `None` if the index has the newest.
+    /// The unsaved state of the idempotency key with this number. `None` if the index has the newest state.
     pub(super) fn key(&self, id: &ConversationId, number: u64) -> Option<Numbered> {
         self.newest_first(id).find_map(|changes| changes.keys.get(id)?.get(&number).copied())
     }

@@ -13,7 +13,7 @@ const BETWEEN_POLLS_MAX: Duration = Duration::from_secs(1);
 /// What a watcher gets in place of a version once the conversation is erased.
 pub(crate) const ERASED: u64 = u64::MAX;
 
-/// What is followed of a conversation. Both are numbers that rise.
+/// What a watcher follows of a conversation. Each topic is a rising number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Topic {
     Version,
@@ -25,7 +25,7 @@ pub(crate) enum Topic {
 pub(in crate::store) struct Watchers {
     /// For each topic. Each sender holds the newest number.
     senders: [HashMap<ConversationId, watch::Sender<u64>>; 2],
-    /// Watchers that came since the senders without one were last removed.
+    /// How many watchers were added since the senders without receivers were last removed.
     added: usize,
     /// When a conversation was last found followed.
     followed: Option<Instant>,
@@ -40,7 +40,7 @@ impl Watchers {
         version: u64,
     ) -> watch::Receiver<u64> {
         self.added += 1;
-        // Removing visits all senders. So it waits until half as many watchers have come.
+        // Removing unused senders visits all senders, so wait until half as many watchers have been added.
         if self.added * 2 > self.senders.iter().map(HashMap::len).sum() {
             self.senders
                 .iter_mut()
