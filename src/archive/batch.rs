@@ -35,7 +35,7 @@ pub(super) struct Context {
     pub(super) metrics: Metrics,
     pub(super) cluster: u128,
     pub(super) batch_rows: usize,
-    /// Whether the rows of copies leave their bodies to those of the originals.
+    /// Whether the row of a copy omits its body, which readers then take from the row of the original.
     pub(super) is_compact: bool,
 }
 

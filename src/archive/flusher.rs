@@ -166,7 +166,7 @@ impl Flusher {
                 metrics: self.metrics.clone(),
                 cluster,
                 batch_rows: self.settings.batch_rows,
-                // Older nodes could not read compact rows back.
+                // Compact rows depend on a setting, because older nodes could not read them back.
                 is_compact: self.settings.is_compact,
             };
             self.tasks.spawn(async move { Done::Batch(batch::paced(context, ids).await) });

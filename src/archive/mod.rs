@@ -60,7 +60,7 @@ pub use self::verify::{Findings, Log, verify};
 /// How often [`migrate`] tries to get its locks, which takes about two minutes in all.
 const MIGRATE_ATTEMPTS: u32 = 10;
 
-/// Brings the schema of the archive up to date. Tells `waiting` why, each time it has to try again. Returns a
+/// Brings the schema of the archive up to date. Calls `waiting` with the reason before each retry. Returns a
 /// line for people that says what was applied.
 pub async fn migrate(url: &str, waiting: impl Fn(&SchemaError)) -> Result<String, String> {
     let postgres = postgres::Postgres::new(url, 1).map_err(|error| error.to_string())?;

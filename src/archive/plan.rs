@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::conversation::ConversationId;
 
-/// How long a conversation that the archive contradicts is left alone before it is tried again.
+/// How long a conversation whose rows conflict with the archive is paused before it is tried again.
 pub(super) const STOPPED_MS: u64 = 300_000;
 /// Number of stopped conversations that are remembered. Any further one is tried, and fails, each time it
 /// changes.
 const STOPPED_MAX: usize = 10_000;
 
-/// How long a conversation with [`SendOutcome::HeldUp`] is left alone.
+/// How long a conversation with [`SendOutcome::HeldUp`] is paused.
 pub(super) const HELD_UP_MS: u64 = 5_000;
 
 /// How far the archive lags behind for one conversation.
@@ -37,8 +37,8 @@ pub(super) enum SendOutcome {
     Failed { oldest_ms: Option<u64> },
     /// The archive holds different rows.
     Conflict,
-    /// The conversation has to wait, and no other one has to: it was erased meanwhile, or the archive still
-    /// has rows of an erased one by the same id, or it is a fork whose source cannot be read at present.
+    /// Only this conversation has to wait: it was erased meanwhile, or the archive still has rows of an
+    /// erased conversation with the same ID, or it is a fork whose source cannot be read at present.
     HeldUp,
     /// The conversation's group is not led here any more, or nothing is left to send.
     Gone,
@@ -63,7 +63,7 @@ pub(super) struct Planner {
     under_way: BTreeMap<ConversationId, Lag>,
     /// Conversations that changed while they were under way.
     again: BTreeMap<ConversationId, Lag>,
-    /// Conversations that the archive contradicts, each with the time when it is tried again.
+    /// Conversations whose rows conflict with the archive, each with the time when it is tried again.
     stopped: BTreeMap<ConversationId, u64>,
     /// Conversations with [`SendOutcome::HeldUp`], each with the time when it is tried again.
     held_up: BTreeMap<ConversationId, u64>,
@@ -92,7 +92,7 @@ impl Planner {
         self.stopped.len()
     }
 
-    /// Since when the archive has lacked something.
+    /// When the oldest lag of a waiting or running conversation began.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
         self.waiting.values().chain(self.under_way.values()).map(|lag| lag.since_ms).min()
     }

@@ -80,17 +80,18 @@ pub(super) enum WriteError {
     /// For these conversations the archive holds rows with other digests. Nothing was written.
     #[error("the archive holds other rows for {} conversations", .0.len())]
     Conflict(BTreeSet<String>),
-    /// Nothing was written, because it would have left a gap after the lost rows.
+    /// The archive has lost rows that it reported a moment ago. Nothing was written, since that would have
+    /// left a gap.
     #[error("the archive has lost what it held a moment ago of {0} conversations")]
     Lost(usize),
     /// Nothing was written. These conversations were erased since they were read, or the archive still has
     /// rows of an erased one by the same id.
     #[error("{} conversations were erased, and the archive still has rows of them", .0.len())]
     Erased(BTreeSet<String>),
-    /// An erasure was not noted.
+    /// An erasure could not be noted, because transactions that write rows still hold the lock.
     #[error("rows are still being written that were read before the erasure")]
     Writing,
-    /// With why they could not be removed.
+    /// Samples of content could not be removed from `pg_stats`. Contains the reason.
     #[error("pg_stats still has samples of archived content: {0}")]
     Statistics(String),
 }
@@ -121,7 +122,7 @@ impl WriteError {
         matches!(self, Self::Database(error) if transaction::is_lock_timeout(error))
     }
 
-    /// What went wrong, without saying that it came from a database.
+    /// The error's message, without the prefix that sqlx adds to a database's errors.
     pub(super) fn reason(&self) -> String {
         match self {
             Self::Database(sqlx::Error::Database(error)) => error.message().to_owned(),
@@ -244,8 +245,9 @@ impl Postgres {
         keep_or_close(connection, done.map(|done| done.map_err(WriteError::from)))
     }
 
-    /// Notes what a group has erased; each erasure has the log index of its entry. From then on, no batch
-    /// that was read before brings rows of it. Returns what the archive may still have.
+    /// Notes a group's erasures, each with the log index of its entry. From then on, no batch that was read
+    /// earlier can write rows of the erased data. Returns the erasures of which the archive may still have
+    /// rows.
     pub(super) async fn note_erased(
         &self,
         cluster: u128,
@@ -317,9 +319,9 @@ impl Postgres {
         keep_or_close(connection, Ok(done))
     }
 
-    /// Has Postgres clear the space of deleted rows. Without the right to do that, it does nothing.
+    /// Runs `VACUUM` to clear the space of deleted rows. Does nothing if the role lacks the right.
     pub(super) async fn vacuum(&self) -> Result<(), WriteError> {
-        // This may take hours. The pool may have no other connection.
+        // Use a separate connection: this may take hours, and the pool may have only one.
         let connected = timeout(CONNECT_MAX, self.options.connect()).await;
         let mut connection = connected.map_err(|_| WriteError::Timeout)??;
         let done = timeout(VACUUM_MAX, vacuum::now(&mut connection)).await;
@@ -343,7 +345,7 @@ impl Postgres {
 
     /// Closes the connections.
     pub(super) async fn close(&self) {
-        // Those that do not respond end with the process.
+        // Connections that do not respond are closed when the process ends.
         let _ = timeout(GOODBYE_MAX, self.pool.close()).await;
     }
 }
@@ -376,7 +378,8 @@ fn keep_or_close<T>(
     }
 }
 
-/// With `id = ANY ($2)` Postgres would read all conversations of the cluster, having no statistics on ids.
+/// Looks up each ID by a lateral join. With `id = ANY ($2)`, Postgres would read all conversations of the
+/// cluster, since it has no statistics on IDs.
 const ARCHIVED: &str = "SELECT r.id, c.archived_version FROM unnest($2::text[]) AS r (id)
     CROSS JOIN LATERAL (
         SELECT archived_version FROM fastpaca.conversations WHERE cluster_id = $1 AND id = r.id LIMIT 1) AS c";
@@ -393,7 +396,8 @@ async fn archived(
     Ok(held)
 }
 
-/// As [`Postgres::archived`], within a transaction.
+/// Returns the archived version of each of these conversations that the archive knows. Call it within a
+/// transaction.
 pub(super) async fn held(
     connection: &mut PgConnection,
     cluster: Uuid,
@@ -419,7 +423,8 @@ async fn instance(connection: &mut PgConnection) -> Result<String, sqlx::Error> 
     row.try_get(0)
 }
 
-/// The row of a copy may leave its body to that of the original.
+/// Selects bodies by seq. The row of a copy may have an empty body, which is then taken from its original's
+/// row.
 const BODIES: &str = "SELECT r.seq, coalesce(original.body, e.body) FROM unnest($3::bigint[]) AS r (seq)
     CROSS JOIN LATERAL (
         SELECT body, copy_of FROM fastpaca.events

@@ -19,7 +19,7 @@ struct Entry {
     event_id: Option<(u64, u64)>,
 }
 
-/// `None` for an empty queue.
+/// Encodes a queue for its column. `None` for an empty queue.
 pub(super) fn to_json(queue: &[Queued]) -> serde_json::Result<Option<String>> {
     let entry = |Queued { number, queued_at_ms, event_id, message, .. }: &Queued| {
         let is_text = matches!(&message.parts[..], [only] if only.kind == PartKind::TEXT);

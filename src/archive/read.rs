@@ -64,7 +64,7 @@ pub(super) struct ArchivedVersion {
     pub(super) digest: u128,
 }
 
-/// One index lookup per cluster, where `DISTINCT` would read every conversation.
+/// Lists the clusters with one index lookup for each. `DISTINCT` would read every conversation.
 const CLUSTERS: &str = "WITH RECURSIVE clusters (id) AS (
         (SELECT cluster_id FROM fastpaca.conversations ORDER BY cluster_id LIMIT 1)
         UNION ALL
@@ -106,7 +106,7 @@ pub struct ArchivedErasure {
     /// The redacted event, or 0 if the whole conversation was erased.
     pub seq: u64,
     pub below_version: u64,
-    /// Whether rows of lower versions may still have it.
+    /// Whether rows below `below_version` may still contain the erased data.
     pub is_pending: bool,
 }
 
@@ -141,7 +141,8 @@ pub(super) async fn erasures(
     Ok(erasures)
 }
 
-/// Archives of older versions lack the columns that are read by way of `jsonb`.
+/// Selects a page of conversations. The newer columns are read through `to_jsonb`, because archives of older
+/// releases lack them.
 const CONVERSATIONS: &str = "SELECT id, version, archived_version, metadata_text,
         (extract(epoch FROM created_at) * 1000)::bigint, (extract(epoch FROM updated_at) * 1000)::bigint,
         (extract(epoch FROM (every ->> 'expires_at')::timestamptz) * 1000)::bigint,
@@ -188,10 +189,11 @@ fn archived(row: &PgRow) -> Result<Archived, ReadError> {
     })
 }
 
-/// Each table is read with its own limit, so that Postgres reads neither of them to the end.
+/// Selects a page of a conversation's events and changes. Each table is read with its own limit, so that
+/// Postgres reads neither of them to the end.
 ///
-/// Archives of older versions lack the columns `event_id`, `tool_links` and `copy_of`. Then Postgres takes
-/// those of `older`, which is the next table around.
+/// Archives of older releases lack the columns `event_id`, `tool_links` and `copy_of`. Postgres then resolves
+/// these names to the null columns of `older`, in the enclosing query.
 const VERSIONS: &str = "(SELECT found.*, original.body AS original_body, NULL AS kind, NULL AS payload
         FROM (SELECT NULL::bytea AS event_id, NULL::bytea AS tool_links, NULL::bigint AS copy_of) AS older
         CROSS JOIN LATERAL (
@@ -256,7 +258,7 @@ fn event_of(row: &PgRow) -> Result<StoredKind, sqlx::Error> {
         let markers = markers.unwrap_or_else(|| vec![0; parts.len()]);
         parts.into_iter().zip(markers).map(|(tokens, marker)| (tokens as u32, marker as u32)).collect()
     });
-    // One that is damaged is found by the digest of the version.
+    // A damaged ID is ignored here, since the version's digest then does not match.
     let event_id: Option<Vec<u8>> = row.try_get("event_id")?;
     let event_id = event_id.and_then(|own| <[u8; 16]>::try_from(own).ok());
     let original: Option<String> = row.try_get("original_body")?;

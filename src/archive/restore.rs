@@ -37,13 +37,13 @@ pub trait Target: Send + Sync {
     /// Replicates an encoded command. Returns the resulting version, or the current one if the conversation
     /// is already further.
     fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, RestoreError>>;
-    /// Takes over what was erased. What the archive still has of it must not come back.
+    /// Receives the archive's erasures, so that the erased data which the archive still has is not restored.
     fn take_erasures(&mut self, erasures: Vec<ArchivedErasure>) -> LocalBoxFuture<'_, Result<(), String>>;
-    /// Whether the conversation was erased. Then it is not restored. Called once for each.
+    /// Whether the conversation was erased, and so must not be restored. Called once for each conversation.
     fn leaves_out(&mut self, id: &ConversationId, saved: &Saved) -> bool;
     /// The expiry that a conversation gets in the cluster. `None` if it has expired. Then it is not restored.
     fn renew(&self, expiry: Expiry) -> Option<Expiry>;
-    /// A conversation is restored up to this version, and gets no more.
+    /// Reports that a conversation is restored up to this version, and that no more versions follow.
     fn complete<'a>(&'a self, id: &'a ConversationId, version: u64) -> BoxFuture<'a, Result<(), String>>;
 }
 

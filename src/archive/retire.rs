@@ -1,8 +1,8 @@
 //! Deletes the rows of a cluster that is gone for good.
 //!
 //! Those rows may be the only copy of what was written after the backup that its successor was restored from.
-//! Version numbers do not tell, because the successor gives the lost ones to new messages. So the history
-//! itself is compared.
+//! Version numbers cannot show that, because the successor reuses the lost numbers for new messages. So the
+//! history itself is compared.
 
 use sqlx::postgres::PgConnection;
 use uuid::Uuid;
@@ -15,11 +15,12 @@ use crate::conversation::{ConversationId, Saved};
 /// Conversations that are deleted at a time.
 const PAGE: i64 = 500;
 
-/// Selects the retired cluster's conversations of which the successor lacks a version, an event or a
-/// summary, unless the retired cluster was erasing them. Each comes with the version of its creation.
+/// Selects the retired cluster's conversations of which the successor lacks a version, an event or a summary,
+/// unless the retired cluster was erasing them. Each comes with the version of its creation.
 ///
-/// Creation times only ever move back. Times alone do not tell two messages apart, since they stand still
-/// after a write with a fast clock. So digests are compared too, unless a redaction may have changed one.
+/// A conversation's creation time can only move back. Times alone do not distinguish two messages, since a
+/// conversation's time stands still after a write with a fast clock. So digests are compared too, unless a
+/// redaction may have changed one.
 const LACKING: &str = "SELECT retired.id, (
         SELECT coalesce(min(version), 0) FROM fastpaca.changes WHERE cluster_id = $1 AND conversation_id = retired.id)
     FROM unnest($3::text[]) AS page (id)
@@ -56,7 +57,8 @@ const JOINED: &str = "SELECT EXISTS (
 const IDS: &str = "SELECT id FROM fastpaca.conversations
     WHERE cluster_id = $1 AND id > $2 COLLATE \"C\" ORDER BY id LIMIT $3";
 
-/// What is left after the conversations are gone, including rows that a manual repair has orphaned.
+/// Deletes the rows that remain after the conversations are gone, including rows that a manual repair has
+/// orphaned.
 const DELETE_REST: [&str; 5] = [
     "DELETE FROM fastpaca.events WHERE cluster_id = $1",
     "DELETE FROM fastpaca.changes WHERE cluster_id = $1",
@@ -141,9 +143,10 @@ impl Retiring<'_> {
         }
     }
 
-    /// See [`LACKING`].
+    /// Runs [`LACKING`] for a page, and also selects the conversations whose queued messages the successor
+    /// lacks.
     async fn lacking(&mut self, page: &[Archived]) -> Result<Vec<(String, i64)>, sqlx::Error> {
-        // It reads every event of the page.
+        // The query reads every event of the page, so it needs the long timeout.
         let mut transaction = transaction::maintenance(self.connection).await?;
         let mut lack_queued = Vec::new();
         for Archived { id, queued, .. } in page {

@@ -36,7 +36,7 @@ pub(super) struct EventRows {
     pub(super) seq: Vec<i64>,
     pub(super) version: Vec<i64>,
     pub(super) inserted_at_ms: Vec<i64>,
-    /// `None` if the message brought no date.
+    /// `None` if the message has no date of its own.
     pub(super) created_at_ms: Vec<Option<i64>>,
     pub(super) token_count: Vec<i64>,
     pub(super) escaped: Vec<bool>,
@@ -48,7 +48,7 @@ pub(super) struct EventRows {
     pub(super) marker_tokens: Vec<Option<String>>,
     pub(super) body: Vec<String>,
     pub(super) digest: Vec<Vec<u8>>,
-    /// `None` if the message brought no id.
+    /// `None` if the client gave the message no ID.
     pub(super) event_id: Vec<Option<Vec<u8>>>,
     /// `None` for a single text part.
     pub(super) tool_links: Vec<Option<Vec<u8>>>,
@@ -116,7 +116,7 @@ pub(super) struct Rows {
 #[derive(Debug, Default)]
 pub(super) struct PatchRows {
     pub(super) id: Vec<String>,
-    /// The version at which it was read.
+    /// The conversation's version when `json` and `queue` were read.
     pub(super) version: Vec<i64>,
     pub(super) json: Vec<Option<String>>,
     pub(super) queue: Vec<Option<String>>,
@@ -164,7 +164,8 @@ impl Rows {
             let unreadable = |reason| Unreadable { id: id.clone(), version: version.version, reason };
             self.redacted.add(id, version, version.digest().to_be_bytes().to_vec()).map_err(unreadable)?;
         }
-        // A conversation that has none now may have lost its last one.
+        // Even without patches, write the columns if these versions may have removed the last patch or
+        // changed the queue.
         let may_remove = |version: &StoredVersion| match &version.kind {
             StoredKind::Event { message, .. } => is_redacted(&message.body),
             StoredKind::Change(change) => {
@@ -186,8 +187,8 @@ impl Rows {
         Ok(())
     }
 
-    /// Adds the conversation's own row: with these rows the archive holds it up to `archived_version`,
-    /// provided that Postgres still holds what it `held`.
+    /// Adds the conversation's own row, which states that the archive holds it up to `archived_version`. That
+    /// is only true if Postgres still holds the versions up to `held`.
     pub(super) fn add_standing(
         &mut self,
         id: &ConversationId,

@@ -33,9 +33,9 @@ pub struct ArchiveSettings {
     /// Number of newest messages that stay in a conversation's log after they are archived. `None` keeps all
     /// of them.
     pub tail_keep: Option<u64>,
-    /// Whether the rows of copies leave their bodies to those of the originals.
+    /// Whether the row of a copy omits its body, which readers then take from the row of the original.
     pub is_compact: bool,
-    /// The time after which nothing that was erased may be left.
+    /// The time within which erased data must be gone.
     pub erase_within: Duration,
 }
 

@@ -7,15 +7,18 @@
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Postgres, Transaction};
 
+/// Begins a transaction with the settings that all of them share:
+///
 /// - The idle timeout also covers the time that a statement's parameters take to arrive.
-/// - Ids have no planner statistics (see [`super::statistics`]), so Postgres expects each to match a large
+/// - IDs have no planner statistics (see [`super::statistics`]), so Postgres expects each to match a large
 ///   part of a table and would scan it. All queries here are lookups by key, so other plans are ruled out.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;
     SET LOCAL idle_in_transaction_session_timeout = '20s';
     SET LOCAL enable_seqscan = off; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;
     SET LOCAL jit = off";
 
-/// A lock wait outlasts an abandoned transaction. A statement ends when the client gives up on it.
+/// The lock timeout exceeds the idle timeout, so that a wait outlasts an abandoned transaction. The statement
+/// timeout equals the client's, so that a statement ends when the client gives up on it.
 const TIMEOUTS: &str = "SET LOCAL lock_timeout = '30s'; SET LOCAL statement_timeout = '60s'";
 
 /// Every later query on a table is blocked by a waiting `ALTER TABLE`, so the wait is short. It is still

@@ -1,10 +1,10 @@
 //! The trimmer: trims conversations of the groups led here to their newest messages, once the archive holds
 //! the rest.
 //!
-//! The trimmer only proposes; apply decides what may go. Apply knows only the archive watermark, which says
-//! what was written to the archive once. So the trimmer checks before each proposal that the archive still
-//! holds the events. If the archive does not respond, nothing is trimmed. What the archive has lost is sent
-//! again.
+//! The trimmer only proposes; applying the entry decides what may be trimmed. That decision knows only the
+//! archive watermark, which says what was written to the archive once. So the trimmer checks before each
+//! proposal that the archive still holds the events. If the archive does not respond, nothing is trimmed.
+//! What the archive has lost is sent again.
 //!
 //! The trimmer scans all records again and again, so it needs no state of its own. It limits its load by a
 //! pause after every scan, every query and every entry.

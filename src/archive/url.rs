@@ -36,7 +36,7 @@ const KNOWN: [&str; 18] = [
 /// The parameters that name the certificate authority of the server.
 const AUTHORITY: [&str; 3] = ["sslrootcert", "ssl-root-cert", "ssl-ca"];
 
-/// The environment variable that names it if the URL does not. sqlx reads it, too.
+/// The environment variable that names the certificate authority if the URL does not. sqlx reads it, too.
 const AUTHORITY_VARIABLE: &str = "PGSSLROOTCERT";
 
 /// Parses the URL. The text of an error does not contain the URL.

@@ -28,7 +28,7 @@ const PENDING: &str =
     "SELECT (extract(epoch FROM now() - first_deleted_at) * 1000)::bigint, last_deleted_at::text
     FROM fastpaca.pending_vacuum WHERE cluster_id = $1";
 
-/// Rows that were deleted while `VACUUM` ran need another one.
+/// Clears the pending `VACUUM`, unless rows were deleted while it ran: those need another one.
 const FINISH: [&str; 2] = [
     "DELETE FROM fastpaca.pending_vacuum WHERE cluster_id = $1 AND last_deleted_at = $2::timestamptz",
     "UPDATE fastpaca.pending_vacuum SET first_deleted_at = $2::timestamptz WHERE cluster_id = $1",
@@ -36,7 +36,7 @@ const FINISH: [&str; 2] = [
 
 /// Deleted rows that have not been vacuumed.
 pub(super) struct Pending {
-    /// How long ago the first was deleted, by the database's clock.
+    /// How long ago the first row was deleted, by the database's clock.
     age: Duration,
     last_deleted_at: String,
 }
@@ -67,7 +67,7 @@ pub(super) async fn run(
 async fn settle(postgres: &Postgres, cluster: u128, delay: Duration) -> Result<(), WriteError> {
     while let Some(pending) = postgres.pending_vacuum(cluster).await? {
         if pending.age < delay {
-            // Another node may get to it first.
+            // Check again after the wait, since another node may have vacuumed meanwhile.
             sleep(delay - pending.age).await;
         } else {
             postgres.vacuum().await?;
@@ -77,7 +77,7 @@ async fn settle(postgres: &Postgres, cluster: u128, delay: Duration) -> Result<(
     Ok(())
 }
 
-/// Skips the tables that the role does not own.
+/// Runs `VACUUM`. Postgres skips the tables that the role does not own.
 pub(super) async fn now(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     connection.execute(VACUUM).await.map(drop)
 }

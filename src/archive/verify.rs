@@ -102,7 +102,8 @@ impl Verifier<'_> {
         loop {
             let ids = self.log.ids_after(last.as_ref()).await?;
             for id in &ids {
-                // One that is not there any more was erased since. What the archive has of it is found below.
+                // A conversation that is no longer in the log was erased since the listing. `only_archived`
+                // finds its rows.
                 self.one(id).await?;
             }
             match ids.into_iter().next_back() {
@@ -128,7 +129,7 @@ impl Verifier<'_> {
         }
     }
 
-    /// Returns false if the conversation is not in the log.
+    /// Compares one conversation. Returns false if it is not in the log.
     async fn one(&mut self, id: &ConversationId) -> Result<bool, String> {
         self.findings.conversations += 1;
         let mut first = 0;
@@ -138,7 +139,8 @@ impl Verifier<'_> {
                 return Ok(false);
             };
             if page.first_version > first {
-                // It begins there, or was erased and created again since the last page.
+                // The conversation begins at a later version, or was erased and created again since the last
+                // page.
                 first = page.first_version;
                 after_seq = 0;
             }

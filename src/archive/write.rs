@@ -186,7 +186,8 @@ async fn upsert_conversations(
     Ok(())
 }
 
-/// A late batch must not undo what a newer one has written.
+/// Updates the columns `event_metadata` and `queue`. The version check keeps a late batch from undoing what a
+/// newer one has written.
 const UPDATE_PATCHES: &str = "UPDATE fastpaca.conversations AS c SET event_metadata = r.json, queue = r.queue
     FROM unnest($2::text[], $3::bigint[], $4::text[], $5::text[]) AS r (id, version, json, queue)
     WHERE c.cluster_id = $1 AND c.id = r.id AND c.archived_version <= r.version

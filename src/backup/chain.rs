@@ -37,7 +37,7 @@ pub(crate) struct Link {
     walk: Walk,
     waiting: VecDeque<Excerpt>,
     has_ended: bool,
-    /// The totals of the excerpts that count.
+    /// The totals of the excerpts that the chain takes from this link.
     taken: Sum,
 }
 
@@ -145,7 +145,8 @@ impl Link {
         Ok(self.waiting.pop_front())
     }
 
-    /// Reads blocks until an excerpt waits whose conversation `counts`, or the file ends.
+    /// Reads blocks until an excerpt is waiting whose conversation ID `counts` accepts, or until the file
+    /// ends.
     fn refill(&mut self, counts: impl Fn(&str) -> bool) -> Result<(), BackupError> {
         while self.waiting.is_empty() && !self.has_ended {
             let block = self.reader.next(&mut self.walk)?;

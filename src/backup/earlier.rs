@@ -15,11 +15,11 @@ use crate::shards::Excerpt;
 /// The conversations of some groups in an earlier backup, in the order of their ids.
 pub(crate) struct Earlier {
     chain: Chain,
-    /// The groups to take from it. Set before the first excerpt is read.
+    /// The groups to take from the backup. Set before the first excerpt is read.
     pub(crate) groups: BTreeSet<u16>,
-    /// How far the groups were applied when it ended.
+    /// How far the groups were applied when the backup ended.
     pub(crate) applied: Applied,
-    /// The erasures that it ends with. A restore must still leave it out.
+    /// The erasures at the end of the backup. A restore must still leave their data out.
     pub(crate) erasures: Vec<Erasure>,
     waiting: Option<Excerpt>,
 }
@@ -47,7 +47,7 @@ impl Earlier {
         group(id).is_some_and(|group| self.groups.contains(&group))
     }
 
-    /// What that backup lacked itself, once it is read to its end.
+    /// What the earlier backup itself lacks of these groups. Only complete once it is read to its end.
     pub(crate) fn missing(&self) -> Missing {
         let mut missing = self.chain.walk().missing().clone();
         missing.conversations.retain(|id, _| self.has(id));

@@ -37,7 +37,7 @@ pub(crate) enum BackupError {
     File { path: PathBuf, error: io::Error },
     #[error(transparent)]
     Cluster(#[from] ClientError),
-    /// A failure that no caller tells apart.
+    /// A failure that no caller needs to distinguish.
     #[error("{0}")]
     Other(String),
 }

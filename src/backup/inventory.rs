@@ -83,7 +83,7 @@ pub(crate) async fn of_group(rescue: &Rescue<'_>, group: u16) -> Result<Vec<(Str
 async fn read_pages(rescue: &Rescue<'_>, group: u16) -> Result<Vec<(String, Entry)>, ClientError> {
     let mut listed = Vec::new();
     let mut after = String::new();
-    // It may have been given up together with another group.
+    // The group may have been given up together with another one.
     while rescue.lost(|lost| lost == group).is_empty() {
         let path = format!("/internal/inventory?group={group}{after}");
         let InventoryPage { conversations, next } = responses::parse(&rescue.get(&path).await?, &path)?;

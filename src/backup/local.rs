@@ -42,7 +42,7 @@ const CONCURRENCY: usize = 64;
 /// The groups that a local backup could not read from a leader.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Gaps {
-    /// Read from a replica without a leader.
+    /// Groups that were read from a replica, because they had no leader.
     stale_groups: Vec<u16>,
     /// Stale groups whose best replica is known to have lost entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -50,7 +50,7 @@ pub(crate) struct Gaps {
     /// Stale groups that may be older than the earlier backup.
     #[serde(default)]
     uncompared_groups: Vec<u16>,
-    /// No replica could be read, or only one that is older than the earlier backup.
+    /// Groups of which no replica could be read, or only one that is older than the earlier backup.
     lost_groups: Vec<u16>,
     /// When the earlier backup began from which the lost groups were taken.
     filled_from: Option<String>,
@@ -124,7 +124,8 @@ struct Status {
     groups_without_replica: Option<Vec<u16>>,
 }
 
-/// The best replica of a stale group. A node of release 0.5.0 describes its own, and only how far it is.
+/// The best replica of a stale group. A node of release 0.5.0 describes its own replica, and reports only
+/// `applied_entries`.
 #[derive(Deserialize)]
 struct Replica {
     source: Option<String>,
@@ -157,7 +158,7 @@ async fn survey(client: &Client) -> Result<(String, Rescue<'_>, Replicas), Backu
     Ok((cluster, rescue, replicas))
 }
 
-/// Gives up the stale groups of which no replica responds.
+/// Finds the best replica of each stale group, and gives up the groups of which no replica responds.
 async fn best_replicas(rescue: &Rescue<'_>) -> Result<Replicas, ClientError> {
     let asked = stream::iter(rescue.groups().1).map(async |group| {
         let path = format!("/internal/erasures?group={group}&after={}&consistency=local", u64::MAX);
@@ -208,7 +209,7 @@ pub(crate) async fn take(
     let damaged_groups = stale_groups.iter().copied().filter(is_damaged).collect();
     let gaps = Gaps { stale_groups, damaged_groups, uncompared_groups, lost_groups, filled_from };
 
-    // A name of its own, so that an ordinary backup never resumes this one.
+    // Use a separate file name, so that an ordinary backup never resumes this one.
     let partial = PathBuf::from(format!("{}.local.partial", path.display()));
     files::remove(&partial).map_err(|error| BackupError::file(&partial, error))?;
     let header = Header { local: Some(gaps.clone()), ..Header::new(&cluster) };

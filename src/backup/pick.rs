@@ -24,7 +24,7 @@ use crate::shards::RestoringCommand;
 
 /// A conversation must meet all conditions.
 pub(crate) struct Selection {
-    /// If it is empty, any ID matches.
+    /// The IDs to pick. If the set is empty, any ID matches.
     pub(crate) ids: BTreeSet<String>,
     pub(crate) prefix: String,
     pub(crate) metadata: Vec<(String, String)>,
@@ -123,7 +123,7 @@ impl Selection {
         id.starts_with(&self.prefix) && (self.ids.is_empty() || self.ids.contains(id))
     }
 
-    /// Matches values as a listing does.
+    /// Whether the metadata has all selected values. Compares them as a listing does.
     fn has_metadata(&self, metadata: &[u8]) -> bool {
         self.metadata.iter().all(|(key, value)| {
             field_texts(metadata, [key.as_str()]).iter().flatten().any(|text| text == value)
@@ -187,7 +187,7 @@ impl Current {
     }
 }
 
-/// The predicate of a sentence about the conversation.
+/// Writes the predicate of a sentence about the conversation, such as "was erased at TIME".
 impl std::fmt::Display for End {
     fn fmt(&self, f: &mut std::fmt::Formatter) -> std::fmt::Result {
         let verb = if self.is_presumed { "was due to expire" } else { "was erased" };

@@ -10,16 +10,17 @@ use crate::backup::expiries::Expiries;
 use crate::conversation::{Action, Command, DryRun, FrameLocation, Lookahead, Replay, Restore, Saved};
 use crate::shards::{Excerpt, RestoringCommand};
 
-/// Ordinary conversations take no memory here once they have been read.
+/// The findings about a backup's conversations. An ordinary conversation takes no memory here once it has
+/// been read.
 pub(crate) struct Survey {
     expiries: Expiries,
     current: Current,
     /// Conversations that a cluster would reject, each with the reason.
     pub(crate) rejected: BTreeMap<String, String>,
     pub(crate) expired: HashSet<String>,
-    /// The conversations that an erasure reaches, or nearly does.
+    /// The verdict on each conversation that an erasure applies to, or nearly does.
     pub(crate) verdicts: HashMap<String, Verdict>,
-    /// For forks that have inherited rewound ranges.
+    /// The replay state of each fork that has inherited rewound ranges.
     pub(crate) replays: HashMap<String, Replay>,
 }
 
@@ -29,7 +30,8 @@ struct Current {
     dry_run: DryRun,
     lookahead: Lookahead,
     saved: Saved,
-    /// It lacks the inherited ranges, which affect how results are paired, but not what is accepted.
+    /// This replay lacks a fork's inherited ranges. They affect how tool results are paired, but not what is
+    /// accepted.
     replay: Replay,
 }
 

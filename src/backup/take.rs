@@ -1,9 +1,9 @@
 //! Takes a backup: every conversation in the order of the listing, up to the version that it has when it is
-//! read. One that is erased meanwhile breaks off, and the end of the backup says that it was erased. One that
-//! cannot be read is left out or breaks off, and the backup names it as missing.
+//! read. A conversation that is erased meanwhile breaks off, and the end of the backup records its erasure. A
+//! conversation that cannot be read is left out or breaks off, and the backup names it as missing.
 //!
 //! An incremental backup reads only the conversations that have changed, each of them whole. Appending to an
-//! earlier copy would not do: redactions change old messages, and keys and checkpoints are removed.
+//! earlier copy would not work: redactions change old messages, and keys and checkpoints are removed.
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -58,7 +58,8 @@ pub(crate) fn partial_path(path: &Path) -> PathBuf {
     PathBuf::from(format!("{}.partial", path.display()))
 }
 
-/// Makes `header` that of a backup that follows the one at `path`. Returns the inventory of that one.
+/// Makes `header` that of an incremental backup that follows the backup at `path`. Returns that backup's
+/// inventory.
 pub(crate) fn follow(path: &Path, header: &mut Header) -> Result<Inventory, BackupError> {
     let mut previous = Reader::open(path)?;
     header.follow(&previous);
@@ -101,7 +102,7 @@ impl<'a> Backup<'a> {
     ) -> Result<(Walk, u64), BackupError> {
         self.fetch(only).await?;
         let begun_at = self.writer.begun_at().parse().map_err(|error: jiff::Error| error.to_string())?;
-        // After all else was read, so that the backup has nothing beyond `applied`.
+        // Read the erasures last, so that the backup contains nothing beyond `applied`.
         let remembered = erased::remembered(self.rescue).await?;
         if let Some(until) = erased::forgotten_after(remembered.forgotten_ms, begun_at) {
             return Err(erased::why_forgotten(&until).into());
@@ -115,13 +116,15 @@ impl<'a> Backup<'a> {
         self.note_lost_groups()?;
         if let Some(earlier) = self.earlier.take() {
             self.note_missing(earlier.missing())?;
-            // The other groups may have forgotten an erasure since, and begun its ID at version 0 again.
+            // Take only the erasures of the filled groups. The other groups may have forgotten an erasure
+            // since, and begun its ID at version 0 again.
             let is_filled =
                 |erasure: &Erasure| erasure.group.is_none_or(|group| earlier.groups.contains(&group));
             erasures.extend(earlier.erasures.into_iter().filter(is_filled));
         }
         self.walk.take_erased(&erasures)?;
-        // Only a leader lists erasures, and the group of such a conversation has none.
+        // Such a conversation was probably erased, but only a leader lists erasures, and its group has no
+        // leader.
         for id in self.walk.unexplained().cloned().collect::<Vec<_>>() {
             self.leave_out(id, "it disappeared while it was read".to_owned())?;
         }
@@ -252,7 +255,7 @@ impl<'a> Backup<'a> {
 pub(crate) enum Fetched {
     Excerpt(Excerpt),
     Erased,
-    /// With the reason.
+    /// The conversation could not be read. Contains the reason.
     Unreadable(String),
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct Walk {
     next: Option<Cursor>,
     /// The idempotency keys so far of the current conversation.
     keys: HashSet<[u8; 16]>,
-    /// The version of its creation.
+    /// The version of the current conversation's creation.
     first_version: u64,
     /// Conversations that broke off, each with the version of its creation.
     broken_off: Vec<(String, u64)>,
@@ -106,7 +106,8 @@ impl Walk {
             if restoring.after.is_none() {
                 self.first_version = restoring.first_version;
             }
-            // A restore would be rejected, and it is unknown for which of the two requests the key stands.
+            // A restore would reject a repeated key, and it is unknown which of the two requests the key
+            // stands for.
             let mut keys = restore.keys.iter().flat_map(|keys| &keys.keys);
             if !keys.all(|(key, _)| self.keys.insert(*key)) {
                 return Err(format!(
@@ -139,8 +140,8 @@ impl Walk {
         (self.id.as_deref(), self.next)
     }
 
-    /// Whether some keys of the current conversation have come, but not all. The others must be fetched soon:
-    /// if the server forgets a key and a client uses it again, the key would come twice.
+    /// Whether some keys of the current conversation have been read, but not all. The others must be fetched
+    /// soon: if the server forgets a key and a client uses it again, the key would appear twice.
     pub(crate) fn is_amid_keys(&self) -> bool {
         self.next.is_some_and(|next| next.keys > 0)
     }

@@ -40,7 +40,7 @@ impl<'a> Listing<'a> {
         Listing { rescue: Some(rescue), ..Listing::of(rescue.client) }
     }
 
-    /// Does not ask for more than this many at a time.
+    /// Requests at most `count` conversations in each page.
     pub(crate) fn at_most(mut self, count: usize) -> Listing<'a> {
         self.page = count.clamp(1, PAGE);
         self
@@ -115,7 +115,7 @@ impl Unsearched {
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Amount {
     pub(crate) events: u64,
-    /// Includes the creation of each conversation. Too many for a conversation whose id had an earlier
+    /// Includes the creation of each conversation. Overcounts a conversation whose ID had an earlier
     /// generation.
     pub(crate) versions: u64,
 }

@@ -11,7 +11,7 @@ use crate::shards::placement::GROUPS;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Missing {
     pub(crate) conversations: BTreeMap<String, String>,
-    /// Any of their conversations may be missing, and their IDs are unknown.
+    /// Groups that could not be read. Any of their conversations may be missing, and the IDs are unknown.
     pub(crate) groups: BTreeMap<u16, String>,
 }
 

@@ -56,8 +56,8 @@ pub(crate) const ATTEMPTS_MAX: usize = 30;
 pub(crate) const ATTEMPTS_APART: Duration = Duration::from_secs(1);
 /// The error code of a request that had no effect and may be retried.
 pub(crate) const UNAVAILABLE: &str = "unavailable";
-/// In the message of that error if the group needs an operator, so that a retry is useless. Released servers
-/// send no field for that.
+/// A part of the message of an [`UNAVAILABLE`] error if the group needs an operator, so that a retry is
+/// useless. Released servers send no field that identifies this case.
 const HALTED: &str = " is halted, ";
 /// A request that has been failing for this long is reported. An ordinary election ends sooner.
 pub(crate) const QUIET_MAX: Duration = Duration::from_secs(4);
@@ -121,7 +121,8 @@ pub(crate) struct Client {
     idle: Mutex<Vec<Sender>>,
     /// Whether the node has responded before. If it has, it is worth retrying.
     was_reached: AtomicBool,
-    /// Concurrent requests fail together, and one line is enough for all of them.
+    /// Whether a retry was reported. Concurrent requests fail together, and one line is enough for all of
+    /// them.
     has_reported_retries: AtomicBool,
     reporter: fn(&str),
 }
@@ -213,7 +214,7 @@ impl Client {
         if body.is_empty() { Ok(Value::Null) } else { parse(&body, path) }
     }
 
-    /// Reads and parses what is at `path`. Retries like [`Client::patiently`].
+    /// Reads and parses what is at `path`, and retries while the node is temporarily unavailable.
     pub(crate) async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         parse(&self.patiently(Method::GET, path, Bytes::new()).await?, path)
     }
@@ -348,7 +349,8 @@ impl Client {
         self.confirmed(&Method::POST, path, response).await
     }
 
-    /// The body of a successful response.
+    /// Returns the body of a successful response. Fails for a write whose response does not look like
+    /// Fastpaca's.
     async fn confirmed(
         &self,
         method: &Method,

@@ -42,7 +42,7 @@ pub(crate) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// For an error message. The URL may be invalid.
+/// Removes the credentials from a URL, for an error message. The URL may be invalid.
 pub(crate) fn without_password(url: &str) -> String {
     let start = url.find("://").map_or(0, |at| at + "://".len());
     url[start..]

@@ -20,7 +20,8 @@ pub(crate) async fn cluster_id(client: &Client) -> Result<String, String> {
     Ok(status["cluster_id"].as_str().ok_or("the node belongs to no cluster yet")?.to_owned())
 }
 
-/// A node that has just started needs a moment to connect to the others.
+/// How long a loss of quorum is tolerated, since a node that has just started needs a moment to connect to
+/// the others.
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The fields of the cluster status that say which groups are available.
@@ -53,7 +54,8 @@ impl Availability {
     }
 }
 
-/// `None` if the node does not report its status. The caller's own request will then show why.
+/// Reads the cluster status. `None` if the node does not report it: the caller's own request will then show
+/// why.
 pub(crate) async fn status(client: &Client) -> Option<Availability> {
     let status = client.exchange(Method::GET, STATUS_PATH, Bytes::new()).await;
     status.and_then(|status| parse(&status, STATUS_PATH)).ok()

@@ -35,7 +35,7 @@ pub(crate) struct Rescue<'a> {
     /// The groups that were given up, each with the reason.
     lost: Mutex<BTreeMap<u16, String>>,
     patience: Duration,
-    /// The causes of failure that have outlasted the patience.
+    /// The causes of failure that have lasted longer than `patience`, and are not waited for again.
     lasting: Mutex<HashSet<String>>,
     work: Mutex<Work>,
 }
@@ -48,7 +48,8 @@ struct Work {
 }
 
 impl Work {
-    /// A gap between two responses that is as long as the pause before a retry was spent waiting.
+    /// Adds the time since the previous response. A gap as long as the pause before a retry was spent
+    /// waiting, and does not count.
     fn add_response(&mut self, now: Instant) {
         let gap = self.last_response.replace(now).map(|last| now - last);
         self.total += gap.filter(|gap| *gap < ATTEMPTS_APART).unwrap_or_default();
@@ -65,7 +66,8 @@ impl<'a> Rescue<'a> {
         Ok(rescue)
     }
 
-    /// Also reads the `stale` groups. Waits for nothing to return, since the operator knows of the outage.
+    /// Reads groups through their leaders, and the `stale` groups from replicas. Hardly waits for nodes to
+    /// return, since the operator knows of the outage.
     pub(crate) fn after_outage(client: &'a Client, stale: BTreeSet<u16>) -> Rescue<'a> {
         let (sources, lost, lasting, work) = Default::default();
         Rescue { client, stale, sources, lost, patience: ATTEMPTS_APART, lasting, work }
@@ -104,7 +106,8 @@ impl<'a> Rescue<'a> {
         if lost.len() == usize::from(GROUPS) { Err(ClientError::Outage(why.to_owned())) } else { Ok(()) }
     }
 
-    /// Gives up a group that has another source. Unlike with [`Self::lose`], it may be the last one.
+    /// Gives up a group that has another source. Unlike [`Self::lose`], this does not fail if no group is
+    /// left.
     pub(crate) fn pass_over(&self, group: u16, why: String) {
         self.lost.lock().insert(group, why);
     }
@@ -123,8 +126,8 @@ impl<'a> Rescue<'a> {
         Err(ClientError::Rejected { status: 503, code: GROUP_LOST.to_owned(), current_version: None, said })
     }
 
-    /// The reason to leave out what a request has failed to read. Other errors, which would hit the next
-    /// request too, are returned.
+    /// Turns an error about unreadable data into the reason for leaving that data out. Other errors, which
+    /// would hit the next request too, are returned as errors.
     pub(crate) async fn reason(&self, error: ClientError) -> Result<String, ClientError> {
         if !is_about_data(&error) {
             return Err(error);
@@ -135,7 +138,7 @@ impl<'a> Rescue<'a> {
         {
             self.lose_without_quorum(&status)?;
         }
-        // Of the internal errors, only that of a lost message says what to do.
+        // Of the internal errors, only that of a lost message tells the operator what to do.
         if matches!(&error, ClientError::Rejected { status: 500, said, .. } if !said.contains(LOST_MESSAGE)) {
             return Ok("the node cannot read it: see its log, and try another node".to_owned());
         }
@@ -209,7 +212,8 @@ impl<'a> Rescue<'a> {
         Ok(())
     }
 
-    /// The public listing if it will do, since that needs fewer rights.
+    /// The path that lists these groups. Uses the public listing if all groups are current, since that needs
+    /// fewer rights.
     fn list_path(&self, current: &[u16], stale: &[u16], query: &str) -> String {
         if current.len() == usize::from(GROUPS) {
             return format!("{}?{query}", listing::PATH);
@@ -250,7 +254,8 @@ impl Retries<'_> {
         }
         let is_over = self.attempts == ATTEMPTS_MAX;
         if is_about_data(&error) {
-            // Without the numbers of groups and events, which differ from one request to the next.
+            // Remove the numbers of groups and events from the cause, since they differ from one request to
+            // the next.
             let cause = error.to_string().replace(char::is_numeric, "");
             let mut lasting = lasting.lock();
             if is_over || lasting.contains(&cause) || self.attempts > 1 && self.since.elapsed() >= *patience {

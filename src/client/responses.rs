@@ -109,7 +109,7 @@ pub(crate) struct Message<'a> {
     pub(crate) rewound: bool,
     /// When the server stored it.
     pub(crate) inserted_at: String,
-    /// When it was written, if this is a date.
+    /// The time of writing that the client gave the message. It may be any JSON value, not only a date.
     #[serde(borrow)]
     pub(crate) created_at: Option<&'a RawValue>,
 }

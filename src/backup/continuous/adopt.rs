@@ -48,7 +48,7 @@ async fn check_restored(
     let files = catalog.chain(&newest).ok_or_else(|| unreadable("a file of the chain is missing".into()))?;
     let versions = versions(client).await?;
     let mut erased = Erased::default();
-    // These include the destination's erasures, which a restore passes on.
+    // The cluster's erasures include the destination's, which a restore passes on.
     erased.add_target(client).await?;
 
     let mut chain =
@@ -66,7 +66,8 @@ async fn check_restored(
         }
     }
     let Some(example) = lacking.first() else { return Ok(()) };
-    // After a salvage, the operator recovers these by their IDs. An empty cluster only needs its restore.
+    // List the IDs, by which the operator recovers the conversations after a salvage. An empty cluster only
+    // needs its restore.
     if !versions.is_empty() {
         lacking
             .iter()

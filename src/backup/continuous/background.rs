@@ -11,12 +11,13 @@ use super::round::{Mode, Runner, Stored};
 use crate::backup::BackupError;
 use crate::client::Client;
 
-/// As much as the main thread has, on which other rounds run.
+/// The same stack size as the main thread, on which the other rounds run.
 const STACK_BYTES: usize = 8 << 20;
 
 type Ended = (Box<Runner>, Result<Stored, BackupError>);
 
-/// Dropping it stops the round, and waits until its scratch directory is removed.
+/// A round that runs on its own thread. Dropping this stops the round, and waits until its scratch directory
+/// is removed.
 pub(crate) struct Background {
     /// Nothing is sent. Either side learns of the other's end when the channel closes.
     running: oneshot::Receiver<()>,

@@ -73,7 +73,8 @@ pub(super) struct Ledger {
     lists: BTreeSet<Name>,
     erasures: BTreeMap<RestoredErasure, Listed>,
     withdrawals: Withdrawals,
-    /// Erasures that are not lost, each with the state in which the conversation with its ID was checked.
+    /// Erasures that were checked and are not lost, each with the inventory entry of the conversation that
+    /// had its ID then.
     cleared: BTreeSet<(RestoredErasure, Entry)>,
 }
 
@@ -85,7 +86,7 @@ struct Listed {
 
 /// The erasures that a cluster has lost.
 pub(super) struct Lost {
-    /// Includes those that could not be checked.
+    /// The erasures that may be lost, including those that could not be checked.
     pub(super) possible: ErasureSet,
     /// Number of erasures whose data was found.
     pub(super) found: usize,
@@ -131,7 +132,8 @@ impl Ledger {
         unlisted.map(|(erasure, group)| Erasure::new(*group, erasure))
     }
 
-    /// Checks the listed erasures that a new backup does not remember, although it has their IDs.
+    /// Finds lost erasures. Checks each listed erasure that a new backup does not remember, although the
+    /// backup has a conversation with the erased ID.
     pub(super) async fn find_lost(
         &mut self,
         rescue: &Rescue<'_>,

@@ -1,5 +1,5 @@
-//! Tells the temporary files of a killed command from those of a running one, by a lock that ends with the
-//! process.
+//! Distinguishes the temporary files of a killed command from those of a running one, by a lock that ends
+//! with the process.
 
 use std::fs::File;
 use std::io;

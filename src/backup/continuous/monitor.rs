@@ -28,7 +28,7 @@ const CONNECTION_MAX: Duration = Duration::from_secs(5);
 /// The pause after a failure to accept a connection, such as for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Log filters may name this target, which was released.
+/// The log target of earlier releases. It must not change, since log filters may name it.
 const LOG_TARGET: &str = "fastpaca::cli::operator::backup::continuous::monitor";
 
 const JSON: &str = "application/json";
@@ -61,8 +61,8 @@ impl Monitor {
         self.metrics.stored_bytes.set(catalog.files().map(|name| catalog.size(&name)).sum::<u64>() as f64);
     }
 
-    /// The time of failing grows only with a further failure. So it stays 0 if one failure is followed by a
-    /// long round that succeeds.
+    /// Records the result of a round. The metric of the failing time grows only with a further failure, so it
+    /// stays 0 if one failure is followed by a long round that succeeds.
     pub(crate) fn end_round(&self, has_failed: bool) {
         let now = Instant::now();
         let mut since = self.failing_since.lock();

@@ -47,8 +47,9 @@ impl Kind {
 /// Names sort by their numbers, because a clock may be wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
-    /// Higher than all numbers in the destination: for a backup, before it read the cluster, and for a list,
-    /// afterwards. So a backup with erased data never has a higher number than the erasure's list.
+    /// Higher than all numbers that were in the destination when it was chosen. A backup's number is chosen
+    /// before the cluster is read, and a list's afterwards. So a backup with erased data never has a higher
+    /// number than the erasure's list.
     pub(crate) number: u64,
     /// When the round began, in whole seconds.
     pub(crate) time: Timestamp,

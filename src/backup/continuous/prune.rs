@@ -18,10 +18,10 @@ use jiff::Timestamp;
 use super::catalog::{Catalog, DAY};
 use super::name::{Kind, Name};
 
-/// At the default interval, these cover an hour.
+/// How many recent backups are kept. At the default interval, they cover an hour.
 const RECENT_KEPT: usize = 12;
 const CHAINS_KEPT_MIN: usize = 2;
-/// More than one, so that pruning catches up after a pause.
+/// Most chains that one round deletes. More than one, so that pruning catches up after a pause.
 const CHAINS_DELETED_MAX: usize = 2;
 
 /// Returns the files that the backup `new`, which is in the catalog, makes obsolete. They are in the order of
@@ -35,13 +35,14 @@ pub(super) fn obsolete(catalog: &Catalog, new: &Name, keep: Duration) -> Vec<Nam
     }
 }
 
-/// The backups like `new`, except for the newest ones. An incremental backup never replaces a full one.
+/// The backups of the same kind and cluster as `new`, except for the newest `kept`. An incremental backup
+/// never replaces a full one.
 fn replaced(catalog: &Catalog, new: &Name, kept: usize) -> Vec<Name> {
     let is_alike = |name: &Name| name.cluster == new.cluster && name.parent.is_some() == new.parent.is_some();
     catalog.of_kind(new.kind).filter(is_alike).rev().skip(kept).collect()
 }
 
-/// The older incomplete backups like `new`, except for the largest since the last complete backup.
+/// The incomplete backups that `new` replaces, except for the largest since the last complete backup.
 ///
 /// While one conversation is damaged, every backup is incomplete. An outage of many groups must not then
 /// delete the only copy of their conversations.
@@ -49,7 +50,7 @@ fn replaced_incomplete(catalog: &Catalog, new: &Name) -> Vec<Name> {
     let mut older = replaced(catalog, new, 1);
     let last_complete = catalog.newest_restorable().map_or(0, |name| name.number);
     let rivals = older.iter().copied().filter(|name| name.number > last_complete);
-    // Of equal sizes, the last one wins.
+    // If sizes are equal, `max_by_key` returns the last backup, which is `new` if it is among them.
     let largest = rivals.chain([*new]).max_by_key(|name| catalog.size(name));
     older.retain(|name| Some(*name) != largest);
     older

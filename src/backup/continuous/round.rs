@@ -34,7 +34,7 @@ use crate::text;
 pub(crate) enum Mode {
     /// Backs up the destination's owner, and prunes.
     Regular { keep: Duration },
-    /// Like `Regular`, but does not take the daily full backup.
+    /// Backs up the destination's owner and prunes, but leaves the daily full backup to a second runner.
     Incremental { keep: Duration },
     /// Takes a full backup of any cluster, which thereby becomes the owner. Deletes nothing.
     Adopt,
@@ -54,7 +54,7 @@ pub(crate) struct Runner {
     scratch: Scratch,
     ledger: Ledger,
     pub(crate) monitor: Monitor,
-    /// The parent of the next backup, whose copy stays in scratch space.
+    /// The parent of the next backup. A copy of it stays in scratch space.
     cached: Option<Name>,
     /// When a full backup began that was not stored. For an hour, incremental backups continue instead.
     full_failed_at: Option<Instant>,
@@ -62,7 +62,7 @@ pub(crate) struct Runner {
     lacks_space: bool,
     /// The number that is left to a second runner's full backup, so that `--at NUMBER` can select it.
     reserved: u64,
-    /// Says that a stored backup is damaged, until the caller has taken the warning.
+    /// A warning that a stored backup is damaged, until the caller takes it.
     pub(crate) damage: Option<String>,
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct Stored {
     pub(crate) work: Duration,
     /// Whether the destination has a chain that the next round can extend.
     pub(crate) has_chain: bool,
-    /// What has gone wrong nevertheless.
+    /// The errors that occurred although the backup was stored.
     pub(crate) problems: Vec<BackupError>,
     /// A warning, if the cluster has lost erasures.
     pub(crate) lost_erasures: Option<String>,
@@ -123,7 +123,8 @@ impl Runner {
     fn second(&self, catalog: &Catalog, now: Timestamp) -> Option<Runner> {
         let Increment { parent, .. } = catalog.next_increment(now).filter(|_| !self.lacks_space)?;
         let download = if self.cached == Some(parent) { 0 } else { catalog.size(&parent) };
-        // Half of a full backup is left for its growth, and for the incremental ones.
+        // Require 1.5 times the last full backup: the extra half is for its growth and for the incremental
+        // backups.
         let scratch = self.scratch.sibling(catalog.size(&catalog.newest_full()?) * 3 / 2 + download)?;
         let destination = Destination::open(&self.destination.to_string()).ok()?;
         Some(Runner { monitor: self.monitor.clone(), ..Runner::new(destination, scratch) })
@@ -133,12 +134,13 @@ impl Runner {
     pub(crate) async fn take_over(&mut self, second: Runner, outcome: &Result<Stored, BackupError>) {
         self.lacks_space = matches!(outcome, Err(BackupError::ScratchFull(_)));
         self.full_failed_at = second.full_failed_at.filter(|_| !self.lacks_space);
-        // Otherwise the next round would download the full backup.
+        // Keep the second runner's copy of the full backup, which the next round would otherwise download.
         if second.cached.is_some() {
             self.cached = second.cached;
             self.scratch = second.scratch;
         }
-        // The second runner has reported a listing from before its upload. The next round reports a failure.
+        // Refresh the metrics, since the second runner's listing is from before its upload. If this listing
+        // fails, the next round reports the error.
         if let Ok(stored) = outcome
             && let Ok(catalog) = self.destination.list().await
         {
@@ -148,7 +150,7 @@ impl Runner {
 
     pub(crate) async fn round(&mut self, client: &Client, mode: Mode) -> Result<Stored, BackupError> {
         let stored = self.run_steps(client, mode).await.map_err(|error| self.scratch.explain(error));
-        // The next round clears it again, and reports a failure.
+        // If this fails, the next round clears the scratch space again, and reports the error.
         let _ = self.scratch.clear_except(self.cached);
         stored
     }
@@ -325,7 +327,8 @@ impl Runner {
         Ok(lost.found)
     }
 
-    /// Stops at the first failure, because the file that stays may need the following ones.
+    /// Deletes files in order. Stops at the first failure, because the file that stays may need the following
+    /// ones.
     async fn delete(&self, obsolete: &[Name], catalog: &mut Catalog) -> Result<(), BackupError> {
         for name in obsolete {
             self.destination.delete(name).await?;

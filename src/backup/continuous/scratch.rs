@@ -52,7 +52,7 @@ impl Scratch {
         Ok(Scratch { parent: parent.to_owned(), _lock: lock, dir })
     }
 
-    /// Creates another scratch directory beside this one, if their disk has so many bytes free.
+    /// Creates another scratch directory beside this one, if their disk has at least `free_bytes` free.
     pub(super) fn sibling(&self, free_bytes: u64) -> Option<Scratch> {
         let disk = rustix::fs::statvfs(&self.parent).ok()?;
         if disk.f_bavail.saturating_mul(disk.f_frsize) < free_bytes {

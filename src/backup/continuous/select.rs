@@ -12,12 +12,14 @@ pub(crate) enum At {
     Time(Timestamp),
 }
 
-/// The error says what was looked for.
+/// Returns the backup at a number or a time, or by default the owner's newest complete one. The error
+/// describes the backup that was not found.
 pub(crate) fn select(catalog: &Catalog, at: Option<At>) -> Result<Name, String> {
     match at {
         None => catalog.complete_of_owner().next_back().ok_or_else(|| "complete backup".to_owned()),
         Some(At::Number(number)) => {
-            // Two runners may have used the number. Of equal keys, the last one wins, as it does by default.
+            // Two runners may have used the number. Prefer a complete backup, then the owner's, then the last
+            // in the catalog, as without `--at`.
             let numbered = catalog.backups().filter(|name| name.number == number);
             let best = numbered
                 .max_by_key(|name| (name.is_complete_backup(), Some(name.cluster) == catalog.owner()));

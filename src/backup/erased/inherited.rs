@@ -15,11 +15,12 @@ use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
 use crate::conversation::{ConversationId, MAX_RESTORED_ERASURES, RestoredErasure, RestoredErasures};
 
-/// A backup fails if its cluster lacks erasures from after its beginning. It may be taken on a machine whose
-/// clock is behind by so much.
+/// How far the clock of a machine that takes backups may be behind. A backup fails if its cluster may lack
+/// erasures from after the backup's beginning, so the restored cluster's gap must end this long before now.
 const CLOCKS_DIFFER_MS: u64 = 3_600_000;
 
-/// In the message with which an older server rejects an entry. Such a server sends no field for that.
+/// A part of the message with which an older server rejects an entry. Such a server sends no field that
+/// identifies the error.
 const UNKNOWN_FORMAT: &str = "unknown format version";
 
 impl Erased {
@@ -58,8 +59,8 @@ impl Erased {
         let mut forgotten_ms = self.forgotten_ms;
         let mut lacking = Vec::new();
         for (erasure, entry) in &self.entries {
-            // It would reach the next message at its seq. The restore repeats it, which leaves a record of
-            // its own.
+            // A redaction without an identity would hit the next message at its seq, so it is not passed on.
+            // The restore repeats the redaction, which leaves a record of its own.
             let is_unidentified_redaction =
                 erasure.seq > 0 && !identifies_event(erasure) && entry.source != Source::Backup;
             if entry.source == Source::Target || is_unidentified_redaction {
@@ -67,12 +68,14 @@ impl Erased {
             }
             match entry.group.and_then(|group| u8::try_from(group).ok()) {
                 Some(group) => lacking.push((group, *erasure)),
-                // In another group, the erasure would not raise the versions of the ID's next conversation.
-                // Later restores would take that conversation for the erased one.
+                // Without its group, the erasure is dropped. In another group, it would not raise the
+                // versions of the ID's next conversation, and later restores would take that conversation for
+                // the erased one.
                 None => forgotten_ms = forgotten_ms.max(erasure.at_ms),
             }
         }
-        // An entry has each ID once. So the nth erasure of each ID goes to the nth list of its group.
+        // An entry may contain each ID only once. So the nth erasure of each ID goes to the nth list of its
+        // group.
         let mut lists = BTreeMap::<(usize, u8), Vec<RestoredErasure>>::new();
         for of_id in lacking.chunk_by(|(_, one), (_, next)| one.id == next.id) {
             for (nth, (group, erasure)) in of_id.iter().enumerate() {
@@ -86,7 +89,8 @@ impl Erased {
             let chunks = list.chunks(MAX_RESTORED_ERASURES);
             entries.extend(chunks.map(|chunk| RestoredErasures { erasures: chunk.to_vec(), ..empty(group) }));
         }
-        // A list of erasures reports the latest such time of all groups, so one group is enough.
+        // Record `forgotten_ms` even without erasures. A list of erasures reports the latest `forgotten_ms`
+        // of all groups, so one group is enough.
         if entries.is_empty() && forgotten_ms > 0 {
             entries.push(empty(0));
         }

@@ -67,7 +67,8 @@ impl End {
     }
 }
 
-/// Returns the list of a cluster. Its end says if it may lack something that was erased since then.
+/// Returns the list of a cluster's erasures. Its last line says whether erasures after `since` may be
+/// missing.
 pub(crate) async fn of_cluster(client: &Client, since: Timestamp) -> Result<List, BackupError> {
     let rescue = Rescue::begin(client).await?;
     let cluster_id = quorum::cluster_id(client).await?;

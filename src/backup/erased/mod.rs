@@ -46,12 +46,12 @@ const CONCURRENCY: usize = 16;
 /// An erased conversation or a redacted message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Erasure {
-    /// Stands for the id of the conversation.
+    /// The digest of the conversation's ID, in hexadecimal.
     digest: String,
-    /// The event, if it is only about one.
+    /// The redacted event. `None` if the whole conversation was erased.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     seq: Option<u64>,
-    /// What is saved of a lower version still has it.
+    /// A copy that was saved at a lower version still contains the erased data.
     below_version: u64,
     erased_at: String,
     /// The group of the conversation. Backups and lists of release 0.3.0 lack it.
@@ -91,9 +91,9 @@ impl Erasure {
         Ok(digest.map_err(|_| format!("{:?} is no digest", self.digest))?.to_be_bytes())
     }
 
-    /// Makes a restore repeat this redaction if it made one of the `saved` versions of its conversation. For
-    /// a backup that may have the content although it has that version. A redaction with an identity is
-    /// repeated whatever its version.
+    /// Makes a restore repeat this redaction if the redaction's version is among the `saved` versions of its
+    /// conversation. That is needed if a backup read the message before the redaction, and the later versions
+    /// after it. A redaction with an identity is repeated whatever its version.
     pub(crate) fn repeat_within<'a>(
         &mut self,
         saved: impl FnOnce(&IdDigest) -> Option<&'a RangeInclusive<u64>>,
@@ -131,7 +131,8 @@ pub(crate) fn timestamp(ms: u64) -> Timestamp {
 #[derive(Debug, Default, Deserialize)]
 struct Page {
     erasures: Vec<Erasure>,
-    /// The field is required, so that other JSON does not pass for a last page.
+    /// The position of the next page. The field is required, so that other JSON does not pass for a last
+    /// page.
     #[serde(deserialize_with = "Option::deserialize")]
     next: Option<u64>,
     forgotten_ms: u64,
@@ -204,7 +205,7 @@ pub(crate) fn lines(erasures: &[Erasure]) -> String {
     erasures.iter().map(line).collect()
 }
 
-/// Reads such lines.
+/// Parses erasures from lines of JSON.
 pub(crate) fn parse(lines: &str) -> Result<Vec<Erasure>, String> {
     let erasure =
         |line| serde_json::from_str(line).map_err(|error| format!("{line:?} is no erasure: {error}"));

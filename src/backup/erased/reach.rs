@@ -50,13 +50,13 @@ pub(super) struct Entry {
     pub(super) is_due: bool,
 }
 
-/// Where an erasure was found. If several sources have it, the last one in this order counts.
+/// Where an erasure was found. If several sources have it, the variant that is declared last counts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// The archive that is being restored has deleted its rows. So any rows of its ID are a later
-    /// conversation's.
+    /// The archive that is being restored, which has already deleted the erased rows. So any rows with the
+    /// erased ID belong to a later conversation.
     Cleared,
-    /// By the names of their files. The erasures of one list share the set.
+    /// Lists of erasures, by the names of their files. The erasures of one list share the set.
     Lists(Arc<BTreeSet<String>>),
     Archive,
     Backup,
@@ -68,7 +68,7 @@ pub(super) enum Source {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reach {
     Not,
-    /// It would be in doubt, but the cluster had forgotten the erasure when the conversation was created.
+    /// The erasure would apply in doubt, but the cluster had forgotten it when the conversation was created.
     Forgotten,
     Doubt,
     Certain,
@@ -78,9 +78,9 @@ pub(super) enum Reach {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Living,
-    /// It is kept, but only its date says that it is not the erased one.
+    /// The conversation is kept, but only its creation date shows that it is not the erased one.
     Later(String),
-    /// It is left out, but may not be the erased one.
+    /// The conversation is left out, but may not be the erased one.
     Doubt(String),
     Erased,
 }
@@ -111,7 +111,8 @@ impl Source {
         lists.into_iter().flatten().map(String::as_str)
     }
 
-    /// Only an erasure that no other source than lists has can be withdrawn.
+    /// Whether an erasure from this source is withdrawn. Only an erasure that is known from lists alone can
+    /// be withdrawn.
     fn has_withdrawn(&self, erasure: &RestoredErasure, withdrawals: &Withdrawals) -> bool {
         matches!(self, Source::Lists(_)) && withdrawals.contains(erasure)
     }
@@ -183,7 +184,8 @@ impl Erased {
             .map_err(|why| ClientError::Unreadable { what: "/internal/erasures".to_owned(), why })
     }
 
-    /// Adds the erasures of an archive that is being restored. It does not know what it has missed.
+    /// Adds the erasures of an archive that is being restored. An archive cannot tell which erasures it has
+    /// missed, so any up to now count as possibly missing.
     pub(crate) fn add_restored_archive(&mut self, erasures: &[ArchivedErasure]) {
         for erasure in erasures {
             self.add_archived(erasure, if erasure.is_pending { Source::Archive } else { Source::Cleared });
@@ -191,8 +193,8 @@ impl Erased {
         self.lack_until(now_ms());
     }
 
-    /// Adds what the archive of a backup's cluster has received since the backup, which had `applied` so many
-    /// entries of each group's log.
+    /// Adds the erasures that the archive of a backup's cluster has received since the backup. `applied` is
+    /// how many entries of each group's log the backup covers.
     pub(crate) fn add_later_archive(&mut self, erasures: &[ArchivedErasure], applied: &Applied) {
         for erasure in erasures {
             match applied.get(&erasure.group) {
@@ -204,7 +206,8 @@ impl Erased {
         }
     }
 
-    /// The archive has neither the time of an erasure nor its identity.
+    /// Adds an erasure from the archive, dated now: the archive has neither the time of an erasure nor its
+    /// identity.
     fn add_archived(&mut self, erasure: &ArchivedErasure, source: Source) {
         let ArchivedErasure { group, id, seq, below_version, .. } = *erasure;
         self.insert(
@@ -242,7 +245,7 @@ impl Erased {
         }
     }
 
-    /// The erasures as a salvaged backup has them.
+    /// The erasures in the form in which a salvaged backup stores them.
     pub(crate) fn lines(&self) -> Vec<Erasure> {
         let line = |(erasure, entry): (_, &Entry)| Erasure {
             list: entry.source.lists().next().map(str::to_owned),
@@ -320,8 +323,8 @@ impl Erased {
                 Reach::Certain
             }
             (_, Source::Lists(lists)) => {
-                // An erasure may have been dated by a slow clock. But it was remembered when a list was
-                // taken.
+                // An erasure may have been dated by a slow clock, but the cluster still remembered it when a
+                // list with it was taken.
                 let taken =
                     lists.iter().filter_map(|name| self.lists.get(name)?.taken_at()).map(milliseconds);
                 let remembered_ms = taken.fold(erasure.at_ms.saturating_add(ERASURES_KEPT_MS), u64::max);

@@ -1,11 +1,12 @@
 //! Repeats redactions in a restored conversation.
 //!
-//! Seqs recur after a restore. So a redaction with an identity reaches only the event that was stored at its
-//! time. One without an identity reaches the event at its seq if the conversation was saved before the
-//! redaction's version. That is reported as a doubt, because the event may be a later one.
+//! Seqs are reused after a restore. So a redaction with an identity applies only to the event that was stored
+//! at the identity's time. A redaction without an identity applies to the event at its seq if the
+//! conversation was saved before the redaction's version. That is reported as a doubt, because the event may
+//! be a later one.
 //!
-//! Every redacted event is named. After a write with a fast clock, all messages of the conversation get that
-//! time until it has come, so even an identity can match another cluster's message.
+//! Every redacted event is reported, because even an identity can match another cluster's message: after a
+//! write with a fast clock, all messages of the conversation get that time until it has come.
 
 use std::collections::BTreeSet;
 
@@ -109,7 +110,8 @@ impl Erased {
             let seq = redactions[0].0.seq;
             match client.read::<Value>(&format!("{path}/events/{seq}")).await {
                 Ok(event) => plan.add_event(seq, &event, redactions, version),
-                // It was appended after this version, so it may be any message that was queued by then.
+                // The event was appended after this version, so it may be any message that was queued by
+                // then.
                 Err(ClientError::Rejected { status: 404, .. }) => {
                     let times =
                         redactions.iter().map(|(it, _)| it.identity.map_or(u64::MAX, |it| it.event_ms));
@@ -148,7 +150,8 @@ impl Plan {
     }
 }
 
-/// A message that is dated after its own redaction may have its time from a fast clock, like later messages.
+/// Whether a redaction's identity reliably identifies its event. It does not if the message is dated after
+/// its own redaction: that time may come from a fast clock, and later messages may share it.
 pub(super) fn identifies_event(redaction: &RestoredErasure) -> bool {
     redaction.identity.is_some_and(|identity| identity.event_ms <= redaction.at_ms)
 }

@@ -13,7 +13,7 @@ pub(crate) struct Restored {
     /// `the backup` or `the archive`.
     pub(crate) name: &'static str,
     pub(crate) cluster_id: String,
-    /// It has every change up to this time. `None` if that is unknown.
+    /// The restored data contains every change up to this time. `None` if that is unknown.
     pub(crate) complete_until: Option<Timestamp>,
     /// Whether the erasures in the cluster's archive were applied as well.
     pub(crate) with_archive: bool,

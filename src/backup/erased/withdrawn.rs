@@ -28,7 +28,8 @@ pub(super) struct Decision {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Withdrawals(BTreeMap<RestoredErasure, Decided>);
 
-/// Of two decisions with the same number, the one that applies the erasure is the greater.
+/// One decision about an erasure. Of two decisions with the same number, the one that applies the erasure
+/// sorts higher, and so wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Decided {
     number: u64,

@@ -43,12 +43,13 @@ const MAGIC: &[u8; 16] = b"fastpaca backup\n";
 const FORMAT: u32 = 2;
 const FORMAT_INCREMENTAL: u32 = 3;
 const HEAD_BYTES: usize = 32;
-/// Where the two lengths are in the head of a block.
+/// The offsets of the stored length and the raw length in the head of a block.
 const STORED: usize = 4;
 const RAW: usize = 8;
 /// A block is written when it holds this many uncompressed bytes.
 const BLOCK_BYTES: usize = 4 << 20;
-/// A block of these is of about the same size.
+/// Most erasures, and most missing conversations and groups, in one block. They keep a block at about
+/// [`BLOCK_BYTES`] or less.
 const ERASURES_PER_BLOCK: usize = 32_768;
 const MISSING_PER_BLOCK: usize = 4_096;
 /// The default level of zstd.
@@ -94,7 +95,7 @@ pub(crate) struct Header {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Previous {
     pub(crate) id: uuid::Uuid,
-    /// These two only help people to find the file.
+    /// `name` and `begun_at` only help people to find the file.
     pub(crate) name: String,
     pub(crate) begun_at: String,
 }
@@ -129,11 +130,12 @@ impl Header {
 pub(crate) struct End {
     #[serde(flatten)]
     pub(crate) sum: Sum,
-    /// The backup has nothing from later entries. Lacks the groups that were not read through a leader, and
-    /// all groups in backups of older versions.
+    /// How far each group's log was applied: the backup contains nothing from later entries. Omits the groups
+    /// that were not read through a leader, and all groups in backups of older releases.
     #[serde(default)]
     pub(crate) applied: Applied,
-    /// The backup has all erasures after this time. Without it, it has only those since it began.
+    /// The backup contains all erasures after this time. If it is `None`, only those since the backup began
+    /// are certain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) forgotten_ms: Option<u64>,
 }
@@ -148,7 +150,7 @@ pub(crate) struct Writer {
     offset: u64,
     /// Uncompressed contents of the next block.
     waiting: Vec<u8>,
-    /// What is missing from these contents.
+    /// The conversations and groups that could not be read, for the next missing block.
     missing: Missing,
 }
 
@@ -287,7 +289,8 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, S
     if theirs != ours {
         return Err(format!("{}: begun of cluster {theirs}, not of {ours}", path.display()).into());
     }
-    // An inventory has no IDs, so it does not tell what an incremental backup has left to read.
+    // An incremental backup is not resumed: an inventory has no IDs, so it does not show what is left to
+    // read.
     if reader.header.previous.is_some() || reader.header.inventory.is_some() && reader.inventory().is_err() {
         return Ok(None);
     }
@@ -441,7 +444,7 @@ impl Reader {
         Ok(serde_json::from_slice(&self.checked_block()?.1).map_err(|error| error.to_string())?)
     }
 
-    /// Skips other blocks, and stops before the end block.
+    /// Returns the erasures of the next erased block. Skips other blocks, and stops before the end block.
     pub(crate) fn next_erased(&mut self) -> Result<Option<Vec<Erasure>>, BackupError> {
         loop {
             let head = self.head()?;

@@ -109,8 +109,8 @@ impl Shards {
         let mut query = others.listing(ListOrder::Created, 1);
         query.cursor = Some(match after {
             Some(id) => ListPosition::new(created_at_ms, id),
-            // Begin one millisecond later. Any ID will do: it only positions the cursor among the chats of
-            // that millisecond, which are listed first.
+            // The list is newest first, so begin one millisecond after the key's time. Any ID will do: it
+            // only positions the cursor among the chats of that millisecond.
             None => ListPosition::new(created_at_ms + 1, others.calling.clone()),
         });
         while query.cursor.as_ref().is_some_and(|at| at.time_ms() >= created_at_ms) {

@@ -136,8 +136,8 @@ impl Shards {
         let mut scanned = Scanned::default();
         let deadline = Instant::now() + TIME_MAX;
         let mut query = others.listing(ListOrder::Updated, LISTED);
-        // Begin one millisecond before the first wanted chat in the order of the list. Any ID will do: it
-        // only positions the cursor among the chats of that millisecond.
+        // The list is newest first, so begin one millisecond after `older`. Any ID will do: it only positions
+        // the cursor among the chats of that millisecond.
         query.cursor = period.older.map(|ms| ListPosition::new(ms.saturating_add(1), others.calling.clone()));
         let mut groups = Vec::from_iter(0..GROUPS);
         let mut bytes = 0;

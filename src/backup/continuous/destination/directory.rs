@@ -15,7 +15,7 @@ use super::{Catalog, MAKE_ROOM, Name, PART_BYTES, next_part, parts};
 use crate::backup::{StorageError, StorageFault};
 use crate::files;
 
-/// Follows the name of a file until it is complete.
+/// The suffix of a file's name until the file is complete.
 const UNFINISHED: &str = ".upload";
 
 pub(super) struct Directory(pub(super) PathBuf);
@@ -40,7 +40,8 @@ impl Directory {
         let unfinished = self.0.join(format!("{name}{UNFINISHED}"));
         let mut file = lock::create(&unfinished)?;
         if rustix::process::geteuid().is_root() {
-            // Not every root may do this. If a runner then cannot read the file, its error says so.
+            // Even root may be unable to change the owner. If a runner then cannot read the file, its error
+            // says so.
             let _ = self.give_to_runner(&file);
         }
         let written = async {
@@ -56,8 +57,8 @@ impl Directory {
         written.await.inspect_err(|_| _ = fs::remove_file(&unfinished))
     }
 
-    /// Gives a file to the owner of the newest stored one. Files are private, so a single command that is run
-    /// as root would otherwise stop a runner that is not.
+    /// Gives a file the same owner as the newest stored file. Files are private, so a single command that is
+    /// run as root would otherwise stop a runner that runs as another user.
     fn give_to_runner(&self, file: &File) -> io::Result<()> {
         let Some(newest) = self.list()?.files().next_back() else { return Ok(()) };
         let newest = fs::symlink_metadata(self.path_of(&newest))?;

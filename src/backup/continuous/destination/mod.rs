@@ -28,7 +28,7 @@ const PART_BYTES: u64 = 8 << 20;
 const MAKE_ROOM: &str = "make room, or run `fastpaca backups prune`";
 
 pub(crate) struct Destination {
-    /// As the user gave it. It contains no credentials.
+    /// The destination as the user gave it. It contains no credentials.
     text: String,
     storage: Storage,
 }
@@ -60,7 +60,7 @@ impl Destination {
         listed.map_err(|error| failed(format!("cannot list {self}"), error))
     }
 
-    /// Like [`Self::list`], but fails if there is no file, since the destination was probably mistyped.
+    /// Lists all files. Fails if there is none, since the destination was probably mistyped.
     pub(crate) async fn list_used(&self) -> Result<Catalog, BackupError> {
         let catalog = self.list().await?;
         if catalog.files().next().is_none() {

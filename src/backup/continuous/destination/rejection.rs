@@ -13,7 +13,7 @@ const MESSAGE_CHARS_MAX: usize = 400;
 const HIDDEN: &str = "***";
 /// The length of an access key of Amazon's. Other credentials are longer.
 const CREDENTIAL_CHARS_MIN: usize = 20;
-/// Longer than the names of permissions and error codes.
+/// A longer word is not the name of a permission or an error code.
 const NAME_CHARS_MAX: usize = 36;
 
 const NEEDS_CHECKSUM: &str =
@@ -30,7 +30,7 @@ pub(super) enum Operation {
 pub(super) struct Rejection<'a> {
     pub(super) operation: Operation,
     pub(super) status: StatusCode,
-    /// In XML, unless a proxy has responded.
+    /// The response's body: XML, unless a proxy has responded.
     pub(super) body: &'a str,
 }
 
@@ -93,7 +93,7 @@ fn shown(message: &str, secrets: &[String]) -> String {
     let entities = [("&quot;", "\""), ("&#34;", "\""), ("&apos;", "'"), ("&#39;", "'"), ("&amp;", "&")];
     let mut message =
         entities.iter().fold(message.to_owned(), |text, (entity, plain)| text.replace(entity, plain));
-    // The longest comes first, since one secret may contain another.
+    // Replace the longest secret first, since one secret may contain another.
     let mut secrets = Vec::from_iter(secrets);
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     for secret in secrets {
