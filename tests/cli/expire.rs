@@ -115,6 +115,9 @@ async fn a_run_keeps_the_order_and_the_versions_and_can_be_cancelled() {
     let mut after = rows(&client, "updated").await;
     after.iter_mut().for_each(|row| _ = row.as_object_mut().unwrap().remove("retention"));
     assert_eq!(after, before);
+    let export = succeeds(&mut asking(&server, &["export", "--all"]));
+    assert!(export.contains(r#""id":"a-1""#), "{export}");
+    assert!(!export.contains("retention") && !export.contains("replying"), "{export}");
 
     client.put(&path("a-fork"), &json!({"fork_of": {"id": "a-1", "at_seq": 0}})).await.expect(201);
     assert_eq!(retained(&client).await, ["a-1", "a-2"]);

@@ -275,7 +275,7 @@ fn beginning(described: &Described, added: &str, edits: &Edits, queued: &str) ->
         let last = get_field(described.text.get(), name).map(|value| format!(r#","{name}":{value}"#));
         last.and_then(|last| str::strip_suffix(fields, &last)).unwrap_or(fields)
     };
-    let fields = ["replying", "queue"].into_iter().fold(fields, without);
+    let fields = ["replying", "retention", "queue"].into_iter().fold(fields, without);
     Ok(format!(r#"{{"conversation":{fields}{added}{more}{queued}}}}}"#))
 }
 
