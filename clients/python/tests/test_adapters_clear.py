@@ -94,9 +94,13 @@ def test_the_tool_of_a_streamed_reply_returns_after_the_next_chat_has_begun(fast
             returned.set()
             return "Secret"
 
+    config = {"configurable": {"thread_id": "now"}}
     with apps.provider() as model, ThreadPoolExecutor(1) as background:
         first = background.submit(Slow(fastpaca, model.url, streams=True).ask, "Secret. Fetch", user=None)
         assert started.wait(30)
+        if kind is apps.LangChainWithSaver:
+            # LangGraph saves in the background. A thread's first checkpoint would otherwise begin the new chat.
+            until(lambda: FastpacaSaver(fastpaca).get(config))
         fastpaca.conversation("now").clear()
         app = kind(fastpaca, model.url, streams=True)
         app.ask("New", user=None)
@@ -104,7 +108,7 @@ def test_the_tool_of_a_streamed_reply_returns_after_the_next_chat_has_begun(fast
         assert returned.wait(30) and isinstance(first.exception(), Refused)
         app.ask("And now?", user=None)
     requests = [call.request for call in model.calls[1:]]
-    checkpoints = list(FastpacaSaver(fastpaca).list({"configurable": {"thread_id": "now"}}))
+    checkpoints = list(FastpacaSaver(fastpaca).list(config))
     assert len(requests) == 2 and "And now?" in (export := exported(fastpaca, "now"))
     assert "Secret" not in str([requests, export, checkpoints])
 
@@ -174,6 +178,8 @@ def test_a_clear_before_any_request_of_a_guards_verdict(fastpaca, fastpaca_serve
 
 def test_a_run_stays_out_of_a_chat_that_another_run_has_begun_since(fastpaca):
     def clear_and_ask():
+        # LangGraph saves in the background. A thread's first checkpoint would otherwise begin the new chat.
+        until(lambda: saver.get(shop.config))
         shop.history.clear("chat")
         other.will("Hi").ask("New")
 
