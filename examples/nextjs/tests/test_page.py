@@ -188,13 +188,20 @@ def test_a_chat_is_renamed_in_its_place_and_found_by_its_title_or_its_messages(p
     expect(page.get_by_label("Title", exact=True)).to_have_value("Lost")
 
 
+# The tick of the last "Copy" button shows for three seconds, which a test on a busy machine can miss.
+RECORD_TICK = """() => new MutationObserver(() => {
+    window.hasShownTick ||= [...document.querySelectorAll("[aria-label=Copy]")].at(-1)?.dataset.copied === "true";
+}).observe(document.body, { subtree: true, attributeFilter: ["data-copied"] })"""
+
+
 def test_on_a_phone_the_list_folds_away_and_a_reply_is_copied(page):
     page.set_viewport_size(PHONE)
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     send(page, "The weather in Bern")
     shows(page, "Bern", "good day")
+    page.evaluate(RECORD_TICK)
     button(page, "Copy").last.click()
-    expect(button(page, "Copy").last).to_have_attribute("data-copied", "true")
+    page.wait_for_function("() => window.hasShownTick")
     assert page.evaluate("navigator.clipboard.readText()") == "Tomorrow is a good day to be outside."
 
     for name, texts in [("New chat", []), ("The weather in Bern", ["Bern", "good day"])]:
