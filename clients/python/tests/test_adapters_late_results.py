@@ -224,20 +224,38 @@ def test_each_result_follows_its_call_whatever_is_in_the_log(fastpaca, chat, mon
     assert str(agent.inputs[-1]).count("Booked.") == (order.count("result") if "call" in order else 0)
 
 
-def test_langchain_sends_the_result_of_a_call_that_is_only_a_content_block(fastpaca):
-    call = {"type": "computer_call", "call_id": "c0", "action": {"type": "screenshot"}}
-    messages = [
-        HumanMessage("Look."),
-        AIMessage([{"type": "text", "text": "Wait."}, call]),
-        ToolMessage("A screen.", tool_call_id="c0"),
-    ]
+COMPUTER_CALL = {"type": "computer_call", "call_id": "c0", "action": {"type": "screenshot"}}
+WAIT = {"type": "text", "text": "Wait."}
+
+
+def texts_sent_by_langchain(fastpaca, response, *later):
+    """Returns what the model receives if a result for the call `c0` follows this response."""
+    messages = [HumanMessage("Look."), response, ToolMessage("A screen.", tool_call_id="c0"), *later]
     history = FastpacaMiddleware(fastpaca)
     model = Scripted(script=[], inputs=[])
     builder = StateGraph(MessagesState)
     builder.add_node("model", lambda state: {"messages": [history.invoke(model, state["messages"])]})
     graph = builder.add_edge(START, "model").compile(InMemorySaver())
     graph.invoke({"messages": messages}, {"configurable": {"thread_id": "chat"}})
-    assert [message.text for message in model.inputs[-1]] == ["Look.", "Wait.", "A screen."]
+    return [message.text for message in model.inputs[-1]]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"content": [WAIT, COMPUTER_CALL]},
+        {"content": [WAIT, {"type": "non_standard", "value": COMPUTER_CALL}]},
+        {"content": [WAIT], "additional_kwargs": {"tool_outputs": [COMPUTER_CALL]}},
+    ],
+    ids=["responses/v1", "v1", "v0"],
+)
+def test_langchain_sends_the_result_of_a_call_that_is_only_a_content_block(fastpaca, fields):
+    assert texts_sent_by_langchain(fastpaca, AIMessage(**fields)) == ["Look.", "Wait.", "A screen."]
+
+
+def test_langchain_does_not_take_a_quoted_id_for_a_call(fastpaca):
+    sent = texts_sent_by_langchain(fastpaca, AIMessage("I see 'c0'."), HumanMessage("And now?"))
+    assert sent == ["Look.", "I see 'c0'.", "And now?"]
 
 
 def test_pydantic_ai_stores_a_blocking_result_although_a_cancelled_tool_has_raised(fastpaca, chat):

@@ -23,6 +23,7 @@ from .._types import Json
 from . import events as shared
 from .files import file, files_of, is_url
 from .run import overtakes
+from .tool_parts import IDS
 
 FRAMEWORK = "langchain"
 # The key in a reply's `response_metadata` under which the middleware records a `Mark`: the position of the log at the
@@ -226,7 +227,14 @@ def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[Ba
 
 def has_builtin_call(message: BaseMessage, id: str) -> bool:
     """Whether a response has this call outside its `tool_calls`, as LangChain keeps those of OpenAI's computer use."""
-    return message.type == "ai" and repr(id) in repr([message.content, message.additional_kwargs])
+    return message.type == "ai" and has_id([message.content, message.additional_kwargs], id)
+
+
+def has_id(value: object, id: str) -> bool:
+    """Whether any block in `value` has this ID. The depth of a block depends on the model's `output_version`."""
+    if isinstance(value, dict):
+        return any(value.get(name) == id for name in (*IDS, "id")) or has_id(list(value.values()), id)
+    return isinstance(value, list) and any(has_id(each, id) for each in value)
 
 
 def call_ids(message: Any) -> list[str]:
