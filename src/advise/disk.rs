@@ -127,7 +127,7 @@ pub const PROJECTION: Rule = Rule {
 const RECLAIM_FACTOR: f64 = 2.0;
 /// The newest bytes of the journal, which stay because other nodes may request them.
 const RETAINED_BYTES: f64 = (128 << 20) as f64;
-/// Most wipes in a day, at the default FASTPACA_ERASE_WITHIN_MS.
+/// Maximum number of wipes in a day, at the default FASTPACA_ERASE_WITHIN_MS.
 const WIPES_PER_DAY: f64 = 2.0;
 /// The default of FASTPACA_SEGMENT_BYTES.
 const SEGMENT_BYTES: f64 = (64 << 20) as f64;

@@ -64,7 +64,7 @@ const CLUSTERS_MAX: u64 = 100;
 const NODE_VCPU_MAX: u64 = 16;
 /// Beyond this disk size, a plan adds nodes instead.
 pub const NODE_DISK_GB_MAX: u64 = 2_000;
-/// Most users for which `--nodes auto` chooses one node.
+/// Maximum number of users for which `--nodes auto` chooses one node.
 pub const SINGLE_NODE_USERS_MAX: u64 = 500;
 
 /// How many clusters the workload needs, and how many nodes each of them has.

@@ -66,7 +66,7 @@ pub enum BadInput {
 
 impl BadInput {
     pub fn value(option: &'static str, value: &str, expected: impl Into<String>) -> BadInput {
-        /// Most characters of an invalid value that an error quotes.
+        /// Maximum number of characters of an invalid value that an error quotes.
         const SHOWN_CHARS_MAX: usize = 40;
         let shown: String = value.chars().take(SHOWN_CHARS_MAX).flat_map(char::escape_debug).collect();
         BadInput::Value { option, value: shown, expected: expected.into() }

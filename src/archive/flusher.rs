@@ -17,9 +17,9 @@ use crate::clock::now_ms;
 use crate::metrics::Metrics;
 use crate::shards::{Lagging, Shards};
 
-/// Most batches written at the same time. The pool may allow fewer.
+/// Maximum number of batches written at the same time. The pool may allow fewer.
 const BATCHES_MAX: usize = 4;
-/// Most conversations in the queue. Others are found by a later scan, when there is room.
+/// Maximum number of conversations in the queue. Others are found by a later scan, when there is room.
 const QUEUE_MAX: usize = 50_000;
 
 /// Whether the schema was checked or migrated since the start.

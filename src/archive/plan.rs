@@ -55,8 +55,8 @@ pub(super) enum SendOutcome {
 pub(super) struct Planner {
     /// Rows that a batch should have. One conversation may exceed it.
     batch_rows: u64,
-    /// Most conversations in `waiting` and `under_way` together. Others are found later by scanning the
-    /// groups.
+    /// Maximum number of conversations in `waiting` and `under_way` together. Others are found later by
+    /// scanning the groups.
     queue_max: usize,
     queue: VecDeque<ConversationId>,
     waiting: BTreeMap<ConversationId, Lag>,

@@ -31,7 +31,7 @@ use crate::shards::{Shards, Trimmable};
 const ENTRY_EVENTS: u64 = 16_384;
 /// Pause after an entry: a node trims at most about 80,000 events a second.
 const ENTRY_PAUSE: Duration = Duration::from_millis(200);
-/// Most conversations that one pass logs. Others are only counted.
+/// Maximum number of conversations that one pass logs. Others are only counted.
 const TOLD_MAX: u64 = 100;
 
 pub(super) struct Trimmer {

@@ -14,9 +14,9 @@ use crate::text::{self, Encoding, NotText};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Most bytes of a copied input that are kept in memory.
+/// Maximum number of bytes of a copied input that are kept in memory.
 const MEMORY_BYTES_MAX: usize = 8 << 20;
-/// Most bytes of a line or a text. No setting allows a message of more than 64 MiB.
+/// Maximum number of bytes of a line or a text. No setting allows a message of more than 64 MiB.
 const TEXT_BYTES_MAX: u64 = 65 << 20;
 const TOO_LARGE: &str = "it is larger than 65 MiB, which no server accepts";
 /// Number of bytes that are read to recognise the kind of a file.

@@ -14,9 +14,9 @@ use super::plan::{Observed, Reachability};
 use super::state::{ClusterState, NodeId, NodeRecord, NodeState, Role};
 use crate::conversation::PROTOCOL_20;
 
-/// Most nodes in a cluster, not counting removed ones.
+/// Maximum number of nodes in a cluster, not counting removed ones.
 pub const NODES_MAX: usize = 64;
-/// Most removed nodes to remember. Beyond that, the one that joined first is forgotten.
+/// Maximum number of removed nodes to remember. Beyond that, the one that joined first is forgotten.
 pub const REMOVED_MAX: usize = 64;
 
 /// A change to the cluster state. In JSON, between nodes: `{"kind":"drain","name":"node-1"}`. The last

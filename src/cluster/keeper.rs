@@ -22,8 +22,8 @@ use super::state::{ClusterState, GroupPlacement, META_GROUP, NodeId, NodeState, 
 use crate::raft::{Group, Members, Node};
 use crate::store::Failure;
 
-/// Most leaderships to transfer concurrently. Each transfer is an election, and the groups have to wait
-/// meanwhile.
+/// Maximum number of leaderships to transfer concurrently. Each transfer is an election, and the groups have
+/// to wait meanwhile.
 const TRANSFERS_MAX: usize = 4;
 /// The most leaderships that a demoted node transfers concurrently. The limit is higher because the node's
 /// groups are slow already, and the node may manage only a few rounds.

@@ -32,8 +32,8 @@ use super::placement::meta_voters;
 use super::state::{ClusterState, GroupPlacement, NodeId, NodeState, REPLICATION, Replica, ReplicaId, Role};
 use super::zones::Zones;
 
-/// Most groups that move concurrently. Each sends a snapshot to some node, and all of them share the nodes'
-/// bulk links.
+/// Maximum number of groups that move concurrently. Each sends a snapshot to some node, and all of them share
+/// the nodes' bulk links.
 pub const MOVES_MAX: usize = 8;
 
 /// What was observed of the cluster.

@@ -36,10 +36,10 @@ use crate::tls::{self, Dialler, TlsError};
 
 use settings::SETTINGS;
 
-/// Most secrets of a cluster. Nodes name all of theirs in a handshake.
+/// Maximum number of secrets of a cluster. Nodes name all of theirs in a handshake.
 pub const CLUSTER_SECRETS_MAX: usize = 16;
 
-/// Most metadata keys that can be indexed. Each costs every append a little.
+/// Maximum number of metadata keys that can be indexed. Each costs every append a little.
 pub(crate) const INDEXED_KEYS_MAX: usize = 8;
 
 /// Open files that a node needs in addition to those for client connections: segments of the journal, the

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::codec::{CodecError, Reader, Writer};
 
-/// Most tokens in a window, unless the client sets another budget.
+/// Maximum number of tokens in a window, unless the client sets another budget.
 pub const DEFAULT_TOKEN_BUDGET: u64 = 8_000;
 /// Share of the budget above which a window needs compaction.
 pub const DEFAULT_TRIGGER_RATIO: f64 = 0.7;
@@ -76,7 +76,7 @@ pub enum Strategy {
 /// The options of [`Strategy::Auto`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Auto {
-    /// Most tokens in the whole window. `None`: only the budget counts.
+    /// Maximum number of tokens in the whole window. `None`: only the budget counts.
     pub max_tokens: Option<u64>,
     /// Whether the user messages that begin the conversation are pinned.
     pub pins_task: bool,
@@ -116,9 +116,9 @@ pub(crate) enum Cuts {
 /// Bounds of a window by policy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
-    /// Most live messages, that is, messages outside of summaries.
+    /// Maximum number of live messages, that is, messages outside of summaries.
     pub limit: u64,
-    /// Most tokens in the whole window. `None`: only the budget counts.
+    /// Maximum number of tokens in the whole window. `None`: only the budget counts.
     pub max_tokens: Option<u64>,
 }
 

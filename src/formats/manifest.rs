@@ -24,7 +24,7 @@ use crate::tokens::{BilledInput, usage};
 
 /// Separates a manifest from the rest of its receipt.
 pub(crate) const START: char = ':';
-/// Most bytes of the text. Stretches are described less exactly until they fit.
+/// Maximum number of bytes of the text. Stretches are described less exactly until they fit.
 pub const BYTES_MAX: usize = 150;
 /// The bytes reserved for the stretches. A long model name is truncated at its beginning to leave this room.
 const STRETCH_BYTES_MIN: usize = 40;

@@ -16,7 +16,7 @@ use super::frame::{Frame, Reassembly, Violation};
 use super::outbox::{Gate, Kind, Outbox};
 use super::{CallError, Lane};
 
-/// Most calls of one connection that wait for responses.
+/// Maximum number of calls of one connection that wait for responses.
 const CALLS_MAX: usize = 8_192;
 
 type CallResult = Result<Bytes, CallError>;

@@ -24,9 +24,10 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Most bytes of a body in one frame. It is short enough that a ping queued after one is not late.
+/// Maximum number of bytes of a body in one frame. It is short enough that a ping queued after one is not
+/// late.
 pub(crate) const CHUNK_BYTES_MAX: usize = 128 << 10;
-/// Most bytes of a frame.
+/// Maximum number of bytes of a frame.
 pub(crate) const FRAME_BYTES_MAX: usize = CHUNK_BYTES_MAX + HEADER_BYTES_MAX;
 /// Longest text of a rejection or a failure. Longer ones are cut.
 pub(crate) const TEXT_BYTES_MAX: usize = 1 << 10;

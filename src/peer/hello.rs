@@ -28,7 +28,7 @@ pub const PROTOCOLS: (u16, u16) = (OLDEST_PROTOCOL, PROTOCOL_20);
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;
-/// Most markers in a hello: the one that the cluster has, and the next.
+/// Maximum number of markers in a hello: the one that the cluster has, and the next.
 const MARKERS_MAX: usize = 2;
 const REJECTION_TEXT_BYTES_MAX: usize = 512;
 

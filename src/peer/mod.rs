@@ -78,7 +78,7 @@ impl Lane {
         LANES[self as usize]
     }
 
-    /// Most bytes that wait to be sent on one connection, in each direction.
+    /// Maximum number of bytes that wait to be sent on one connection, in each direction.
     pub(crate) fn queue_bytes_max(self) -> u32 {
         match self {
             Lane::Control => 4 << 20,
@@ -87,8 +87,8 @@ impl Lane {
         }
     }
 
-    /// Most calls of one connection that are served concurrently. Then the connection is not read until one
-    /// has ended.
+    /// Maximum number of calls of one connection that are served concurrently. Then the connection is not
+    /// read until one has ended.
     pub(crate) fn served_max(self) -> usize {
         match self {
             Lane::Control => 1_024,

@@ -28,13 +28,13 @@ use super::serve::{Requests, Services};
 use super::{CallError, Lane, PeerSettings, Remote, RestoreMarker, Service, dial};
 use crate::metrics::{Counted, Metrics};
 
-/// Most addresses that are dialled. Further ones are ignored.
+/// Maximum number of addresses that are dialled. Further ones are ignored.
 const TARGETS_MAX: usize = 256;
-/// Most nodes whose inbound address is remembered.
+/// Maximum number of nodes whose inbound address is remembered.
 const INBOUND_MAX: usize = 1_024;
 /// A rejection is logged at most once in this time for each address and reason.
 const REJECTIONS_LOGGED_EVERY: Duration = Duration::from_secs(30);
-/// Most pairs of address and reason that are remembered to limit the logging of rejections.
+/// Maximum number of pairs of address and reason that are remembered to limit the logging of rejections.
 const REJECTIONS_REMEMBERED_MAX: usize = 256;
 
 /// The links of this node. Clones share them. [`Peers::close`] ends them.

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::RestoreMarker;
 use super::hello::{Hello, Reason, Rejection};
 
-/// Most nodes that are connected at the same time.
+/// Maximum number of nodes that are connected at the same time.
 const NODES_MAX: usize = 256;
 
 pub(crate) struct Roster {

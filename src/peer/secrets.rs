@@ -6,8 +6,8 @@ use sha2::Sha256;
 
 use crate::config::{CLUSTER_SECRETS_MAX, Secret};
 
-/// Most keys that a node has at a time: as many as there may be secrets. If there are more API keys, only the
-/// first ones are used.
+/// Maximum number of keys that a node has at a time: as many as there may be secrets. If there are more API
+/// keys, only the first ones are used.
 pub(crate) const KEYS_MAX: usize = CLUSTER_SECRETS_MAX;
 
 /// Identifies a key without revealing it.

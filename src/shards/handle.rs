@@ -25,7 +25,7 @@ use super::upkeep::erasures::ErasureUpkeep;
 use crate::conversation::ConversationId;
 use crate::store::Failure;
 
-/// Most bytes of commands that are proposed here and have no outcome yet. More proposals wait.
+/// Maximum number of bytes of commands that are proposed here and have no outcome yet. More proposals wait.
 pub(super) const PROPOSED_BYTES_MAX: usize = 64 << 20;
 /// Upper bound of what the headers of a segment, a batch, a frame and an entry add to a command.
 const SEGMENT_OVERHEAD_BYTES: usize = 8 << 10;

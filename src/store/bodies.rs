@@ -221,7 +221,7 @@ fn neighbours(locations: &[Location], synced: Position) -> (usize, u32) {
 const DISPLACING_MAX: usize = 256;
 /// Largest gap between two messages that are read in one call. Reading the gap costs less than another call.
 const GAP_BYTES_MAX: u32 = 1 << 10;
-/// Most bytes to read in one call, unless a single message has more.
+/// Maximum number of bytes to read in one call, unless a single message has more.
 const READ_BYTES_MAX: u32 = 256 << 10;
 
 /// The size of the cache of blocks, and about how many it holds.

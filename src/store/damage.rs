@@ -21,7 +21,7 @@ use crate::files;
 use crate::journal::{NO_FILE, segment_file};
 use crate::metrics::Metrics;
 
-/// Most bytes of bodies from a backup that wait for the next repair.
+/// Maximum number of bytes of bodies from a backup that wait for the next repair.
 const OFFERED_BYTES_MAX: usize = 128 << 20;
 
 /// Identifies a body independently of its location: by its conversation, its length and its checksum.

@@ -14,9 +14,9 @@ use tracing::{info, warn};
 
 use super::{Span, nanos};
 
-/// Most spans in the queue.
+/// Maximum number of spans in the queue.
 const QUEUE_MAX: usize = 8_192;
-/// Most spans in one post, and how long the first one waits for others.
+/// Maximum number of spans in one post, and how long the first one waits for others.
 const BATCH_MAX: usize = 512;
 const BATCH_WAIT: Duration = Duration::from_millis(500);
 /// Longest wait for the collector in each step of a post.

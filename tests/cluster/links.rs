@@ -8,7 +8,7 @@ use support::until;
 
 const NODES: usize = 4;
 const GROUPS: u64 = 256;
-/// Most groups that move at the same time.
+/// Maximum number of groups that move at the same time.
 const MOVES_MAX: u64 = 8;
 /// The group of the cluster state.
 const META_GROUP: u16 = 256;

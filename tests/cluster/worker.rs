@@ -35,11 +35,11 @@ const RETRY: Duration = Duration::from_millis(10);
 const PERIOD: Duration = Duration::from_millis(200);
 
 const BATCH_MAX: usize = 5;
-/// Most events of a tail.
+/// Maximum number of events of a tail.
 const TAIL: usize = 5;
-/// Most events of any page.
+/// Maximum number of events of any page.
 const PAGE: usize = 1_000;
-/// Most events of a fork, so that copying does not take most of the time.
+/// Maximum number of events of a fork, so that copying does not take most of the time.
 const FORKED_MAX: u64 = 100;
 
 /// How many of the conversations are erased now and then, each by the client with its number.

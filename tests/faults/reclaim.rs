@@ -143,8 +143,8 @@ async fn everything(client: &Client, conversations: &[String]) -> Vec<serde_json
     everything
 }
 
-/// Most kills on one data directory. The more it holds, the later a server reclaims, and the more is appended
-/// until then.
+/// Maximum number of kills on one data directory. The more it holds, the later a server reclaims, and the
+/// more is appended until then.
 const KILLS_MAX: usize = 6;
 
 /// Kills the server at these points of these calls, while segments are reclaimed.

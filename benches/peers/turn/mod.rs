@@ -27,7 +27,8 @@ use support::process::Node;
 
 /// Budgets, each with the most CPU that a turn of a single client should take, × Redis.
 const GOALS: [(u64, f64); 3] = [(8_000, 2.0), (128_000, 1.3), (1_000_000, 0.6)];
-/// Most tokens in the windows of all clients. More would take minutes to fill, so fewer clients run.
+/// Maximum number of tokens in the windows of all clients. More would take minutes to fill, so fewer clients
+/// run.
 const TOKENS_MAX: u64 = 64 * 128_000;
 
 #[derive(clap::Args)]

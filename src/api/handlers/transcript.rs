@@ -15,7 +15,7 @@ use crate::formats::Format;
 use crate::formats::request::{self, Shown};
 use crate::shards::{COMPARED_MAX, EventPage, EventsQuery, ReadOptions};
 
-/// Most bytes of messages in one transcript.
+/// Maximum number of bytes of messages in one transcript.
 const BYTES_MAX: u64 = 16 << 20;
 
 pub(crate) struct TranscriptRequest {

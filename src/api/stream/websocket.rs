@@ -53,7 +53,8 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
 /// Longer messages are sent in fragments.
 const FRAGMENT_BYTES: usize = 64 << 10;
-/// Most bytes that are buffered towards a client: the write buffer, one fragment, and room for their headers.
+/// Maximum number of bytes that are buffered towards a client: the write buffer, one fragment, and room for
+/// their headers.
 const WRITE_BUFFER_BYTES_MAX: usize = WRITE_BUFFER_BYTES + FRAGMENT_BYTES + (1 << 10);
 /// A client that sends nothing during this many pings is gone.
 const MISSED_PINGS_MAX: u32 = 3;

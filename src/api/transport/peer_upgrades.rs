@@ -22,8 +22,8 @@ use super::connection_caps::{ConnectionCaps, ConnectionPermit};
 use super::websocket_handshake::{accept_key, switching};
 use crate::api::error::ApiError;
 
-/// Most connections from other nodes: three for each node, and room for those that have not proven to be
-/// nodes yet.
+/// Maximum number of connections from other nodes: three for each node, and room for those that have not
+/// proven to be nodes yet.
 const CONNECTIONS_MAX: usize = 512;
 /// The maximum number of connections that have not proven to be nodes yet. The remaining slots are kept for
 /// nodes.

@@ -33,7 +33,7 @@ const SECTION: &str = "0";
 #[derive(Default)]
 pub(crate) struct Delta {
     count: usize,
-    /// One for each of the [`blocks`].
+    /// A digest for each range of entries into which [`blocks`] cuts the list.
     digests: Vec<u64>,
 }
 

@@ -13,7 +13,7 @@ use crate::formats::request::Posted;
 use crate::shards::{Forecast, Window, WindowMessage};
 use crate::tokens::{BilledInput, Estimator};
 
-/// Most bytes of messages that are counted again, on the thread of the request.
+/// Maximum number of bytes of messages that are counted again, on the thread of the request.
 const RECOUNTED_BYTES_MAX: usize = 64 << 10;
 
 /// How the context of a model is divided.

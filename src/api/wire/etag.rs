@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::conversation::{Revision, Revisions};
 use crate::formats::view::View;
 
-/// Most bytes of an ETag that this server makes.
+/// Maximum number of bytes of an ETag that this server makes.
 const ETAG_BYTES_MAX: usize = "W/\"0123456789abcdef-01234567-0123456789abcdef\"".len();
 
 /// The revisions in the ETags of a header, whichever request they were made for. ETags that this server did

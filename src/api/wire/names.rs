@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 
 pub(crate) const IGNORED: HeaderName = HeaderName::from_static("fastpaca-ignored");
 
-/// Most names in the header, and most characters of each.
+/// Maximum number of names in the header, and of characters of each.
 const LISTED_MAX: usize = 16;
 const NAME_CHARS_MAX: usize = 64;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'-').remove(b'.').remove(b'[').remove(b']');

@@ -17,7 +17,7 @@ pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 /// The daily full backup may begin this much early. Otherwise a daily round that comes a second too soon
 /// would postpone it, and all pruning, by another day.
 const FULL_TOLERANCE: Duration = Duration::from_secs(600);
-/// Most files in a chain. A restore holds one block of each in memory.
+/// Maximum number of files in a chain. A restore holds one block of each in memory.
 pub(crate) const CHAIN_MAX: usize = 25;
 
 /// The result of a complete listing. Its iterators begin with the oldest file.

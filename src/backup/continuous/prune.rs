@@ -21,7 +21,7 @@ use super::name::{Kind, Name};
 /// How many recent backups are kept. At the default interval, they cover an hour.
 const RECENT_KEPT: usize = 12;
 const CHAINS_KEPT_MIN: usize = 2;
-/// Most chains that one round deletes. More than one, so that pruning catches up after a pause.
+/// Maximum number of chains that one round deletes. More than one, so that pruning catches up after a pause.
 const CHAINS_DELETED_MAX: usize = 2;
 
 /// Returns the files that the backup `new`, which is in the catalog, makes obsolete. They are in the order of

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use super::forgotten_after;
 use super::reach::Erased;
 
-/// Most lists that a note names. A destination may have thousands.
+/// Maximum number of lists that a note names. A destination may have thousands.
 const NAMED_LISTS_MAX: usize = 10;
 
 /// What was restored.

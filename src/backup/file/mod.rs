@@ -48,8 +48,8 @@ const STORED: usize = 4;
 const RAW: usize = 8;
 /// A block is written when it holds this many uncompressed bytes.
 const BLOCK_BYTES: usize = 4 << 20;
-/// Most erasures, and most missing conversations and groups, in one block. They keep a block at about
-/// [`BLOCK_BYTES`] or less.
+/// Maximum number of erasures, and of missing conversations and groups, in one block. They keep a block at
+/// about [`BLOCK_BYTES`] or less.
 const ERASURES_PER_BLOCK: usize = 32_768;
 const MISSING_PER_BLOCK: usize = 4_096;
 /// The default level of zstd.
@@ -289,8 +289,8 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<Option<(u128, S
     if theirs != ours {
         return Err(format!("{}: begun of cluster {theirs}, not of {ours}", path.display()).into());
     }
-    // An incremental backup is not resumed: an inventory has no IDs, so it does not show what is left to
-    // read.
+    // An interrupted incremental backup begins again. Its inventory lists conversations by digest and not by
+    // ID, so the file does not show which conversations remain to be read.
     if reader.header.previous.is_some() || reader.header.inventory.is_some() && reader.inventory().is_err() {
         return Ok(None);
     }

@@ -16,7 +16,7 @@ use crate::advise::check::{
 use crate::client::{Client, ClientError};
 use crate::config::Config;
 
-/// Most nodes. All of them are asked at the same time.
+/// Maximum number of nodes. All of them are asked at the same time.
 const NODES_MAX: usize = 64;
 
 /// The nodes to ask. There is at least one.

@@ -15,8 +15,8 @@ use crate::cli::show;
 use crate::client::responses::{Conversation, parse};
 use crate::client::{ATTEMPTS_MAX, Client, ClientError, path_of};
 
-/// Most events of a batch, and most bytes of them. Every server accepts that much. A longer line is sent
-/// alone.
+/// Maximum number of events of a batch, and of bytes of them. Every server accepts that much. A longer line
+/// is sent alone.
 pub(super) const EVENTS_MAX: usize = 500;
 pub(super) const BYTES_MAX: usize = 200 << 10;
 /// A version that no conversation reaches. With it as `if_version`, the server repeats its response if it

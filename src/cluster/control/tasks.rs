@@ -22,7 +22,7 @@ use crate::store::{GroupStore, StoreError};
 
 /// How long a member may take. The command line waits a little longer.
 const TASK_MAX: Duration = Duration::from_secs(25);
-/// Most conversations that a member lists.
+/// Maximum number of conversations that a member lists.
 const LISTED_MAX: usize = 10_000;
 
 const UNCERTAIN: &str = "a replica that may have these messages does not respond: start or upgrade its node";

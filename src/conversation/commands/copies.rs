@@ -25,7 +25,8 @@ use crate::record::relations::{RelationKind, Relations};
 use crate::record::runs::{ChangeKind, EventRun, HistoryError};
 use crate::record::transcript::Transcript;
 
-/// Most messages that an edit or a switch may copy. The Raft group applies nothing else while it copies.
+/// Maximum number of messages that an edit or a switch may copy. The Raft group applies nothing else while it
+/// copies.
 pub(crate) const COPIES_MAX: u64 = 100_000;
 
 /// The events that a write appends again.
@@ -101,7 +102,7 @@ impl Copies {
 }
 
 impl FromBodies {
-    /// Most bytes of trimmed bodies. They are replicated with the command.
+    /// Maximum number of bytes of trimmed bodies. They are replicated with the command.
     pub const BYTES_MAX: usize = 2 << 20;
 
     /// Adds a trimmed body that was read at `read_version`, if there is room. Room is limited, so callers

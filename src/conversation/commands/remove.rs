@@ -26,7 +26,7 @@ pub(super) enum Along {
     TextsAndRounds,
 }
 
-/// Most scans for calls and results that widen the range. Real rounds need two or three.
+/// Maximum number of scans for calls and results that widen the range. Real rounds need two or three.
 const SCANS_MAX: usize = 8;
 
 impl ChangeTo<'_> {

@@ -12,8 +12,8 @@ use crate::record::in_force::InForce;
 use crate::record::runs::{Change, ChangeKind, HistoryError, Summary};
 use crate::record::transcript::ChangedRange;
 
-/// Most bytes of superseded summaries that a fork inherits. A long chat has any number of them, and creating
-/// a fork must stay cheap.
+/// Maximum number of bytes of superseded summaries that a fork inherits. A long chat has any number of them,
+/// and creating a fork must stay cheap.
 const SUPERSEDED_BYTES_MAX: usize = 1 << 20;
 
 /// The fields of the same names in [`Fork`](super::Fork).

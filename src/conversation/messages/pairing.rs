@@ -32,9 +32,9 @@ use crate::codec::{CodecError, Reader, Writer};
 
 /// How many messages after its call a result may come.
 pub const PAIR_REACH: u64 = 16 * 1024;
-/// Most unresolved calls that are remembered.
+/// Maximum number of unresolved calls that are remembered.
 pub const MAX_PENDING_CALLS: usize = 128;
-/// Most resolved calls that are remembered. Further results may name their ids.
+/// Maximum number of resolved calls that are remembered. Further results may name their ids.
 const MAX_RESOLVED_CALLS: usize = 16;
 
 /// The calls that later results may resolve.

@@ -17,7 +17,7 @@ use super::runs::{Change, ChangeKind};
 use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer};
 
-/// Most bytes of patched metadata in one conversation. The record holds all of it.
+/// Maximum number of bytes of patched metadata in one conversation. The record holds all of it.
 pub const MAX_PATCHES_BYTES: usize = 128 * 1024;
 /// The bytes that each patch counts towards the limit in addition to its JSON.
 const PATCH_OVERHEAD_BYTES: usize = 8;

@@ -18,7 +18,7 @@ use crate::codec::{CodecError, Reader, Writer, read_list, read_some, write_list,
 use crate::replies::codec::{read_location, write_location};
 use crate::{Conversation, Location};
 
-/// Most entries of one conversation. Its record has about 25 bytes for each.
+/// Maximum number of entries of one conversation. Its record has about 25 bytes for each.
 pub const MAX_CHECKPOINT_ENTRIES: usize = 100_000;
 /// The bytes that each entry counts towards a page's size in addition to its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 48;

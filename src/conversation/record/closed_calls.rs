@@ -35,8 +35,8 @@ use crate::messages::part::REDACTED_PART;
 use crate::messages::side::{Side, user_speaks};
 use crate::{Conversation, ConversationId};
 
-/// Most events of the last round that are read: each call may be a message, with its reasoning and its
-/// result.
+/// Maximum number of events of the last round that are read: each call may be a message, with its reasoning
+/// and its result.
 const ROUND_EVENTS_MAX: usize = 4 * MAX_PENDING_CALLS;
 
 /// The value of [`ClosedCalls::upto_seq`] if no call is closed.

@@ -15,8 +15,8 @@ use crate::codec::{CodecError, Reader, Writer};
 pub const KEPT_KEYS: u64 = 1_000;
 /// Keys that are younger than this are kept too.
 pub const KEPT_MS: u64 = 10 * 60 * 1_000;
-/// Most keys in all. Once they are reached, requests with new keys are rejected until old ones may be
-/// forgotten.
+/// Maximum number of keys in all. Once they are reached, requests with new keys are rejected until old ones
+/// may be forgotten.
 pub const MAX_KEYS: u64 = 100_000;
 /// Old keys are removed only once there are this many above [`KEPT_KEYS`], so that most appends do not look
 /// for them.

@@ -19,7 +19,7 @@ pub struct EventRange {
     pub to_seq: u64,
     /// Begin at `to_seq` and go backwards.
     pub newest_first: bool,
-    /// Most events in the page.
+    /// Maximum number of events in the page.
     pub limit: usize,
     /// About the most bytes of bodies in the page. It has at least one event, however long.
     pub limit_bytes: u64,

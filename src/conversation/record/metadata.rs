@@ -28,8 +28,8 @@ pub(crate) fn equal(a: &[u8], b: &[u8]) -> bool {
     a == b || value(a).is_some_and(|a| Some(a) == value(b))
 }
 
-/// Most elements of an array that filters can match. Each element may be an index entry, which every append
-/// has to move.
+/// Maximum number of elements of an array that filters can match. Each element may be an index entry, which
+/// every append has to move.
 const ELEMENTS_MAX: usize = 64;
 
 /// For each of these top-level fields, the texts that filters match: its value, and the elements of an array.

@@ -10,7 +10,7 @@ use crate::messages::side::Side;
 
 /// Number of full runs in a long outline.
 pub const STRETCH_RUNS: u64 = 64;
-/// Most kinds of parts that an outline lists.
+/// Maximum number of kinds of parts that an outline lists.
 const PART_KINDS_MAX: usize = 16;
 
 /// A short description of the messages in one or more full runs.

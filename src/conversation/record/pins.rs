@@ -11,7 +11,7 @@ use super::origin::{ForkSource, SourceRef};
 use crate::codec::{CodecError, Reader, Writer};
 use crate::{Conversation, ConversationId};
 
-/// Most forks that copy from one conversation at the same time.
+/// Maximum number of forks that copy from one conversation at the same time.
 pub const MAX_PINS: usize = 64;
 
 /// Says that a fork still copies from a conversation.

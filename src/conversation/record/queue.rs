@@ -21,9 +21,9 @@ use crate::messages::message::{Location, NewMessage};
 use crate::messages::part::{MAX_PARTS, PartMeta};
 use crate::replies::codec::{read_location, write_location};
 
-/// Most messages in a queue. Together they may have as many parts as one message.
+/// Maximum number of messages in a queue. Together they may have as many parts as one message.
 pub const MAX_QUEUED: usize = 32;
-/// Most bytes of all queued messages together, unless they came in one request.
+/// Maximum number of bytes of all queued messages together, unless they came in one request.
 pub const MAX_QUEUED_BYTES: u64 = 4 << 20;
 
 /// A message that waits.
@@ -70,8 +70,8 @@ pub(crate) struct Joined {
 pub enum QueueState {
     AwaitsReply,
     AwaitsResults,
-    /// Nothing keeps the messages from joining, and no reply to them is in progress. The application must
-    /// reply.
+    /// No reply is in progress and no tool result is awaited, so the queued messages can join the transcript.
+    /// The application must reply to them.
     Due,
 }
 

@@ -10,7 +10,7 @@ use crate::replies::state::Reply;
 use crate::replies::{ReplyId, ReplyInfo, ReplyStatus};
 use crate::{CodecError, Conversation, Location};
 
-/// Most bytes of chunks in one page, unless its first piece has more.
+/// Maximum number of bytes of chunks in one page, unless its first piece has more.
 pub const CHUNK_PAGE_BYTES: usize = 256 << 10;
 /// A reply is abandoned this long after its beginning.
 const LONGEST_MS: u64 = 60 * 60 * 1_000;

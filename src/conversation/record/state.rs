@@ -48,15 +48,15 @@ use crate::messages::pairing::RecentCalls;
 use crate::policy::{Settings, read_settings, write_settings};
 use crate::replies::state::Replies;
 
-/// Most summaries that a conversation has at one time. Compacting over some of them makes room.
+/// Maximum number of summaries that a conversation has at one time. Compacting over some of them makes room.
 pub const MAX_SUMMARIES: usize = 1_000;
-/// Most separate rewound ranges outside summaries. The record lists them, and must fit into the smallest
-/// journal segment.
+/// Maximum number of separate rewound ranges outside summaries. The record lists them, and must fit into the
+/// smallest journal segment.
 pub const MAX_RANGES: usize = 100_000;
-/// Most messages in all current summaries of a conversation together.
+/// Maximum number of messages in all current summaries of a conversation together.
 pub const MAX_SUMMARY_MESSAGES: usize = 10_000;
-/// Most parts in all current summaries together. The record holds them all, and goes into a snapshot as a
-/// whole.
+/// Maximum number of parts in all current summaries together. The record holds them all, and goes into a
+/// snapshot as a whole.
 pub const MAX_SUMMARY_PARTS: usize = 64 * 1024;
 /// Longest metadata of a conversation in bytes of JSON.
 pub const MAX_METADATA_BYTES: usize = 64 * 1024;

@@ -288,9 +288,9 @@ impl Tree<'_> {
         Ok(versions)
     }
 
-    /// Whether a node counts as a message version. A revision that a later one has replaced does not. But
-    /// some SDKs keep the ID of an edited user message, so a user message still counts if any event followed
-    /// it.
+    /// Whether a node is one of the versions between which a user can switch. A message that was stored again
+    /// under its ID is normally a mere update, so only the newest counts. But some SDKs also keep the ID when
+    /// a user edits a message, so an older user message counts too if the conversation continued after it.
     fn is_version(&self, node: u64, newest_revision: u64) -> Result<bool, HistoryError> {
         let was_followed = |seq: u64| {
             seq < self.log.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)

@@ -10,7 +10,7 @@ use super::transcript::ChangedRange;
 use crate::codec::{CodecError, Reader, Writer, read_list, write_list};
 use crate::messages::side::Side;
 
-/// Most forms that are kept. Beyond that, the oldest ones outside the transcript are forgotten.
+/// Maximum number of forms that are kept. Beyond that, the oldest ones outside the transcript are forgotten.
 const FORMS_MAX: usize = 1_024;
 
 #[derive(Clone, PartialEq, Debug, Default)]

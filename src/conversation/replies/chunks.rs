@@ -10,7 +10,7 @@ use crate::{ConversationId, FrameLocation, Location};
 
 /// First byte of an entry with chunks.
 pub(crate) const FORMAT: u8 = 0xB0;
-/// Most writes that a leader joins into one entry.
+/// Maximum number of writes that a leader joins into one entry.
 pub const MAX_CHUNK_WRITES: usize = 512;
 /// Each chunk is stored after its length.
 const LENGTH_BYTES: usize = 4;

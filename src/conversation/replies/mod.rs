@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// Longest id of a reply, and longest name of its format.
 pub const MAX_REPLY_ID_BYTES: usize = 128;
-/// Most open replies of one conversation.
+/// Maximum number of open replies of one conversation.
 pub const MAX_OPEN_REPLIES: usize = 8;
 /// A reply ends as too large before its chunks take more than this.
 pub const MAX_REPLY_BYTES: u64 = 128 << 20;

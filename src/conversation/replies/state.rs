@@ -10,11 +10,12 @@ pub(crate) const OUTCOME_KEPT_MS: u64 = 10 * 60 * 1_000;
 
 // The record is written as a whole, so its size needs bounds.
 
-/// Most pieces of one reply. The leader packs them long before this limit.
+/// Maximum number of pieces of one reply. The leader packs them long before this limit.
 pub(crate) const MAX_PIECES: usize = 4_096;
-/// Most ended replies that a conversation remembers. The oldest are forgotten early.
+/// Maximum number of ended replies that a conversation remembers. The oldest are forgotten early.
 pub(crate) const MAX_ENDED: usize = 256;
-/// Most pieces of all ended replies together, and most seqs. Beyond that, the oldest are forgotten early.
+/// Maximum number of pieces of all ended replies together, and of seqs. Beyond that, the oldest are forgotten
+/// early.
 const MAX_ENDED_ITEMS: usize = 8_192;
 
 /// The replies of one conversation.

@@ -16,9 +16,9 @@ use crate::codec::{CodecError, Reader, Writer};
 
 /// How long an erasure is remembered once it is done.
 pub const ERASURES_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
-/// Most done erasures that a group remembers, unless more were done in one step.
+/// Maximum number of done erasures that a group remembers, unless more were done in one step.
 const KEPT_MAX: u64 = 16_384;
-/// Most portions. If there are more, the oldest are joined.
+/// Maximum number of portions. If there are more, the oldest are joined.
 const PORTIONS_MAX: usize = 128;
 
 const FORMAT: u8 = 1;

@@ -109,7 +109,7 @@ pub trait Erasures {
     fn erasure(&self, id: &ConversationId) -> Result<Option<Erasure>, HistoryError>;
 }
 
-/// Most nodes that one entry names. A cluster remembers no more removed nodes.
+/// Maximum number of nodes that one entry names. A cluster remembers no more removed nodes.
 pub const MAX_LEFT_WITH: usize = 64;
 
 /// First byte of an encoded [`ErasuresDone`].

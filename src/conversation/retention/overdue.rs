@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::ConversationId;
 use crate::codec::{CodecError, Reader, Writer};
 
-/// Most conversations in one entry. Applying it loads the record of each under the group's lock.
+/// Maximum number of conversations in one entry. Applying it loads the record of each under the group's lock.
 pub const MAX_OVERDUE: usize = 512;
 
 /// First byte of the entry. `Expire` ends the conversations.

@@ -17,7 +17,7 @@ pub(crate) const FORMAT: u8 = 0x88;
 /// 18.
 pub(crate) const FORMAT_IDENTIFIED: u8 = 0x8a;
 
-/// Most erasures of one entry.
+/// Maximum number of erasures of one entry.
 pub const MAX_RESTORED_ERASURES: usize = 512;
 
 /// Some erasures of one group.

@@ -32,10 +32,10 @@ use crate::record::runs::{EVENT_RUN, EventRun, History, HistoryError};
 use crate::window::{first_shown, leading_system_seq, pinned_task};
 use crate::{Conversation, ConversationId};
 
-/// Most conversations in one entry.
+/// Maximum number of conversations in one entry.
 pub const MAX_TRIMS: usize = 512;
-/// Most runs of one conversation that one entry trims. Applying the entry reads each of them under the
-/// group's lock.
+/// Maximum number of runs of one conversation that one entry trims. Applying the entry reads each of them
+/// under the group's lock.
 const MAX_RUNS: u64 = 64;
 
 /// First byte of encoded trims without a number of changes. Encoded watermarks begin with 0x81.

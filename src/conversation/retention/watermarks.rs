@@ -10,7 +10,8 @@ use bytes::Bytes;
 use crate::codec::{CodecError, Reader, Writer};
 use crate::{Conversation, ConversationId};
 
-/// Most watermarks in one entry. Applying it loads the record of each conversation under the group's lock.
+/// Maximum number of watermarks in one entry. Applying it loads the record of each conversation under the
+/// group's lock.
 pub const MAX_WATERMARKS: usize = 512;
 
 /// First byte of encoded watermarks. Commands begin with their format version, which is far smaller.

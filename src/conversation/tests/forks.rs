@@ -13,9 +13,9 @@ use super::{FIRST_VERSIONS, Harness, append, put, text, without_positions};
 /// Messages that are appended together.
 const BATCH: usize = 10;
 
-/// Most events that are rewound in one step. Of the calls that are more than 500 events old, a fork and a
-/// copy may know different ones. Without newer calls, the next result would be paired with another one in the
-/// fork.
+/// Maximum number of events that are rewound in one step. Of the calls that are more than 500 events old, a
+/// fork and a copy may know different ones. Without newer calls, the next result would be paired with another
+/// one in the fork.
 const REWOUND_MAX: u64 = 300;
 
 const ALL: EventRange =

@@ -14,7 +14,7 @@ use crate::record::history::Log;
 use crate::record::runs::HistoryError;
 
 const SKIPPED: Fate = Fate::LeftOut(Reason::MessageSkipped);
-/// Most ranges that folded stretches may stand for.
+/// Maximum number of ranges that folded stretches may stand for.
 const RANGES_MAX: usize = 1 << 16;
 
 /// A digest of where skipped and sent messages alternate. Replies store it, so it must never change.

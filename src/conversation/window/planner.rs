@@ -46,7 +46,7 @@ use crate::policy::{Behaviour, Cuts};
 use crate::record::log::version_of_event;
 use crate::record::runs::HistoryError;
 
-/// Most messages for which memory is reserved in advance.
+/// Maximum number of messages for which memory is reserved in advance.
 const EXPECTED_MAX: u64 = 512;
 
 /// Everything that a window is planned from.

@@ -13,7 +13,7 @@ use crate::messages::message::Location;
 use crate::messages::side::Side;
 use crate::record::runs::HistoryError;
 
-/// Most markers in a window. Later gaps have none.
+/// Maximum number of markers in a window. Later gaps have none.
 const MARKERS_MAX: usize = 8;
 /// A gap that ends with this many notes is assumed to have a message for the model before them.
 const NOTES_MAX: usize = 16;
@@ -23,8 +23,8 @@ pub const fn marker_tokens(names_recall: bool) -> u32 {
     if names_recall { 40 } else { 16 }
 }
 
-/// Most markers that a cut can cause in a window with this many pinned messages and summaries: one before
-/// each of them, one before the user message of a divided turn, and one before its rounds.
+/// Maximum number of markers that a cut can cause in a window with this many pinned messages and summaries:
+/// one before each of them, one before the user message of a divided turn, and one before its rounds.
 pub(super) fn markers_max(kept_apart: usize) -> usize {
     (kept_apart + 2).min(MARKERS_MAX)
 }

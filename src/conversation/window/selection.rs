@@ -8,23 +8,23 @@ use super::turns::{Line, Round, Turns};
 use super::{ChangedBy, OverBudget, Reason};
 use crate::policy::Behaviour;
 
-/// Most rounds and turns that are skipped because they are too large for any window.
+/// Maximum number of rounds and turns that are skipped because they are too large for any window.
 pub(crate) const SKIPPED_MAX: u32 = 16;
 
 /// The bounds of a window.
 #[derive(Clone, Copy)]
 pub(super) struct Caps {
     pub(super) budget: u64,
-    /// Most tokens by the policy. `u64::MAX` if only the budget counts.
+    /// Maximum number of tokens by the policy. `u64::MAX` if only the budget counts.
     pub(super) max_tokens: u64,
-    /// Most live messages by the policy.
+    /// Maximum number of live messages by the policy.
     pub(super) limit: u64,
-    /// Most live messages that the server allows. A window with more is rejected.
+    /// Maximum number of live messages that the server allows. A window with more is rejected.
     pub(super) messages_max: u64,
 }
 
 impl Caps {
-    /// Most tokens by both the budget and the policy.
+    /// Maximum number of tokens by both the budget and the policy.
     pub(super) fn tokens(&self) -> u64 {
         self.budget.min(self.max_tokens)
     }

@@ -35,7 +35,7 @@ use crate::record::history::Events;
 use crate::record::outline::{Outline, STRETCH_RUNS};
 use crate::record::runs::{EVENT_RUN, HistoryError, Summary};
 
-/// Most messages that are read in one batch.
+/// Maximum number of messages that are read in one batch.
 pub(super) const BATCH: usize = 32;
 
 /// A live message with something that a model may be shown.

@@ -36,7 +36,7 @@ pub(super) struct Changed {
 pub(super) struct Overflow {
     /// The newest message at that time. It may be rewound, as it is before a regenerate.
     pub(super) after_seq: u64,
-    /// Most tokens that the request may have, with its instructions and tools.
+    /// Maximum number of tokens that the request may have, with its instructions and tools.
     pub(super) max_tokens: u64,
 }
 

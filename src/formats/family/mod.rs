@@ -14,7 +14,7 @@ pub use self::template::{OldReasoning, Template, ThinkTags};
 use crate::fields::is_spelling;
 use crate::json::{fields_of, string};
 
-/// Most bytes in the name of a model.
+/// Maximum number of bytes in the name of a model.
 pub const NAME_BYTES_MAX: usize = 512;
 /// Fields in which responses and frameworks name a model, in any spelling.
 const NAME_FIELDS: [&str; 4] = ["model", "model_name", "model_version", "model_id"];

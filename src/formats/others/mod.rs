@@ -25,5 +25,5 @@ pub use self::scope::Stated;
 
 /// The name of the tool.
 const TOOL: &str = "recall_other_chats";
-/// Most tokens that a reference may stand for.
+/// Maximum number of tokens that a reference may stand for.
 pub const TOKENS_MAX: u32 = 20_000;

@@ -19,7 +19,7 @@ use crate::stored::{Stored, kind};
 
 const OPENING: &str = "[excerpts of other chats, ";
 const VERSION: u8 = 1;
-/// Most hits of a reference.
+/// Maximum number of hits of a reference.
 pub(super) const HITS_MAX: usize = 256;
 /// A reference that names more bytes for each of its tokens was not made by a search.
 pub(super) const BYTES_PER_TOKEN_MAX: usize = 8;

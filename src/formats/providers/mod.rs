@@ -34,7 +34,7 @@ use super::request::arrange::Arranged;
 use super::request::out::Out;
 use super::request::read::Message;
 
-/// Most images in a request to Bedrock, and in one to Claude that has a large image.
+/// Maximum number of images in a request to Bedrock, and in one to Claude that has a large image.
 pub(super) const FEW_IMAGES: usize = 20;
 /// Two breakpoints are for messages: the older one matches what the previous request has cached. The provider
 /// allows four in total, and one is left for tools.

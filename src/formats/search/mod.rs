@@ -18,7 +18,7 @@ use super::files::without_files;
 use super::json::{Walk, fields_of, get_field, items, string, strings};
 use super::view::{View, plain_text};
 
-/// Most terms of one search.
+/// Maximum number of terms of one search.
 pub const TERMS_MAX: usize = 16;
 /// The number of characters that a snippet has before its first match. `SNIPPET_CHARS` is the snippet's
 /// length, unless that match needs more.

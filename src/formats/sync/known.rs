@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::align::Lists;
 
-/// Most events in a row that a history may lack on another branch.
+/// Maximum number of events in a row that a history may lack on another branch.
 const LACKED_MAX: usize = 8;
 
 /// The events that a message of the history is made of.

@@ -163,9 +163,9 @@ impl SendDelays {
         }
     }
 
-    /// Registers a delay. Returns what ends it early and how long it lasts at most, or `None` if the follower
-    /// should get its next request immediately. `slot` is the time until the group's slot, if the follower is
-    /// spare.
+    /// Delays the next request to a follower. Returns what ends the delay early and how long it lasts at
+    /// most, or `None` if the request should go immediately. For a follower that commits do not need, `slot`
+    /// is the time until the group next sends it a batch.
     fn begin_delay(
         &self,
         leader: Vote,

@@ -174,7 +174,8 @@ impl Network {
         rpc::decode_vote_response(&response.ok()?).ok()?.last_log_id
     }
 
-    /// Asks the leader of a group to commit a barrier for the node `healing`. `None` if it does not.
+    /// Asks the leader of a group to commit a blank entry, the *barrier*. The node `healing` may have lost
+    /// entries, and is whole again once it has stored the barrier. Returns `None` if none is committed.
     pub(crate) async fn barrier(&self, leader: u128, group: u16, healing: u128) -> Option<Barrier> {
         let body = vec![Barrier::encode_request(group, healing)];
         let response = self.transport.call(leader, Lane::Log, method::BARRIER, body, WRITE_LIMIT).await;

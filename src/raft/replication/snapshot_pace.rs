@@ -26,7 +26,7 @@ const DECREASE: f64 = 0.7;
 /// The rate rises only if this share of it was used. If the rate rose far above the link's capacity, a
 /// decrease would have no effect.
 const USED_MIN: f64 = 0.3;
-/// Most writes that are measured in one window.
+/// Maximum number of writes that are measured in one window.
 const SAMPLES_MAX: usize = 1 << 14;
 /// When nothing was sent for this long, writes are no longer measured, and the next transfer starts afresh.
 const IDLE: Duration = Duration::from_secs(5);

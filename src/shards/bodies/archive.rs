@@ -14,7 +14,7 @@ use crate::conversation::{ConversationId, Location};
 use crate::shards::ReadError;
 use crate::store::GroupStore;
 
-/// Most concurrent reads of the archive. More wait.
+/// Maximum number of concurrent reads of the archive. More wait.
 const READS_MAX: usize = 8;
 
 /// Where the bodies of trimmed messages are.

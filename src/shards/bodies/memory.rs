@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::guarded_bytes::hold;
 use crate::shards::Unavailable;
 
-/// Most bytes of bodies that are read for responses in progress.
+/// Maximum number of bytes of bodies that are read for responses in progress.
 const BYTES_MAX: u32 = 512 << 20;
 /// Responses up to this size reserve nothing. There can only be one for each request in progress.
 const SMALL_BYTES_MAX: u32 = 64 << 10;

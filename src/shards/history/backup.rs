@@ -18,7 +18,7 @@ use crate::shards::{Cursor, Excerpt, ReadError, RestoringCommand};
 
 /// How much history one excerpt has. It has at least one version.
 const LIMITS: HistoryLimits = HistoryLimits { versions: 1_000, bytes: 4 << 20 };
-/// Most idempotency keys in one excerpt. They are read under the group's lock.
+/// Maximum number of idempotency keys in one excerpt. They are read under the group's lock.
 const KEYS_MAX: usize = 1_000;
 
 /// Reads the excerpt that begins at `from`.

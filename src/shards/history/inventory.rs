@@ -12,7 +12,7 @@ use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{InventoryPage, ReadError, ReadOptions, Shards};
 use crate::store::{GroupStore, StoreError};
 
-/// Most conversations in a page. Their IDs are read under the group's lock.
+/// Maximum number of conversations in a page. Their IDs are read under the group's lock.
 const PAGE: usize = 512;
 
 impl Shards {

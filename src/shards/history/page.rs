@@ -15,7 +15,7 @@ use crate::formats::redacted::{is_redacted, placeholder_for_lost};
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
 
-/// Most versions to digest in one call, and about how many bytes of their bodies.
+/// Maximum number of versions to digest in one call, and about how many bytes of their bodies.
 const DIGESTS_MAX: usize = 1_000;
 const DIGESTED_BYTES: u64 = 4 << 20;
 

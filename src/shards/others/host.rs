@@ -21,11 +21,12 @@ use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, Shards, Unavailable};
 use crate::store::GroupStore;
 
-/// Most events of one scan, and about the most bytes of their bodies and of their text.
+/// Maximum number of events of one scan, and about the most bytes of their bodies and of their text.
 const EVENTS_MAX: usize = 16_384;
 const BODY_BYTES_MAX: u64 = 32 << 20;
 const TEXT_BYTES_MAX: usize = 8 << 20;
-/// Most bytes of text in a scan that reads forward from a seq. Such a scan only has to fill one page.
+/// Maximum number of bytes of text in a scan that reads forward from a seq. Such a scan only has to fill one
+/// page.
 const PAGE_BYTES_MAX: usize = 256 << 10;
 
 /// What to read of a chat. Nodes exchange the types of this file, so new fields need `#[serde(default)]`.

@@ -24,7 +24,7 @@ use super::{ListOrder, ListQuery};
 use crate::conversation::{ConversationId, Description, Status};
 use crate::formats::others::Stated;
 
-/// Most searches at a time. Each holds the text of its chats, and twice that while it ranks.
+/// Maximum number of searches at a time. Each holds the text of its chats, and twice that while it ranks.
 const SEARCHES_MAX: usize = 8;
 
 /// The active chats with certain metadata, except the calling one.

@@ -11,11 +11,12 @@ use crate::shards::types::backup::is_zero;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards};
 
-/// Most events of one comparison.
+/// Maximum number of events of one comparison.
 pub const COMPARED_MAX: usize = 100_000;
 /// About what an event takes in a response between nodes, besides its body.
 const EVENT_BYTES: u64 = 64;
-/// Most events and bytes of other branches that are compared. Older messages of those branches count as new.
+/// Maximum number of events and bytes of other branches that are compared. Older messages of those branches
+/// count as new.
 const BRANCH_EVENTS: usize = 10_000;
 const BRANCH_BYTES: u64 = 4 << 20;
 

@@ -15,7 +15,7 @@ use crate::shards::types::erasures::{Obstacle, origin_of};
 use crate::shards::{ErasureStatus, ReadError, Shards, Unavailable};
 use crate::store::KnownErasure;
 
-/// Most unfinished erasures to examine when reporting what an erasure waits for.
+/// Maximum number of unfinished erasures to examine when reporting what an erasure waits for.
 const OPEN_MAX: usize = 1_000;
 
 const NO_AGREED_TIME: &str = "cannot date the end of the erasure until the clocks of a majority of the members \

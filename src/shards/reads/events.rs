@@ -19,7 +19,7 @@ use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent};
 
-/// Most changes in one page of a stream.
+/// Maximum number of changes in one page of a stream.
 const CHANGES_PER_PAGE: usize = 256;
 /// How many of the newest messages, and how many bytes of them, a read searches for an ID that was not
 /// recorded.

@@ -12,8 +12,8 @@ use crate::shards::types::lists::ListShare;
 use crate::shards::{ListOrder, ListPosition, ListQuery, ReadError, Unavailable};
 use crate::store::{Label, Lists, StoreError};
 
-/// Most attempts to read a page, which is read again if a conversation on it changed meanwhile. After the
-/// last attempt, such a conversation is read by its ID.
+/// Maximum number of attempts to read a page, which is read again if a conversation on it changed meanwhile.
+/// After the last attempt, such a conversation is read by its ID.
 const ATTEMPTS_MAX: usize = 4;
 
 /// The part of a page that comes from some groups. The merge of all parts sorts it.

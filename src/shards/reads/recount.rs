@@ -32,8 +32,8 @@ use crate::tokens::{Estimator, LARGE_CSV_TOKENS, LARGE_TEXT_BYTES, Measured};
 /// The size of the [`CountCache`], and the overhead of an entry besides its counts.
 const CACHE_BYTES: u64 = 8 << 20;
 const ENTRY_BYTES: u64 = 128;
-/// Most attempts to plan. A read with a cold cache takes three, and concurrent appends can cause more. The
-/// last attempt plans with the counts that are cached by then.
+/// Maximum number of attempts to plan. A read with a cold cache takes three, and concurrent appends can cause
+/// more. The last attempt plans with the counts that are cached by then.
 const ATTEMPTS_MAX: usize = 6;
 /// The estimator that counts the reasoning of a model without an estimator of its own.
 const DEFAULT_ESTIMATOR: &str = "gpt-4o";

@@ -18,7 +18,7 @@ use crate::shards::{
 };
 use crate::store::{GroupStore, Reading};
 
-/// Most events and about the most bytes that one call reads.
+/// Maximum number of events and about the most bytes that one call reads.
 const EVENTS_MAX: usize = 4_096;
 const BYTES_MAX: u64 = 8 << 20;
 /// How many bytes are read at a time. The first read is small, since a common word is found immediately.

@@ -24,7 +24,7 @@ const CONVERSATION_BYTES: u64 = 16 << 10;
 const LISTING_BYTES: u64 = 1 << 20;
 /// Longest time for one page, unless half of the request timeout is shorter.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(5);
-/// Most scans of one conversation for one page.
+/// Maximum number of scans of one conversation for one page.
 const SCANS_MAX: usize = 4;
 /// How many conversations are listed at a time. The first listing is small, since a common word matches
 /// nearly every conversation.

@@ -21,7 +21,7 @@ pub struct SentQuery {
     pub manifest: Manifest,
     /// The page begins after this seq. Only the first page has the messages of summaries.
     pub cursor: u64,
-    /// Most events on the page. With 0, no body is read.
+    /// Maximum number of events on the page. With 0, no body is read.
     pub limit: usize,
     pub limit_bytes: u64,
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Most concurrent scans of one searcher. With more than one, waits for other nodes overlap.
+/// Maximum number of concurrent scans of one searcher. With more than one, waits for other nodes overlap.
 pub(in crate::shards) const CONCURRENT: usize = 4;
 
 pub(in crate::shards) struct ScanTurns {

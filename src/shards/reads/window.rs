@@ -30,10 +30,11 @@ pub(super) const WINDOW_FRAME_BYTES: u64 = 256;
 const REQUEST_BYTES_MAX: u64 = 20_000_000;
 /// The most full runs to read on the thread of a request. This many take well under a millisecond.
 const RUNS_READ_MAX: usize = 8;
-/// Most messages that a [`Forecast`] has counted again. An older billed input is only used for its surplus.
+/// Maximum number of messages that a [`Forecast`] has counted again. An older billed input is only used for
+/// its surplus.
 const RECOUNTED_MESSAGES: usize = 32;
-/// Most messages that are read to find a model's name. One reply may be stored as several messages, and a
-/// stopped reply may lack the name.
+/// Maximum number of messages that are read to find a model's name. One reply may be stored as several
+/// messages, and a stopped reply may lack the name.
 const REPLIES_READ_MAX: usize = 4;
 /// Larger messages are not read to confirm a [`Stall`]. They are mostly files.
 const STALL_BODY_BYTES_MAX: u32 = 64 << 10;

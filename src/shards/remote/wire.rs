@@ -81,7 +81,7 @@ pub(in crate::shards) struct ListCall {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_metadata: Vec<(String, String)>,
     pub cursor: Option<String>,
-    /// Most conversations to return.
+    /// Maximum number of conversations to return.
     pub limit: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<QueueState>,

@@ -25,7 +25,7 @@ pub use self::write::Begun;
 use super::{ReadError, WriteError};
 use crate::conversation::{MAX_REPLY_BYTES, Rejection};
 
-/// Most bytes of chunks that are being assembled on this node. More replies wait.
+/// Maximum number of bytes of chunks that are being assembled on this node. More replies wait.
 const ASSEMBLED_BYTES_MAX: u32 = MAX_REPLY_BYTES as u32;
 
 /// Why a request about a reply has failed. All such requests are safe to repeat.

@@ -28,7 +28,7 @@ use crate::peer::Beats;
 use crate::raft::WriteFailure;
 use crate::workers::available_cores;
 
-/// Most open replies of one group.
+/// Maximum number of open replies of one group.
 const OPEN_PER_GROUP_MAX: usize = 256;
 
 /// Bounds of the time between two responses to a writer.

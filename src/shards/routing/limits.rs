@@ -9,31 +9,31 @@ use tokio::time::{timeout, timeout_at};
 use super::attempt::Deadline;
 use crate::shards::Unavailable;
 
-/// Most requests that are forwarded to other nodes and have no response yet. More wait. A connection serves a
-/// limited number of concurrent calls, including those of the Raft log. Two nodes that forward many requests
-/// to each other must never reach that limit.
+/// Maximum number of requests that are forwarded to other nodes and have no response yet. More wait. A
+/// connection serves a limited number of concurrent calls, including those of the Raft log. Two nodes that
+/// forward many requests to each other must never reach that limit.
 const FORWARDED_WRITES_MAX: usize = 256;
 const FORWARDED_READS_MAX: usize = 256;
-/// Most forwarded chunks of replies. They wait at the leader for their entry, and must not hold up other
-/// writes.
+/// Maximum number of forwarded chunks of replies. They wait at the leader for their entry, and must not hold
+/// up other writes.
 const FORWARDED_CHUNKS_MAX: usize = 768;
-/// Most forwarded reads of a fork's source, which a read of the fork waits for. With one limit for both,
-/// nodes could wait for each other for ever.
+/// Maximum number of forwarded reads of a fork's source, which a read of the fork waits for. With one limit
+/// for both, nodes could wait for each other for ever.
 const FORWARDED_SOURCE_READS_MAX: usize = 64;
-/// Most waits of this node at other hosts. Watchers beyond that poll.
+/// Maximum number of waits of this node at other hosts. Watchers beyond that poll.
 const FORWARDED_WAITS_MAX: usize = 256;
 
-/// Most bytes of other nodes' commands in progress. More wait. This limit is separate from that of this
-/// node's own proposals, which may wait for another node: with one limit for both, two nodes could wait for
-/// each other for ever.
+/// Maximum number of bytes of other nodes' commands in progress. More wait. This limit is separate from that
+/// of this node's own proposals, which may wait for another node: with one limit for both, two nodes could
+/// wait for each other for ever.
 const SERVED_WRITE_BYTES_MAX: usize = 64 << 20;
-/// Most concurrent reads of other nodes, each counted until its response is sent. Each may have a page in
-/// memory. More wait.
+/// Maximum number of concurrent reads of other nodes, each counted until its response is sent. Each may have
+/// a page in memory. More wait.
 const SERVED_READS_MAX: usize = 64;
-/// Most concurrent reads of a fork's source for other nodes.
+/// Maximum number of concurrent reads of a fork's source for other nodes.
 const SERVED_SOURCE_READS_MAX: usize = 32;
-/// Most concurrent waits of other nodes, including those that their caller has given up. A connection can
-/// serve more calls than this, so that Raft's calls always get through. More are rejected.
+/// Maximum number of concurrent waits of other nodes, including those that their caller has given up. A
+/// connection can serve more calls than this, so that Raft's calls always get through. More are rejected.
 const SERVED_WAITS_MAX: usize = 512;
 
 /// Limits of what this node asks of others.

@@ -295,7 +295,7 @@ pub struct EventsQuery {
     /// Add the token counts of the parts. Older hosts do not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_part_tokens: bool,
-    /// Most events to return.
+    /// Maximum number of events to return.
     pub limit: usize,
     /// About how many bytes of bodies to return. At least one event is returned.
     pub limit_bytes: u64,

@@ -47,15 +47,15 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const CREATION: Duration = Duration::from_millis(20);
 /// Pause before a copy that failed is tried again, and the longest one if the fork does not exist yet.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Most forks that this node copies at the same time.
+/// Maximum number of forks that this node copies at the same time.
 const COPIES_MAX: usize = 32;
-/// Most conversations of a group whose pins are looked at together.
+/// Maximum number of conversations of a group whose pins are looked at together.
 const SOURCES_MAX: usize = 1_000;
-/// Most runs of records in one entry. They are read under the group's lock.
+/// Maximum number of runs of records in one entry. They are read under the group's lock.
 const RUNS_MAX: u64 = 32;
 /// About how many bytes of records one entry has. One run may take more.
 const RECORDS_BYTES: usize = 256 << 10;
-/// Most bodies in one entry, and about how many bytes of them.
+/// Maximum number of bodies in one entry, and about how many bytes of them.
 const BODIES_MAX: usize = 1_000;
 const BODIES_BYTES: u64 = 256 << 10;
 /// What this node copies in a second, so that clients get their share of the disk.

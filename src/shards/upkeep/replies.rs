@@ -25,7 +25,7 @@ use crate::shards::{ReadError, ReadOptions, ReplyError};
 use crate::store::StoreError;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Most replies that are processed concurrently.
+/// Maximum number of replies that are processed concurrently.
 const CONCURRENT_MAX: usize = 64;
 
 /// A reply that needs an action by the leader.

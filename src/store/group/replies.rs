@@ -10,7 +10,8 @@ use crate::conversation::{
 use crate::store::state::GroupState;
 use crate::store::{Applied, StoreError, Topic};
 
-/// Most conversations of a group that one scan finds. Those with open replies come first.
+/// Maximum number of conversations that one scan for overdue replies returns. Conversations in which a reply
+/// is still being written come first.
 const DUE_MAX: usize = 1_024;
 
 impl GroupStore {

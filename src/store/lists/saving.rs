@@ -19,7 +19,7 @@ use crate::store::StoreError;
 use crate::store::index::records::{self, Tally};
 use crate::store::index::{Applied, Batch, IndexError, value};
 
-/// Most runs after a save. A read may look into each of them.
+/// Maximum number of runs after a save. A read may look into each of them.
 const RUNS_MAX: usize = 6;
 /// Changes in memory at which [`Lists::save_if_large`] saves them.
 const FRESH_MAX: usize = if cfg!(test) { 16 } else { 1 << 16 };

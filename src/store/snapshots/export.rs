@@ -17,7 +17,7 @@ use crate::store::{GroupStore, StoreError};
 /// Bytes of message bodies to collect into one block before it is sent. A larger message gets a block of its
 /// own. With one more message, a block must still fit into the smallest segment of a journal.
 const BODIES_BLOCK_BYTES: usize = 256 << 10;
-/// Most conversations in one [`Block::Generations`].
+/// Maximum number of conversations in one [`Block::Generations`].
 const GENERATIONS_PER_BLOCK: usize = if cfg!(test) { 3 } else { 10_000 };
 
 /// What the receiver has from an interrupted transfer of the same group.

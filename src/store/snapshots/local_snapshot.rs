@@ -19,9 +19,9 @@ use crate::store::group::Contents;
 use crate::store::index::runs::FullRun;
 use crate::store::{GroupStore, StoreError};
 
-/// Most times to read a conversation until all its messages are moved. The second read usually finds them all
-/// moved, since new messages are above the floor. But a switch or a rewind may meanwhile take a message out
-/// of a run that is not moved yet.
+/// Maximum number of times to read a conversation until all its messages are moved. The second read usually
+/// finds them all moved, since new messages are above the floor. But a switch or a rewind may meanwhile take
+/// a message out of a run that is not moved yet.
 const ATTEMPTS_MAX: usize = 6;
 
 /// Writes a block to the journal and returns where it begins.

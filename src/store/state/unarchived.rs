@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use crate::conversation::ConversationId;
 
-/// Most changed conversations to remember for one group. For 256 groups this takes about 20 MB.
+/// Maximum number of changed conversations to remember for one group. For 256 groups this takes about 20 MB.
 pub(in crate::store) const CHANGED_MAX: usize = 1_024;
 
 /// How far a scan has come, in ID order. Further progress compares as greater.

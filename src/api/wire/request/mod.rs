@@ -55,10 +55,10 @@ use crate::formats::json_check::{self, KEPT_DEPTH_MAX};
 use crate::tokens::Estimator;
 use crate::tokens::EstimatorSpec;
 
-/// Most events of one batch, and most messages of one replacement.
+/// Maximum number of events of one batch, and of messages of one replacement.
 pub(crate) const BATCH_MAX: usize = 1_000;
-/// Most parts of all messages in a batch together. However small a part is, it costs some hundred bytes of
-/// memory and some time.
+/// Maximum number of parts of all messages in a batch together. However small a part is, it costs some
+/// hundred bytes of memory and some time.
 const BATCH_PARTS_MAX: usize = 64 * MAX_PARTS;
 /// How many levels a body may have around stored JSON: one if it is a field of the body, two if it is in a
 /// list.

@@ -20,7 +20,7 @@ use crate::tokens::Estimator;
 
 const IDLE_SECONDS: RangeInclusive<u32> = 5..=600;
 const IDLE_SECONDS_DEFAULT: u32 = 30;
-/// Most chunks of one request. However small a chunk is, it costs some tens of bytes of memory.
+/// Maximum number of chunks of one request. However small a chunk is, it costs some tens of bytes of memory.
 const CHUNKS_MAX: usize = 100_000;
 
 /// The values of `if_replying`.

@@ -13,7 +13,7 @@ use super::rejection::{Operation, Rejection};
 use super::{Catalog, Name, PART_BYTES, next_part, parts};
 use crate::backup::{StorageError, StorageFault};
 
-/// Most parts of one upload, in both S3 and Google Cloud Storage.
+/// Maximum number of parts of one upload, in both S3 and Google Cloud Storage.
 const PARTS_MAX: u64 = 10_000;
 
 pub(super) struct Bucket {

@@ -27,7 +27,7 @@ const AT_ONCE: usize = 64;
 /// Limits of a batch. They are below the nodes' defaults.
 const BATCH_MESSAGES_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Most bytes to write before the test. More conversations would not change its result.
+/// Maximum number of bytes to write before the test. More conversations would not change its result.
 const FILL_BYTES_MAX: u64 = 1 << 30;
 /// A single append takes a whole block on disk, whatever its size.
 const BLOCK_BYTES: f64 = 4_096.0;

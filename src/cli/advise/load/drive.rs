@@ -19,7 +19,7 @@ use crate::cli::advise::nodes::Nodes;
 use crate::client::{Client, ClientError, Lines, path_of};
 use crate::platform::process_cpu_time;
 
-/// Most concurrent requests. Further ones wait, and the wait counts as part of their latency.
+/// Maximum number of concurrent requests. Further ones wait, and the wait counts as part of their latency.
 const UNDER_WAY_MAX: usize = 512;
 /// A fixed, arbitrary seed, so that every run sends the same traffic.
 const SEED: u64 = 7;

@@ -40,7 +40,7 @@ const MS_PER_DAY: f64 = 86_400_000.0;
 const CALENDAR_DIGITS: [Range<f64>; 2] = [1900e4..2100e4, 1900e10..2100e10];
 /// The smallest quoted number that is read as a Unix time, in 1973. A smaller one may be a year or an ID.
 const QUOTED_SECONDS_MIN: f64 = 1e8;
-/// Most characters of a value that an error repeats.
+/// Maximum number of characters of a value that an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;
 
 /// Returns the JSON of a date in a spelling that the server reads, or `null` if the date is missing. A value

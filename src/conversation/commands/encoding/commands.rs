@@ -81,7 +81,8 @@ const SWITCH: u8 = 56;
 const RELATE: u8 = 57;
 const PATCH_EVENT: u8 = 58;
 const FORK_WITH_LINEAGE: u8 = 59;
-/// Patches, and then the ordinal and the fields of a restored piece.
+/// A restore of part of a conversation whose messages have patched metadata. The patches come first, followed
+/// by the tag and the fields of a restore without patches.
 const RESTORE_WITH_PATCHES: u8 = 60;
 /// The layout of `FORK_WITH_LINEAGE`, for a source with pinned messages.
 const FORK_WITH_PINNED: u8 = 61;
@@ -94,7 +95,8 @@ const WITHDRAW: u8 = 73;
 /// A restored piece that has only queued messages.
 const RESTORE_QUEUED: u8 = 74;
 const WRITE_CHECKPOINTS: u8 = 80;
-/// The ordinal and the fields of a restored piece, and then its checkpoints.
+/// A restore of part of a conversation with checkpoints. They follow the tag and the fields of a restore
+/// without checkpoints.
 const RESTORE_WITH_CHECKPOINTS: u8 = 81;
 const GIVE_UP_SUMMARY: u8 = 104;
 const RETAIN: u8 = 105;

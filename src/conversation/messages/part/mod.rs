@@ -17,7 +17,7 @@ use super::kinds::{
     WHOLE_SDK_RESULT, is_indivisible, is_of_interface, is_signed,
 };
 
-/// Most parts that the edge accepts in one message.
+/// Maximum number of parts that the edge accepts in one message.
 pub const MAX_PARTS: usize = 1_024;
 /// Longest `type` of a part in bytes. Some clients write `tool-` and the tool's name, which may have 64
 /// bytes.

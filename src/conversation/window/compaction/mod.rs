@@ -43,9 +43,9 @@ pub const MAX_INPUT_TOKENS: u64 = 1_000_000;
 pub struct CompactionQuery {
     /// Replaces the conversation's budget, as for a window.
     pub budget_tokens: Option<u64>,
-    /// Most tokens of the newest messages that stay live. By default a third of the room.
+    /// Maximum tokens of the newest messages that stay live. By default a third of the room.
     pub keep_tokens: Option<u64>,
-    /// Most tokens of the summary input. By default the budget.
+    /// Maximum tokens of the summary input. By default the budget.
     pub input_tokens: Option<u64>,
     /// Tokens of the request's instructions and tools. See [`WindowQuery::reserved_tokens`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -67,7 +67,7 @@ pub struct CompactionPlan {
     pub sources: Vec<Source>,
 }
 
-/// Most tokens of a summary input and of its parts.
+/// Maximum number of tokens of a summary input and of its parts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SummaryInputLimits {
     pub whole: u64,

@@ -12,9 +12,9 @@ use crate::record::history::Events;
 use crate::record::runs::HistoryError;
 use crate::window::{Edit, PlannedMessage, Reason};
 
-/// Most plain texts that are read in one batch.
+/// Maximum number of plain texts that are read in one batch.
 const BATCH: usize = 64;
-/// Most candidates for which memory is reserved in advance.
+/// Maximum number of candidates for which memory is reserved in advance.
 const MAX_EXPECTED: u64 = 512;
 
 /// A live message after its edit. It is small, because often only its tokens are needed.
@@ -270,7 +270,7 @@ fn stands_alone(meta: &MessageMeta) -> bool {
     meta.parts.listed().is_none_or(|parts| parts.iter().all(|part| part.tool == ToolLink::None))
 }
 
-/// Looks up other messages for the editor.
+/// While one message is edited for a window, looks up the tool calls and results that it refers to.
 struct Around<'a> {
     view: &'a View<'a>,
     events: Events<'a>,

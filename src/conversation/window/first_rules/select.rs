@@ -18,13 +18,13 @@ use crate::window::selection::Choice;
 /// The bounds of a window.
 #[derive(Clone, Copy)]
 pub(super) struct Caps {
-    /// Most live messages by the policy.
+    /// Maximum number of live messages by the policy.
     pub(super) limit: u64,
-    /// Most tokens by the policy. `u64::MAX` if only the budget counts.
+    /// Maximum number of tokens by the policy. `u64::MAX` if only the budget counts.
     pub(super) max_tokens: u64,
     /// `u64::MAX` to find out what the policy wants without a budget.
     pub(super) budget: u64,
-    /// Most live messages that the server allows. A window with more is rejected.
+    /// Maximum number of live messages that the server allows. A window with more is rejected.
     pub(super) messages_max: u64,
 }
 

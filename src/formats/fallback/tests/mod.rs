@@ -79,7 +79,7 @@ fn a_quoted_request_is_no_refusal() {
     }
 }
 
-/// Most attempts that can follow this one, whatever each rejection is.
+/// Maximum number of attempts that can follow this one, whatever each rejection is.
 fn longest_series(tried: Attempt, tokens: u32, known: &mut HashMap<(String, u32), usize>) -> usize {
     if let Some(length) = known.insert((tried.to_string(), tokens), usize::MAX) {
         assert_ne!(length, usize::MAX, "{tried} can follow itself");

@@ -18,7 +18,7 @@ use crate::reply::sources::{Passage, Source, Sources};
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: false, ends_with_done: false };
 
-/// Most steps in the path of a streamed argument.
+/// Maximum number of steps in the path of a streamed argument.
 const PATH_MAX: usize = 64;
 
 fn get<'a>(json: &'a str, name: &str) -> Option<&'a str> {

@@ -13,7 +13,7 @@ use super::{LeftOut, NAMES, is_export};
 use crate::cli::input::{BEGINNING_BYTES, Input, Source};
 use crate::cli::show::on_one_line;
 
-/// Most files of a zip or a folder.
+/// Maximum number of files of a zip or a folder.
 const FILES_MAX: usize = 200_000;
 /// The maximum ratio of a zip's unpacked size to its packed size. Real exports have a ratio of about ten.
 const RATIO_MAX: u64 = 200;

@@ -16,9 +16,10 @@ use super::json::Json;
 use crate::cli::conversations::import::event::text_digest;
 use crate::formats::files::media_type_of;
 
-/// Most bytes of the attachments of one message. In base64 they fit a server's default limit, with text.
+/// Maximum number of bytes of the attachments of one message. In base64 they fit a server's default limit,
+/// with text.
 const ATTACHED_BYTES_MAX: u64 = 5 << 20;
-/// Most sources of one message. A server takes 1,024 parts.
+/// Maximum number of sources of one message. A server takes 1,024 parts.
 const SOURCES_MAX: usize = 256;
 const TOOL: &str = "dynamic-tool";
 const STEP: &str = r#"{"type":"step-start"}"#;
