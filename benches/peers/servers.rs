@@ -32,6 +32,9 @@ impl Servers {
         command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string()]).arg("--dir").arg(dir);
         // Snapshots would only come on top of the log.
         command.args(["--appendonly", "yes", "--appendfsync", "always", "--save", ""]);
+        // Redis rewrites its log whenever the log has doubled. A new server would spend much of a short
+        // measurement on that, unlike one that has run for a while.
+        command.args(["--auto-aof-rewrite-percentage", "0"]);
         Servers::start(dir, vec![(address, command)], accepts)
     }
 

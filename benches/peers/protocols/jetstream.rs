@@ -4,11 +4,13 @@ use crate::Error;
 use crate::driver::block_on;
 use crate::http::connect;
 use serde_json::{Value, json};
+use std::collections::HashMap;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
 
 /// Longest wait for a stream. A new cluster elects its leaders first.
 const CREATE_MAX: Duration = Duration::from_secs(60);
@@ -49,11 +51,7 @@ impl Client {
     ) -> Result<(), Error> {
         self.send(subject, messages).await?;
         for _ in messages {
-            let response = self.receive().await?;
-            // An error comes before the name of the stream.
-            if !response.starts_with(br#"{"stream":"#) {
-                return Err(format!("JetStream responded with {}", String::from_utf8_lossy(response)).into());
-            }
+            stored(self.receive().await?)?;
         }
         Ok(())
     }
@@ -61,9 +59,7 @@ impl Client {
     async fn send(&mut self, subject: &str, messages: &[impl AsRef<[u8]>]) -> Result<(), Error> {
         self.request.clear();
         for message in messages.iter().map(AsRef::as_ref) {
-            write!(self.request, "PUB {subject} {} {}\r\n", self.inbox, message.len())?;
-            self.request.extend_from_slice(message);
-            self.request.extend_from_slice(b"\r\n");
+            write_publish(&mut self.request, subject, &self.inbox, message)?;
         }
         Ok(self.stream.write_all(&self.request).await?)
     }
@@ -84,6 +80,82 @@ impl Client {
         self.stream.read_exact(&mut self.response).await?;
         Ok(&self.response[..len])
     }
+}
+
+/// A message, its subject, and where to report that it is stored.
+type Publication = (String, Vec<u8>, oneshot::Sender<()>);
+
+/// A connection that many publishers share, as in NATS's own client libraries. Messages that are ready
+/// together go out in one write, which saves the server a quarter of its CPU.
+#[derive(Clone)]
+pub(crate) struct Shared(mpsc::UnboundedSender<Publication>);
+
+impl Shared {
+    pub(crate) async fn open(address: SocketAddr) -> Result<Shared, Error> {
+        let client = Client::open(address).await?;
+        let (sender, publications) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            if let Err(error) = multiplex(client, publications).await {
+                eprintln!("{error}");
+            }
+        });
+        Ok(Shared(sender))
+    }
+
+    /// Sends a message, and waits until the stream has stored it.
+    pub(crate) async fn publish(&self, subject: String, message: &[u8]) -> Result<(), Error> {
+        let (report, stored) = oneshot::channel();
+        self.0.send((subject, message.to_vec(), report))?;
+        Ok(stored.await?)
+    }
+}
+
+/// Serves a shared connection. Each message asks for its response on a numbered subject, since different
+/// streams respond in any order.
+async fn multiplex(
+    mut client: Client,
+    mut publications: mpsc::UnboundedReceiver<Publication>,
+) -> Result<(), Error> {
+    client.stream.write_all(format!("SUB {}.* 2\r\n", client.inbox).as_bytes()).await?;
+    let (mut ready, mut waiting, mut number) = (Vec::new(), HashMap::new(), 0_u64);
+    loop {
+        tokio::select! {
+            count = publications.recv_many(&mut ready, usize::MAX) => {
+                if count == 0 {
+                    return Ok(());
+                }
+                client.request.clear();
+                for (subject, message, report) in ready.drain(..) {
+                    number += 1;
+                    let reply_to = format!("{}.{number}", client.inbox);
+                    write_publish(&mut client.request, &subject, &reply_to, &message)?;
+                    waiting.insert(reply_to, report);
+                }
+                client.stream.write_all(&client.request).await?;
+            }
+            // Unlike `receive`, this loses nothing when the other branch interrupts it.
+            _ = client.stream.fill_buf(), if !waiting.is_empty() => {
+                stored(client.receive().await?)?;
+                let reply_to = client.line.split_whitespace().nth(1).unwrap_or_default();
+                waiting.remove(reply_to).ok_or("NATS responded twice")?.send(()).ok();
+            }
+        }
+    }
+}
+
+fn write_publish(out: &mut Vec<u8>, subject: &str, reply_to: &str, message: &[u8]) -> Result<(), Error> {
+    write!(out, "PUB {subject} {reply_to} {}\r\n", message.len())?;
+    out.extend_from_slice(message);
+    out.extend_from_slice(b"\r\n");
+    Ok(())
+}
+
+/// Checks a stream's response to a message. An error comes before the name of the stream.
+fn stored(response: &[u8]) -> Result<(), Error> {
+    if !response.starts_with(br#"{"stream":"#) {
+        return Err(format!("JetStream responded with {}", String::from_utf8_lossy(response)).into());
+    }
+    Ok(())
 }
 
 /// A connection that receives the messages of one subject. Its consumer is the cheapest kind: pushed, in

@@ -10,6 +10,7 @@ use crate::driver::{Outcome, Response};
 use crate::load::{Id, Load};
 use serde::{Deserialize, Serialize};
 use sqlx::{Connection, PgConnection};
+use std::collections::HashMap;
 
 /// An append to Postgres: a transaction of its own, prepared once for each connection.
 pub(crate) const INSERT: &str = "INSERT INTO messages (conversation, body) VALUES ($1, $2)";
@@ -22,7 +23,8 @@ pub(crate) enum Protocol {
         url: String,
     },
     Etcd,
-    /// The conversations are spread over this number of streams.
+    /// The conversations are spread over this number of streams. The clients share one connection to each
+    /// node.
     JetStream {
         streams: u64,
     },
@@ -50,11 +52,15 @@ pub(crate) async fn generate((protocol, load): (Protocol, Load)) -> Result<Outco
         }
         Protocol::Etcd => load.generate(etcd::Client::open, etcd::Client::append).await,
         Protocol::JetStream { streams } => {
-            let append = async |client: &mut jetstream::Client, _, id: Id, body: &[u8]| {
-                client.publish(&format!("s{}.{id}", id.0 % streams), &[body]).await?;
+            let mut connections = HashMap::new();
+            for address in &load.at.addresses {
+                connections.insert(*address, jetstream::Shared::open(*address).await?);
+            }
+            let append = async |connection: &mut jetstream::Shared, _, id: Id, body: &[u8]| {
+                connection.publish(format!("s{}.{id}", id.0 % streams), body).await?;
                 Ok(Response::default())
             };
-            load.generate(jetstream::Client::open, append).await
+            load.generate(async |address| Ok(connections[&address].clone()), append).await
         }
     }
 }
