@@ -17,8 +17,10 @@ pub fn report(plan: &Plan) -> Document {
     let mut document = Document::new(title(plan));
     document.push(Section::new("").labelled(plan.summary.lines()));
     if plan.clusters > 1 {
+        let has_listings = plan.load.listings_per_second_peak > 0.0;
+        let listings = if has_listings { ", and more nodes carry no more listings" } else { "" };
         document.push(Section::new("Several clusters").paragraph(format!(
-            "One cluster has at most {NODES_MAX} nodes, so your application must assign each user to one of {}. The rest of \
+            "One cluster has at most {NODES_MAX} nodes{listings}, so your application must assign each user to one of {}. The rest of \
              this plan describes one cluster with {} users. Fewer --messages-per-day or --expires-in may make one enough.",
             plan.clusters,
             count(plan.workload.users),

@@ -76,13 +76,15 @@ pub fn clusters_and_nodes(workload: &Workload, factors: &Factors) -> Result<(u64
     }
     let node =
         |clusters: u64, nodes: u64| tiers(&share_of_one(workload, clusters), factors, nodes).swap_remove(1);
-    let fits = |clusters: u64, nodes: u64| !is_too_large(&node(clusters, nodes));
-    if let Some(clusters) = (1..=CLUSTERS_MAX).find(|clusters| fits(*clusters, NODES_MAX - 1)) {
+    // Every node works for each listing, so a small cluster may carry a load that the largest does not.
+    for clusters in 1..=CLUSTERS_MAX {
         let single =
             (workload.users <= SINGLE_NODE_USERS_MAX && clusters == 1 && !workload.zones).then_some(1);
         let several = (3..NODES_MAX).step_by(workload.nodes_per_step() as usize);
-        let nodes = single.into_iter().chain(several).find(|nodes| fits(clusters, *nodes));
-        return Ok((clusters, nodes.unwrap_or(NODES_MAX - 1)));
+        let mut sizes = single.into_iter().chain(several);
+        if let Some(nodes) = sizes.find(|nodes| !is_too_large(&node(clusters, *nodes))) {
+            return Ok((clusters, nodes));
+        }
     }
     Err(if node(CLUSTERS_MAX, NODES_MAX - 1).vcpu > NODE_VCPU_MAX {
         let peak = super::units::rate(Load::of(workload).appends_per_second_peak);

@@ -5,6 +5,8 @@ use crate::advise::catalogue::Catalogue;
 use crate::advise::document::{Block, COLUMNS};
 use crate::advise::factors::Factors;
 use crate::advise::settings::Known;
+use crate::advise::tiers::tiers;
+use crate::advise::topology::is_too_large;
 use crate::advise::workload::{Given, Nodes, PRESETS, Workload};
 use crate::advise::{Plan, RULES, offers, report, rule};
 
@@ -219,6 +221,24 @@ fn a_million_users_get_several_clusters_or_one_with_expiry() {
     let expiring = asked(&[("users", "1000000"), ("expires-in", "7d")]);
     assert_eq!((expiring.clusters, expiring.workload.retention_days), (1, 8));
     assert!(expiring.summary.assumes.ends_with("expiry after 7 days"), "{:?}", expiring.summary);
+}
+
+#[test]
+fn sidebars_split_the_users_only_if_no_size_of_one_cluster_carries_them() {
+    let mut split = 0;
+    for users in (140_000..300_000).step_by(10_000) {
+        let plan = asked(&[("users", &users.to_string()), ("sidebars-share", "3")]);
+        if plan.clusters > 1 {
+            split += 1;
+            let whole = Workload { users, ..plan.workload.clone() };
+            for nodes in (3..64).step_by(2) {
+                let node = &tiers(&whole, &plan.factors, nodes)[1];
+                assert!(is_too_large(node), "{users} users on {nodes} nodes");
+            }
+            assert!(report::report(&plan).text(false).contains("more nodes carry no more listings"));
+        }
+    }
+    assert!(split > 0);
 }
 
 #[test]
