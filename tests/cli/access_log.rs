@@ -72,6 +72,24 @@ async fn lines_name_the_caller_and_nothing_private() {
 }
 
 #[tokio::test]
+async fn the_line_of_a_queued_message_names_its_conversation() {
+    let dir = test_dir();
+    let mut server = start(&dir, "all");
+    let queued = json!({"if_replying": "queue", "event": message("and another thing")});
+    send(&server, ROOT, Method::POST, &format!("{CHAT}/events"), 201).await;
+    for (method, path, body, status) in
+        [(Method::PUT, "replies/r1", json!({"format": "text"}), 201), (Method::POST, "events", queued, 202)]
+    {
+        let request = Client::of(&server).raw(method, &format!("{CHAT}/{path}")).bearer_auth(ROOT);
+        Response::of(request.json(&body)).await.expect(status);
+    }
+
+    let lines = lines(&mut server);
+    let last = lines.last().unwrap();
+    assert_eq!(json!([last["status"], last["conversation_id"]]), json!([202, "chat-1"]));
+}
+
+#[tokio::test]
 async fn rejected_credentials_are_logged_at_a_bounded_rate() {
     let dir = test_dir();
     let mut server = start(&dir, "rejected");

@@ -67,8 +67,10 @@ impl AccessLog {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        // `202` is the status of an erasure, and the log must not name an erased conversation.
-        let may_name = served.error_code.is_none() && status != StatusCode::ACCEPTED;
+        // The log must not name an erased conversation. The status alone does not identify an erasure, because
+        // a queued message receives `202` too.
+        let has_erased = *served.method == Method::DELETE && status == StatusCode::ACCEPTED;
+        let may_name = served.error_code.is_none() && !has_erased;
         let route = served.found.nearest();
         let conversation_id =
             route.filter(|_| may_name).and_then(|route| route.template.param(served.path, "id"));
