@@ -26,6 +26,8 @@ const DAY_SECONDS: u64 = 86_400;
 /// How many conversations are changed concurrently, so that their writes share the syncs of the journal.
 const CONCURRENT_WRITES: usize = 16;
 const EXAMPLES_MAX: usize = 5;
+/// How a node of 0.8.0 rejects the routes of this command. An erased conversation has the same error code.
+const NO_ROUTE: &str = "There is nothing at this path";
 
 #[derive(Debug, Args)]
 pub(crate) struct ExpireArgs {
@@ -170,6 +172,10 @@ impl Run<'_> {
         }
         match self.client.patiently(method, &format!("{}/retention", path_of(id)), body).await {
             Ok(_) => Ok(true),
+            Err(ClientError::Rejected { status, code, current_version, said }) if said == NO_ROUTE => {
+                let said = format!("{} has no retention periods yet: upgrade all nodes", self.client.name());
+                Err(ClientError::Rejected { status, code, current_version, said })
+            }
             Err(ClientError::Rejected { code, .. }) if code == "conflict" || code == "not_found" => Ok(false),
             Err(error) => Err(error.about(id)),
         }
@@ -225,4 +231,29 @@ async fn next_rows(listing: &mut Listing<'_>) -> Result<Option<Vec<Row>>, Client
 
 fn conversations(count: u64) -> String {
     format!("{count} conversation{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::client::testing::node_with;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: ExpireArgs,
+    }
+
+    #[tokio::test]
+    async fn an_older_node_fails_the_run_but_an_erased_conversation_does_not() {
+        let erased = (404, r#"{"error": "not_found", "message": "Conversation not found"}"#);
+        let older = (404, r#"{"error": "not_found", "message": "There is nothing at this path"}"#);
+        let Line { args } = Line::parse_from(["expire", "--after", "90d"]);
+        let expiring = Run { args: &args, client: node_with(&[erased, older]).0 };
+        assert!(matches!(expiring.write(Method::PUT, "chat", Bytes::new()).await, Ok(false)));
+        let rejected = expiring.write(Method::PUT, "chat", Bytes::new()).await;
+        assert!(rejected.is_err_and(|error| error.to_string().ends_with("upgrade all nodes")));
+    }
 }
