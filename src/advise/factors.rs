@@ -141,9 +141,9 @@ impl Factors {
             // 72 µs.
             cluster_read_us: 72.0,
             // The next three factors are fitted to the listings on three nodes in docs/benchmarks.md.
-            listing_us: 570.0,
-            listing_round_us: 2_600.0,
-            listing_round_seconds: 0.003,
+            listing_us: 250.0,
+            listing_round_us: 830.0,
+            listing_round_seconds: 0.0008,
             frame_bytes: 250.0,
             block_bytes: 4_096.0,
             batch_seconds: 0.000_5,

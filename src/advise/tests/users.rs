@@ -226,7 +226,7 @@ fn a_million_users_get_several_clusters_or_one_with_expiry() {
 #[test]
 fn sidebars_split_the_users_only_if_no_size_of_one_cluster_carries_them() {
     let mut split = 0;
-    for users in (140_000..300_000).step_by(10_000) {
+    for users in (100_000..=1_000_000).step_by(20_000) {
         let plan = asked(&[("users", &users.to_string()), ("sidebars-share", "3")]);
         if plan.clusters > 1 {
             split += 1;
@@ -279,5 +279,7 @@ fn sidebars_take_cpu_and_count_as_streams() {
     assert_eq!(with.load.open_streams, 750.0 + 3_000.0);
     assert_eq!(with.load.listings_per_second_peak.round(), 2.0 * 250.0 + 55.0);
     assert!(with.limits.streams > without.limits.streams);
-    assert!(with.node.needs.cores_one_lost > without.node.needs.cores_one_lost + 0.5);
+    // Each of two nodes serves 277 listings of 250 µs, which share 227 confirmations of 830 µs.
+    assert_eq!(format!("{:.2}", with.node.cpu_peak_one_lost.listing_cores), "0.26");
+    assert!(with.node.needs.cores_one_lost > without.node.needs.cores_one_lost + 0.25);
 }
