@@ -33,7 +33,7 @@ sbom: ## Write target/fastpaca.cdx.json: what a release is made of, with licence
 	@mkdir -p target
 	.ci/release/sbom >target/fastpaca.cdx.json
 
-dist: ## Build a release in target/artifacts: archives, wheels, npm packages, SBOMs. Takes TARGETS and PROFILE.
+dist: ## Build a release in target/artifacts: archives, wheels, npm packages, SBOMs. Takes TARGETS, PROFILE and PGO.
 	@git diff --quiet HEAD || { echo 'A release names its commit: commit your changes first.' >&2; exit 1; }
 	rm -rf target/servers
 	.ci/release/server $(TARGETS)

@@ -6,6 +6,8 @@
 #     --build-arg RUNTIME_IMAGE=...    needs a C library, at least as new as that of the build image
 # The image's server says which commit it was built from if it is told:
 #     --build-arg SOURCE_COMMIT=$(git rev-parse HEAD)
+# A profile-guided server needs less CPU. It is compiled twice, and BUILD_IMAGE needs rustup or llvm-profdata:
+#     --build-arg PGO=1
 # `--target debug` stops one stage earlier: the image then has the same server and everything in
 # RUNTIME_IMAGE, with a shell.
 ARG BUILD_IMAGE=rust:1-slim-bookworm
@@ -27,10 +29,15 @@ RUN echo 'fn main() {}' > src/main.rs && \
     cargo build --profile dist --locked --bin fastpaca
 COPY migrations migrations
 COPY src src
+# Only a profile-guided build reads these two.
+COPY tests/support tests/support
+COPY .ci/release/profile-guided .ci/release/
 ARG SOURCE_COMMIT
+ARG PGO
 # cargo compares modification times, and the copied sources are older than the empty crate's.
 RUN touch src/main.rs src/lib.rs src/conversation/lib.rs src/formats/lib.rs && \
-    cargo build --profile dist --locked --bin fastpaca
+    if [ "$PGO" = 1 ]; then set -- .ci/release/profile-guided target/dist/fastpaca; fi && \
+    "$@" cargo build --profile dist --locked --bin fastpaca
 
 FROM ${RUNTIME_IMAGE} AS debug
 COPY --from=build /src/target/dist/fastpaca /usr/local/bin/fastpaca

@@ -44,12 +44,12 @@ jobs:
           - { runner: macos-15-intel, target: x86_64-apple-darwin }
           - { runner: macos-15, target: aarch64-apple-darwin }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
-      - run: .ci/release/server ${{ matrix.target }}
+      - run: PGO=1 .ci/release/server ${{ matrix.target }}
       - uses: actions/upload-artifact@v6
         with: { name: "server-${{ matrix.target }}", path: target/servers }
       - if: runner.os == 'Linux'

@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::Duration;
-use support::process::cpu_time;
+use support::process::{Node, cpu_time};
 use tokio::time::sleep;
 
-/// The metadata key by which sidebars list. The nodes must index it.
-pub(crate) const OWNER_KEY: &str = "user";
+/// The metadata key by which sidebars list.
+const OWNER_KEY: &str = "user";
 /// How long a sidebar waits for a change, as in the packages.
 pub(crate) const WAIT: Duration = Duration::from_secs(55);
 /// The time between two turns of one user.
@@ -36,6 +36,11 @@ pub(crate) struct Activity {
     pub(crate) chatting: usize,
     /// Users with an open sidebar. Those who chat are the first of them.
     pub(crate) watching: usize,
+}
+
+/// Lets a node index the key by which sidebars list.
+pub(crate) fn index_owners(node: Node) -> Node {
+    node.with_env("FASTPACA_INDEXED_METADATA", OWNER_KEY)
 }
 
 /// Gives each of this many users per node their chats.

@@ -7,6 +7,7 @@ mod product;
 mod replace;
 mod scale_out;
 mod steady;
+mod train;
 mod uploads;
 
 pub(crate) use self::replace::Replacement;
@@ -44,6 +45,8 @@ pub(crate) enum Scenario {
     Replace,
     /// Appends while all nodes compare their replicas
     Compare,
+    /// The training of a profile-guided build. It runs only if it is named
+    Train,
 }
 
 #[derive(Clone)]
@@ -158,6 +161,9 @@ impl Bench {
         }
         if wanted(Scenario::Compare) {
             self.compare()?;
+        }
+        if chosen.contains(&Scenario::Train) {
+            self.train()?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use super::{Bench, SIZES};
 use crate::Error;
 use crate::driver::block_on;
 use crate::nodes::Cluster;
-use crate::product::{self, Activity, OWNER_KEY, WAIT};
+use crate::product::{self, Activity, WAIT};
 use crate::report::Verdict;
 use crate::run::Measured;
 use std::time::Duration;
@@ -26,9 +26,7 @@ impl Bench {
         let settle = Duration::from_secs(3);
         let (mut alone, mut whole) = (Vec::new(), Vec::new());
         for size in SIZES {
-            let indexed =
-                |node: support::process::Node| node.with_env("FASTPACA_INDEXED_METADATA", OWNER_KEY);
-            let cluster = Cluster::start_of(size, self.temp_dir()?, indexed)?;
+            let cluster = Cluster::start_of(size, self.temp_dir()?, product::index_owners)?;
             let at = cluster.at();
             block_on(product::prepare(&at, PRODUCT.watching))?;
             whole.push(block_on(product::measure(&at, PRODUCT, common.size(WAIT, settle), length))?);
