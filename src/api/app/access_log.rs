@@ -67,8 +67,8 @@ impl AccessLog {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        // The log must not name an erased conversation. The status alone does not identify an erasure, because
-        // a queued message receives `202` too.
+        // The log must not name an erased conversation. The status alone does not identify an erasure,
+        // because a queued message receives `202` too.
         let has_erased = *served.method == Method::DELETE && status == StatusCode::ACCEPTED;
         let may_name = served.error_code.is_none() && !has_erased;
         let route = served.found.nearest();
