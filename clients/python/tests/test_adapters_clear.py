@@ -98,9 +98,6 @@ def test_the_tool_of_a_streamed_reply_returns_after_the_next_chat_has_begun(fast
     with apps.provider() as model, ThreadPoolExecutor(1) as background:
         first = background.submit(Slow(fastpaca, model.url, streams=True).ask, "Secret. Fetch", user=None)
         assert started.wait(30)
-        if kind is apps.LangChainWithSaver:
-            # LangGraph saves in the background. A thread's first checkpoint would otherwise begin the new chat.
-            until(lambda: FastpacaSaver(fastpaca).get(config))
         fastpaca.conversation("now").clear()
         app = kind(fastpaca, model.url, streams=True)
         app.ask("New", user=None)
@@ -178,8 +175,6 @@ def test_a_clear_before_any_request_of_a_guards_verdict(fastpaca, fastpaca_serve
 
 def test_a_run_stays_out_of_a_chat_that_another_run_has_begun_since(fastpaca):
     def clear_and_ask():
-        # LangGraph saves in the background. A thread's first checkpoint would otherwise begin the new chat.
-        until(lambda: saver.get(shop.config))
         shop.history.clear("chat")
         other.will("Hi").ask("New")
 
@@ -188,6 +183,28 @@ def test_a_run_stays_out_of_a_chat_that_another_run_has_begun_since(fastpaca):
     with ThreadPoolExecutor() as threads, pytest.raises(Refused, match="erased"):
         shop.will([lambda: threads.submit(clear_and_ask).result(), "Secret"]).ask("Secret")
     assert shop.stored() == ["New", "Hi"] and "Secret" not in str(list(saver.list(shop.config)))
+
+
+@pytest.mark.parametrize("is_continued", [False, True], ids=["empty", "continued"])
+def test_a_first_checkpoint_that_arrives_after_the_clear_stays_out(fastpaca, is_continued):
+    class Late(FastpacaSaver):
+        def put(self, *arguments):
+            assert cleared.wait(30)
+            return super().put(*arguments)
+
+    def clear():
+        shop.history.clear("chat")
+        if is_continued:
+            Shop(fastpaca, checkpointer=saver).will("Hi").ask("New")
+        cleared.set()
+
+    cleared = threading.Event()
+    saver = FastpacaSaver(FastpacaMiddleware(fastpaca))
+    shop = Shop(fastpaca, checkpointer=Late(FastpacaMiddleware(fastpaca)))
+    with ThreadPoolExecutor() as threads, pytest.raises(Refused, match="erased"):
+        shop.will([lambda: threads.submit(clear).result(), "Secret"]).ask("Secret")
+    assert "Secret" not in str(list(saver.list(shop.config)))
+    assert shop.will("Yes").ask("More") and shop.stored() == ["New", "Hi"] * is_continued + ["More", "Yes"]
 
 
 class Notes(TypedDict):

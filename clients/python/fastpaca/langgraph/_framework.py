@@ -89,6 +89,11 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
     return bool(config["configurable"].get("__pregel_durability") == "exit")
 
 
+def is_of_run(config: RunnableConfig) -> bool:
+    """Whether a run reads with this config. `get_state` passes the application's config, or that of a run's task."""
+    return "__pregel_runtime" in config["configurable"] and "__pregel_task_id" not in config["configurable"]
+
+
 def note_of_run(config: RunnableConfig, conversation: str) -> str | None:
     """Returns what `set_note_of_run` has recorded for the run to which this config belongs."""
     note: str | None = config.get("metadata", {}).get(NOTE_PREFIX + conversation)
