@@ -18,6 +18,8 @@ RUN command -v make >/dev/null || \
     { apt-get update && apt-get install -y --no-install-recommends make && rm -rf /var/lib/apt/lists/*; }
 WORKDIR /src
 # Dependencies are built first, with an empty crate. This layer is reused until Cargo.lock changes.
+# A profile-guided build skips that, because it compiles them with other flags.
+ARG PGO
 COPY Cargo.toml Cargo.lock ./
 COPY benches benches
 COPY patches patches
@@ -26,14 +28,13 @@ COPY src/conversation/Cargo.toml src/conversation/
 COPY src/formats/Cargo.toml src/formats/build.rs src/formats/
 RUN echo 'fn main() {}' > src/main.rs && \
     touch src/lib.rs src/conversation/lib.rs src/formats/lib.rs tests/support/lib.rs && \
-    cargo build --profile dist --locked --bin fastpaca
+    if [ "$PGO" != 1 ]; then cargo build --profile dist --locked --bin fastpaca; fi
 COPY migrations migrations
 COPY src src
 # Only a profile-guided build reads these two.
 COPY tests/support tests/support
 COPY .ci/release/profile-guided .ci/release/
 ARG SOURCE_COMMIT
-ARG PGO
 # cargo compares modification times, and the copied sources are older than the empty crate's.
 RUN touch src/main.rs src/lib.rs src/conversation/lib.rs src/formats/lib.rs && \
     if [ "$PGO" = 1 ]; then set -- .ci/release/profile-guided target/dist/fastpaca; fi && \
