@@ -275,6 +275,21 @@ def test_a_run_continues_after_a_prune_has_removed_its_checkpoint(fastpaca, dura
     assert saved_notes(FastpacaSaver(fastpaca), config) == [*earlier, "Slow", "Done"]
 
 
+@pytest.mark.parametrize("durability", ["async", "exit"])
+@pytest.mark.parametrize("other", ["missing", "erased"])
+def test_a_node_that_reads_another_thread_creates_no_chat(fastpaca, durability, other):
+    def read(state, config):
+        place = {"thread_id": other, "checkpoint_ns": "", "checkpoint_id": None}
+        assert graph.get_state(config | {"configurable": config["configurable"] | place}).values == {}
+
+    fastpaca.put("erased")
+    fastpaca.erase("erased")
+    saver = FastpacaSaver(FastpacaMiddleware(fastpaca))
+    graph = StateGraph(Notes).add_node(read).add_edge(START, "read").compile(saver)
+    graph.invoke({"notes": ["Hi"]}, {"configurable": {"thread_id": "chat"}}, durability=durability)
+    assert [chat["id"] for chat in fastpaca.conversations()] == ["chat"]
+
+
 def test_the_metadata_of_a_graphs_run_stays_out(fastpaca, fastpaca_server, proxy):
     fastpaca.url = proxy.url
     fastpaca.put("chat")

@@ -342,17 +342,17 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _get_owned(self, config: RunnableConfig) -> CheckpointTuple | None:
         found = await self._get(config) if await self._check_owner(config) else None
         thread_id, namespace, id = place_of(config)
-        if not namespace and _framework.saves_only_at_exit(config) and self._origin_of_run(config) is None:
-            # Until it ends, the run stores no checkpoint whose loss would show that the thread was cleared. So the run
-            # carries the thread's origin.
+        if namespace or not _framework.is_of_run(config):
+            return found
+        # A run notices a clear by the loss of a checkpoint that it has read or stored. Two kinds of run may have none,
+        # so they take the thread's origin instead. One saves only at its end, and carries the origin in its config.
+        # The other is a thread's first, whose checkpoint may arrive after the middleware's messages were cleared.
+        saves_at_exit = _framework.saves_only_at_exit(config) and self._origin_of_run(config) is None
+        if saves_at_exit or (self._store.keeps_messages and not (found or id)):
             await self._check_owner(config, writes=True)
             origin = await self._thread(thread_id).begin(self.serde, metadata_of(config))
-            _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
-        elif not (found or namespace or id) and self._store.keeps_messages and _framework.is_of_run(config):
-            # The first checkpoint is saved in the background, so it may arrive after the middleware's messages, and
-            # after a clear that has erased them.
-            await self._check_owner(config, writes=True)
-            await self._thread(thread_id).begin(self.serde, metadata_of(config))
+            if saves_at_exit:
+                _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
         return found
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:

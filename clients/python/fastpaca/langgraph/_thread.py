@@ -385,7 +385,7 @@ class Thread:
         """
 
         async def work(values: Values) -> bool:
-            if self._has_other_origin(origin) or (not parent_id and self._is_lost((namespace, ""))):
+            if self._has_other_origin(origin) or (not (namespace or parent_id) and self._is_lost(START)):
                 raise self._erased()
             if namespace and (root_id := root_of(metadata)):
                 self._check_not_erased(("", root_id))
@@ -405,7 +405,8 @@ class Thread:
             async with self._merging(conversation_metadata, begins_run):
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
-            self._continued.pop((namespace, ""), None)
+            if not namespace:
+                self._continued.pop(START, None)
             self._continued[namespace, checkpoint["id"]] = self._entries.origin
             return self._is_paused((namespace, checkpoint["id"]))
 
