@@ -6,6 +6,8 @@ import time
 from contextlib import suppress
 from urllib.parse import urlsplit
 
+UNAVAILABLE = b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{}"
+
 
 def user(text):
     return {"role": "user", "content": text}

@@ -16,14 +16,16 @@ import remembering_apps as apps
 from fastpaca import Refused, _server
 from fastpaca._adapters import guards
 from fastpaca._adapters.store import store_of
+from fastpaca._http import ATTEMPTS_MAX
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.errors import EmptyInputError
 from langgraph.graph import START, StateGraph
-from support import assistant, at_request, until, user
+from support import UNAVAILABLE, assistant, at_request, until, user
 
 ANA = {"user": "ana"}
 
@@ -185,26 +187,29 @@ def test_a_run_stays_out_of_a_chat_that_another_run_has_begun_since(fastpaca):
     assert shop.stored() == ["New", "Hi"] and "Secret" not in str(list(saver.list(shop.config)))
 
 
-@pytest.mark.parametrize("is_continued", [False, True], ids=["empty", "continued"])
-def test_a_first_checkpoint_that_arrives_after_the_clear_stays_out(fastpaca, is_continued):
+@pytest.mark.parametrize("meanwhile", ["nothing", "read", "run", "run elsewhere"])
+def test_a_first_checkpoint_that_arrives_after_the_clear_stays_out(fastpaca, meanwhile):
     class Late(FastpacaSaver):
         def put(self, *arguments):
-            assert cleared.wait(30)
+            assert next(puts) > 0 or cleared.wait(30)
             return super().put(*arguments)
 
     def clear():
         shop.history.clear("chat")
-        if is_continued:
-            Shop(fastpaca, checkpointer=saver).will("Hi").ask("New")
+        if meanwhile == "read":
+            late.get(shop.config)
+        elif meanwhile != "nothing":
+            Shop(fastpaca, checkpointer=late if meanwhile == "run" else saver).will("Hi").ask("New")
         cleared.set()
 
-    cleared = threading.Event()
-    saver = FastpacaSaver(FastpacaMiddleware(fastpaca))
-    shop = Shop(fastpaca, checkpointer=Late(FastpacaMiddleware(fastpaca)))
+    cleared, puts = threading.Event(), itertools.count()
+    saver, late = FastpacaSaver(FastpacaMiddleware(fastpaca)), Late(FastpacaMiddleware(fastpaca))
+    shop = Shop(fastpaca, checkpointer=late)
     with ThreadPoolExecutor() as threads, pytest.raises(Refused, match="erased"):
         shop.will([lambda: threads.submit(clear).result(), "Secret"]).ask("Secret")
     assert "Secret" not in str(list(saver.list(shop.config)))
-    assert shop.will("Yes").ask("More") and shop.stored() == ["New", "Hi"] * is_continued + ["More", "Yes"]
+    earlier = ["New", "Hi"] if meanwhile.startswith("run") else []
+    assert shop.will("Yes").ask("More") and shop.stored() == [*earlier, "More", "Yes"]
 
 
 class Notes(TypedDict):
@@ -275,19 +280,74 @@ def test_a_run_continues_after_a_prune_has_removed_its_checkpoint(fastpaca, dura
     assert saved_notes(FastpacaSaver(fastpaca), config) == [*earlier, "Slow", "Done"]
 
 
+def copied(config, thread_id):
+    """Returns a node's config for the outermost graph of another thread."""
+    place = {"thread_id": thread_id, "checkpoint_ns": "", "checkpoint_id": None}
+    return config | {"configurable": config["configurable"] | place}
+
+
+def graph_of(node, saver):
+    return StateGraph(Notes).add_node("node", node).add_edge(START, "node").compile(saver)
+
+
 @pytest.mark.parametrize("durability", ["async", "exit"])
 @pytest.mark.parametrize("other", ["missing", "erased"])
 def test_a_node_that_reads_another_thread_creates_no_chat(fastpaca, durability, other):
     def read(state, config):
-        place = {"thread_id": other, "checkpoint_ns": "", "checkpoint_id": None}
-        assert graph.get_state(config | {"configurable": config["configurable"] | place}).values == {}
+        assert graph.get_state(copied(config, other)).values == {}
 
     fastpaca.put("erased")
     fastpaca.erase("erased")
-    saver = FastpacaSaver(FastpacaMiddleware(fastpaca))
-    graph = StateGraph(Notes).add_node(read).add_edge(START, "read").compile(saver)
+    graph = graph_of(read, FastpacaSaver(FastpacaMiddleware(fastpaca)))
     graph.invoke({"notes": ["Hi"]}, {"configurable": {"thread_id": "chat"}}, durability=durability)
     assert [chat["id"] for chat in fastpaca.conversations()] == ["chat"]
+
+
+def test_a_run_that_a_node_starts_on_another_thread_stays_out(fastpaca):
+    def clear(state):
+        fastpaca.conversation("other").clear()
+
+    def start(state, config):
+        graph_of(clear, saver).invoke({"notes": ["Secret"]}, copied(config, "other"), durability="exit")
+
+    saver = FastpacaSaver(fastpaca)
+    with pytest.raises(Refused, match="erased"):
+        graph_of(start, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}})
+    assert not list(saver.list({"configurable": {"thread_id": "other"}}))
+
+
+@pytest.mark.parametrize("durability", ["async", "exit"])
+def test_a_run_begins_an_owned_thread_that_has_expired(fastpaca, durability):
+    config = {"configurable": {"thread_id": "chat", "owned_by": ANA}}
+    graph = graph_of(lambda state: {}, FastpacaSaver(FastpacaMiddleware(fastpaca)))
+    graph.invoke({"notes": ["Old"]}, config, durability=durability)
+    fastpaca.put("chat", expires_in_seconds=1)
+    until(lambda: not list(fastpaca.conversations()))
+    assert graph.invoke({"notes": ["New"]}, config, durability=durability) == {"notes": ["New"]}
+
+
+def test_a_first_run_that_failed_before_a_clear_rejects_no_later_fork(fastpaca):
+    config = {"configurable": {"thread_id": "chat"}}
+    graph, other = (graph_of(lambda state: {}, FastpacaSaver(FastpacaMiddleware(fastpaca))) for _ in range(2))
+    with pytest.raises(EmptyInputError):
+        graph.invoke(None, config)
+    fastpaca.conversation("chat").clear()
+    other.invoke({"notes": ["New"]}, config)
+    *_, first = graph.get_state_history(config)
+    assert graph.get_state(graph.update_state(first.config, None, "__copy__")).metadata["source"] == "fork"
+
+
+def test_a_run_that_saves_at_its_end_outlasts_an_outage_at_its_start(fastpaca, proxy, monkeypatch):
+    def reject(request):
+        return UNAVAILABLE if request.startswith("POST") and next(posts) <= ATTEMPTS_MAX else None
+
+    monkeypatch.setattr("fastpaca._http.transport.pause", lambda attempt: 0.01)
+    posts = itertools.count()
+    fastpaca.url = proxy.url
+    proxy.fault = reject
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config, durability="exit")
+    assert saved_notes(saver, config) == ["Hi"]
 
 
 def test_the_metadata_of_a_graphs_run_stays_out(fastpaca, fastpaca_server, proxy):

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 import pytest
 from fastpaca import AsyncFastpaca, Refused
 from guarded_apps import APPS, SECRET, LangChain
-from support import user
+from support import UNAVAILABLE, user
 
 CASES = [(app, guard) for app in APPS for guard in app.GUARDS]
 # By default, each guard of LangChain runs either with the saver or without it.
@@ -30,7 +30,6 @@ SEEDS = [int(os.environ["FASTPACA_SEED"])] if "FASTPACA_SEED" in os.environ else
 OUTAGE_SECONDS = float(os.environ.get("OUTAGE_SECONDS", 0.3))
 # These guards never get what a killed run has stored.
 ONLY_OWN_RUN = ("after_run masks", "after_node_run masks")
-UNAVAILABLE = b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{}"
 
 
 @dataclass

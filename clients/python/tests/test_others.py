@@ -34,7 +34,7 @@ from prompts import Rejected
 from pydantic_ai.capabilities import Hooks, ModelFallback
 from pydantic_ai.models.test import TestModel
 from remembering_apps import APPS, OTHER_FORMATS, AgentsSdk, Gateway, LangChain, LangChainWithOwnSaver, Loop, PydanticAI
-from support import assistant, until, user
+from support import UNAVAILABLE, assistant, until, user
 from test_complete import RESPONSES
 
 # For what happens within a model call, in which the saver takes no part.
@@ -44,7 +44,6 @@ SOURCE = "source-7f3a"
 SEARCH = "Search: passport"
 GONE = "[no longer available]"
 REFERENCE = re.compile(r"\[excerpts of other chats[^\]]*\]")
-UNAVAILABLE = b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{}"
 
 
 @pytest.fixture

@@ -340,20 +340,34 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         return found
 
     async def _get_owned(self, config: RunnableConfig) -> CheckpointTuple | None:
-        found = await self._get(config) if await self._check_owner(config) else None
-        thread_id, namespace, id = place_of(config)
-        if namespace or not _framework.is_of_run(config):
-            return found
-        # A run notices a clear by the loss of a checkpoint that it has read or stored. Two kinds of run may have none,
-        # so they take the thread's origin instead. One saves only at its end, and carries the origin in its config.
-        # The other is a thread's first, whose checkpoint may arrive after the middleware's messages were cleared.
-        saves_at_exit = _framework.saves_only_at_exit(config) and self._origin_of_run(config) is None
-        if saves_at_exit or (self._store.keeps_messages and not (found or id)):
-            await self._check_owner(config, writes=True)
-            origin = await self._thread(thread_id).begin(self.serde, metadata_of(config))
-            if saves_at_exit:
-                _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
+        exists = await self._check_owner(config)
+        # Read a missing conversation too, so that the cached entries of one that has expired are discarded.
+        found = await self._get(config)
+        if not exists:
+            found = None
+        if not place_of(config)[1] and _framework.is_of_run(config):
+            await self._begin_run(config, is_first=found is None and place_of(config)[2] is None)
         return found
+
+    async def _begin_run(self, config: RunnableConfig, *, is_first: bool) -> None:
+        """Records the thread's origin for a run that has no stored checkpoint whose loss would show a clear.
+
+        That is a run that saves only when it ends. It is also a thread's first run, whose first checkpoint is saved in
+        the background, and so may arrive after the middleware's messages were stored and cleared.
+        """
+        saves_at_exit = _framework.saves_only_at_exit(config) and self._origin_of_run(config) is None
+        if not (saves_at_exit or (is_first and self._store.keeps_messages)):
+            return
+        await self._check_owner(config, writes=True)
+        thread_id = place_of(config)[0]
+        thread = self._thread(thread_id)
+        # If the run saves only at its end, retry through an outage for as long as that save would.
+        with writing(thread, has_results=saves_at_exit):
+            origin = await thread.begin(self.serde, metadata_of(config))
+        if saves_at_exit:
+            _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
+        else:
+            _framework.notes_of_run(config, self._store.id_of(thread_id))["start"] = origin
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:
         return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))
@@ -411,6 +425,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
         origin = self._origin_of_run(config)
+        if origin is None and not (namespace or parent):
+            origin = _framework.notes_of_run(config, self._store.id_of(thread_id)).get("start")
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         thread = self._thread(thread_id)

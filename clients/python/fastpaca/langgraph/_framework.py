@@ -91,14 +91,19 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
 
 def is_of_run(config: RunnableConfig) -> bool:
     """Whether a run reads with this config. `get_state` passes the application's config, or that of a run's task."""
-    return "__pregel_runtime" in config["configurable"] and "__pregel_task_id" not in config["configurable"]
+    runtime = config["configurable"].get("__pregel_runtime")
+    if "__pregel_task_id" not in config["configurable"]:
+        return runtime is not None
+    # The config was copied from a task's. A run has then replaced the task's runtime with its own.
+    of_task = ensure_config()["configurable"].get("__pregel_runtime")
+    return of_task is not None and runtime is not of_task
 
 
 def note_of_run(config: RunnableConfig, conversation: str) -> str | None:
     """Returns what `set_note_of_run` has recorded for the run to which this config belongs."""
     note: str | None = config.get("metadata", {}).get(NOTE_PREFIX + conversation)
     if note is None and config["configurable"].get("checkpoint_ns") and saves_only_at_exit(config):
-        return notes_for_subgraphs(control_of(config), conversation).get("note")
+        return notes_of_run(config, conversation).get("note")
     return note
 
 
@@ -107,19 +112,22 @@ def set_note_of_run(config: RunnableConfig, conversation: str, note: str | None)
     # Change the metadata in place where possible, because `config` is a shallow copy if the thread's ID is no string.
     if not copies_metadata():
         config["metadata"] = dict(config.get("metadata", {}))
-        notes_for_subgraphs(control_of(config), conversation)["note"] = note
+        # These versions do not pass the metadata on to the run's subgraphs.
+        notes_of_run(config, conversation)["note"] = note
     config.setdefault("metadata", {})[NOTE_PREFIX + conversation] = note
 
 
+def notes_of_run(config: RunnableConfig, conversation: str) -> dict[str, str | None]:
+    """Returns a dictionary that a run shares with its subgraphs, and that the application does not see.
+
+    It belongs to the run's `RunControl`. An application may reuse that, so it may hold the notes of an earlier run.
+    """
+    return notes_of_control(getattr(config["configurable"].get("__pregel_runtime"), "control", None), conversation)
+
+
 @functools.lru_cache(maxsize=10_000)
-def notes_for_subgraphs(control: object, conversation: str) -> dict[str, str | None]:
-    """Holds a run's note where LangGraph does not pass it on to the run's subgraphs."""
+def notes_of_control(control: object, conversation: str) -> dict[str, str | None]:
     return {}
-
-
-def control_of(config: RunnableConfig) -> object:
-    """Returns the `RunControl`, which a run shares with its subgraphs."""
-    return getattr(config["configurable"].get("__pregel_runtime"), "control", None)
 
 
 @functools.cache

@@ -54,8 +54,6 @@ Keeps = Callable[[Place, Mapping[str, Any]], bool]
 PRUNED = Node(Kind.DICT, ())
 # Stands for the origin of a checkpoint that was not stored because its thread had been cleared. No thread has it.
 REJECTED = "rejected"
-# The place from which a run continues if its thread has no checkpoint.
-START: Place = ("", "")
 
 
 @dataclass(eq=False)
@@ -362,8 +360,6 @@ class Thread:
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
                 await self._entries.send()
-            if not self._latest:
-                self._continued[START] = self._entries.origin
             return self._entries.origin
 
         return await self._run(serde, work)
@@ -385,7 +381,7 @@ class Thread:
         """
 
         async def work(values: Values) -> bool:
-            if self._has_other_origin(origin) or (not (namespace or parent_id) and self._is_lost(START)):
+            if self._has_other_origin(origin):
                 raise self._erased()
             if namespace and (root_id := root_of(metadata)):
                 self._check_not_erased(("", root_id))
@@ -405,8 +401,6 @@ class Thread:
             async with self._merging(conversation_metadata, begins_run):
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
-            if not namespace:
-                self._continued.pop(START, None)
             self._continued[namespace, checkpoint["id"]] = self._entries.origin
             return self._is_paused((namespace, checkpoint["id"]))
 
