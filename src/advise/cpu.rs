@@ -66,7 +66,8 @@ pub const LISTINGS: Rule = Rule {
     inputs: "load.listings, nodes, figures",
     source: "a listing reads all groups, so each node does a part of it, and confirms that it still leads its groups. Concurrent listings share that confirmation: \
               `cargo bench --bench peers -- listing`, on one and on three nodes",
-    departs: "beyond three nodes, each node takes part in every listing, so more nodes hardly lower this cost. That is an estimate, which `cargo bench --bench cluster -- product` can check. The figures are for pages of 20 chats, by an indexed key.",
+    departs: "beyond three nodes, each node takes part in every listing, so more nodes hardly lower this cost. That estimate is high: check it with `cargo bench --bench cluster -- product`. \
+              The figures are for pages of 20 chats, by an indexed key. Calibration does not change them, and the network's figures omit these pages.",
 };
 
 pub const IDLE: Rule = Rule {
@@ -160,7 +161,7 @@ impl Cpu {
         }
         formula! { LISTINGS, lost:
             serving = f64::max(nodes - lost, 1.0);
-            parts = listings_per_second_peak * f64::max(nodes - 2.0, 1.0) / serving;
+            parts = listings_per_second_peak * f64::min(f64::max(nodes - 2.0, 1.0) / serving, 1.0);
             rounds = if nodes > 1.0 { parts / (1.0 + parts * factors.listing_round_seconds) } else { 0.0 };
             "cpu_peak_one_lost." listing_cores =
                 (parts * factors.listing_us + rounds * factors.listing_round_us) / 1e6;

@@ -7,7 +7,7 @@ use super::document::{Document, Section};
 use super::offers::shortlist;
 use super::settings::PER_SITE;
 use super::tiers::Tier;
-use super::topology::{NODES_MAX, is_too_large};
+use super::topology::{NODES_MAX, clusters_and_nodes, is_too_large};
 use super::units::{bits_per_second, bytes, count, memory, number, percent, setting_size};
 use super::workload::{PRESETS, Workload};
 use super::{Plan, Rule, cpu, disk, memory, network};
@@ -17,14 +17,7 @@ pub fn report(plan: &Plan) -> Document {
     let mut document = Document::new(title(plan));
     document.push(Section::new("").labelled(plan.summary.lines()));
     if plan.clusters > 1 {
-        let has_listings = plan.load.listings_per_second_peak > 0.0;
-        let listings = if has_listings { ", and more nodes carry no more listings" } else { "" };
-        document.push(Section::new("Several clusters").paragraph(format!(
-            "One cluster has at most {NODES_MAX} nodes{listings}, so your application must assign each user to one of {}. The rest of \
-             this plan describes one cluster with {} users. Fewer --messages-per-day or --expires-in may make one enough.",
-            plan.clusters,
-            count(plan.workload.users),
-        )));
+        document.push(clusters_section(plan));
     }
     document.push(load_section(plan));
     document.push(size_section(plan));
@@ -48,6 +41,29 @@ fn title(plan: &Plan) -> String {
     if is_as_preset { format!("{users} users ({preset})") } else { format!("{users} users") }
 }
 
+fn clusters_section(plan: &Plan) -> Section {
+    let without_listings = Workload { users: plan.total_users, ..plan.workload.without_listings() };
+    let is_for_listings =
+        clusters_and_nodes(&without_listings, &plan.factors).is_ok_and(|(fewer, _)| fewer < plan.clusters);
+    let (reason, remedy) = if is_for_listings {
+        (
+            "One cluster carries hardly more listings if it has more nodes".to_owned(),
+            "A lower --sidebars-share or --listings-per-message may need fewer",
+        )
+    } else {
+        (
+            format!("One cluster has at most {NODES_MAX} nodes"),
+            "Fewer --messages-per-day or --expires-in may make one enough",
+        )
+    };
+    Section::new("Several clusters").paragraph(format!(
+        "{reason}, so your application must assign each user to one of {}. The rest of this plan \
+         describes one cluster with {} users. {remedy}.",
+        plan.clusters,
+        count(plan.workload.users),
+    ))
+}
+
 fn load_section(plan: &Plan) -> Section {
     let w = &plan.workload;
     let l = &plan.load;
@@ -64,14 +80,22 @@ fn load_section(plan: &Plan) -> Section {
             other.preset, other.retention_days
         )
     });
+    let listings = w.has_listings().then(|| {
+        format!(
+            " Of those streams, {} are sidebars. The peak has {} listings a second.",
+            count(l.open_sidebars.ceil() as u64),
+            number(l.listings_per_second_peak)
+        )
+    });
     Section::new("The load").paragraph(format!(
         "{} of the users are active concurrently. They write {} messages a second in the busy hours and {} at the peak, {} bytes each, \
-         read {read} for each, and keep {} streams open. A day adds {} messages, and {} to {} disk.{}",
+         read {read} for each, and keep {} streams open.{} A day adds {} messages, and {} to {} disk.{}",
         count(l.active_users.ceil() as u64),
         number(l.appends_per_second_mean),
         number(l.appends_per_second_peak),
         count(w.message_bytes),
         count(l.open_streams.ceil() as u64),
+        listings.unwrap_or_default(),
         number(l.messages_per_day),
         bytes(plan.node.disk.bytes_per_day),
         if plan.nodes == 1 { "the" } else { "each node's" },

@@ -61,8 +61,8 @@ pub const STREAM_LIMIT: Rule = Rule {
     id: "settings.streams",
     title: "FASTPACA_STREAM_MAX_CONNECTIONS",
     words: None,
-    inputs: "load.streams, nodes",
-    source: "with one node lost the others stay below the threshold `streams`; 512 is the default",
+    inputs: "load.streams, load.listings, nodes",
+    source: "with one node lost the others stay below the threshold `streams`; 512 is the default. Sidebars use tokens, which get three quarters of the limit",
     departs: "",
 };
 
@@ -115,8 +115,9 @@ impl NodeLimits {
         let nodes = nodes as f64;
         let lost = workload.nodes_lost(nodes);
         formula! { STREAM_LIMIT, lost:
+            usable = if load.open_sidebars > 0.0 { 0.75 } else { 0.8 };
             limits.streams =
-                f64::min(doubling(load.open_streams / f64::max(nodes - lost, 1.0) / 0.8, 512.0), 1e6);
+                f64::min(doubling(load.open_streams / f64::max(nodes - lost, 1.0) / usable, 512.0), 1e6);
         }
         formula! { CONNECTION_LIMIT, lost:
             limits.max_connections = f64::min(doubling(

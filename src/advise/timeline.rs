@@ -64,9 +64,8 @@ pub fn timeline(
                 let are_enough = |nodes: &u64| {
                     crossed(month + RESPITE_MONTHS, *nodes).iter().all(|(other, _)| *other != limit)
                 };
-                let (steps, action) = action(limit, workload, tier, || {
-                    more_nodes(nodes, workload.nodes_per_step(), are_enough)
-                });
+                let (steps, action) =
+                    action(limit, workload, tier, || more_nodes(limit, workload, nodes, are_enough));
                 let users = after(workload, month).users;
                 crossings.push(Crossing { month, users, limit, value, action, steps });
             }
@@ -146,10 +145,14 @@ fn crossed(
 }
 
 /// Advises the fewest nodes beyond `nodes` that are enough for [`RESPITE_MONTHS`].
-fn more_nodes(nodes: u64, step: u64, are_enough: impl Fn(&u64) -> bool) -> String {
+fn more_nodes(limit: &str, workload: &Workload, nodes: u64, are_enough: impl Fn(&u64) -> bool) -> String {
+    let step = workload.nodes_per_step();
     // Up to three nodes, each stores everything, so capacity grows only beyond that.
     match (nodes.max(3) + step..NODES_MAX).step_by(step as usize).find(are_enough) {
         Some(nodes) => format!("{nodes} nodes, enough for {RESPITE_MONTHS} more months"),
+        None if limit == CPU && workload.has_listings() => {
+            "a second cluster, since more nodes hardly help with listings".to_owned()
+        }
         None => format!("a second cluster, since one has at most {NODES_MAX} nodes"),
     }
 }

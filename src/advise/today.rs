@@ -105,10 +105,13 @@ impl Today {
             }
         };
 
+        // The metric includes waiting sidebars.
         let streams = total("fastpaca_streams");
+        let following = streams / (1.0 + base.sidebars_share);
         let writing = rates.mean * 60.0 / base.messages_per_user_minute;
-        let from = if streams > writing {
-            format!("{} open streams, one for each active user", count(streams as u64))
+        let from = if following > writing {
+            let besides = if base.sidebars_share > 0.0 { " besides the sidebars" } else { "" };
+            format!("{} open streams, one for each active user{besides}", count(streams as u64))
         } else {
             let each = number(base.messages_per_user_minute);
             format!("{}: as many as send that, at {each} a minute each", rates.from)
@@ -116,7 +119,7 @@ impl Today {
         let users = if is_given("users") {
             base.users
         } else {
-            (writing.max(streams) / base.peak_share).ceil().max(1.0) as u64
+            (writing.max(following) / base.peak_share).ceil().max(1.0) as u64
         };
         read("users", users.to_string(), from);
         // A plan is for at least one active user (see `Load::of`).
@@ -143,7 +146,7 @@ impl Today {
         if streams > 0.0 {
             read(
                 "streams-share",
-                plain((streams / active).min(1.0)),
+                plain((streams / active - base.sidebars_share).clamp(0.0, 1.0)),
                 format!("{} open streams", count(streams as u64)),
             );
         }
@@ -252,6 +255,7 @@ mod tests {
             &[("users", "2000")],
             &[("busy-hours-per-day", "12")],
             &[("messages-per-user-minute", "1")],
+            &[("sidebars-share", "0.2")],
         ] {
             let workload = planned(&today(), options);
             let load = Load::of(&workload);
@@ -317,6 +321,14 @@ mod tests {
             assert!((peak / 50.0 - 1.0).abs() < 0.01, "{options:?}: {peak}");
             assert!((day / 50.0 - 1.0).abs() < 0.01, "{options:?}: {day}");
         }
+    }
+
+    #[test]
+    fn open_sidebars_are_not_counted_twice() {
+        let mut quiet = today();
+        quiet.sampled[0].after = Sample::parse("fastpaca_streams 900\n").or(quiet.sampled[0].after.clone());
+        let load = Load::of(&planned(&quiet, &[("sidebars-share", "1")]));
+        assert_eq!((load.open_streams.round(), load.open_sidebars.round()), (900.0, 450.0));
     }
 
     /// Users who read more than they write are users, too.

@@ -12,6 +12,7 @@ use super::load::Load;
 use super::postgres::Postgres;
 use super::rule::Rule;
 use super::tiers::{Tier, tiers};
+use super::units::rate;
 use super::workload::{BadInput, Nodes, Workload};
 
 /// One choice of cluster size.
@@ -37,7 +38,7 @@ pub const NODES: Rule = Rule {
     id: "topology.nodes",
     title: "how many nodes",
     words: Some(
-        "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users. With --zones: at least three, and three more at a time",
+        "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users, and one more while that saves a third of all nodes. With --zones: at least three, and three more at a time",
     ),
     inputs: "--nodes, --zones, --users, tier.recommended",
     source: "one node stops for each of its restarts, and is lost with its disk; for some hundred people who work with it, two small machines more are cheap against that. \
@@ -76,21 +77,32 @@ pub fn clusters_and_nodes(workload: &Workload, factors: &Factors) -> Result<(u64
     }
     let node =
         |clusters: u64, nodes: u64| tiers(&share_of_one(workload, clusters), factors, nodes).swap_remove(1);
-    // Every node works for each listing, so a small cluster may carry a load that the largest does not.
-    for clusters in 1..=CLUSTERS_MAX {
+    let nodes_in_each = |clusters: u64| {
         let single =
             (workload.users <= SINGLE_NODE_USERS_MAX && clusters == 1 && !workload.zones).then_some(1);
         let several = (3..NODES_MAX).step_by(workload.nodes_per_step() as usize);
-        let mut sizes = single.into_iter().chain(several);
-        if let Some(nodes) = sizes.find(|nodes| !is_too_large(&node(clusters, *nodes))) {
+        single.into_iter().chain(several).find(|nodes| !is_too_large(&node(clusters, *nodes)))
+    };
+    let mut choices =
+        (1..=CLUSTERS_MAX).filter_map(|clusters| Some((clusters, nodes_in_each(clusters)?))).peekable();
+    while let Some((clusters, nodes)) = choices.next() {
+        // Every node works for each listing, so a cluster that listings keep busy gains little from dozens of
+        // nodes. One more cluster is worth its trouble if it saves a third of all nodes.
+        if choices.peek().is_none_or(|(more, smaller)| 3 * more * smaller > 2 * clusters * nodes) {
             return Ok((clusters, nodes));
         }
     }
     Err(if node(CLUSTERS_MAX, NODES_MAX - 1).vcpu > NODE_VCPU_MAX {
-        let peak = super::units::rate(Load::of(workload).appends_per_second_peak);
-        let why = format!(
-            "the peak of {peak} appends is more than {CLUSTERS_MAX} clusters carry: check --messages-per-day"
-        );
+        let load = Load::of(workload);
+        let appends = rate(load.appends_per_second_peak);
+        let (peak, options) = if workload.has_listings() {
+            let listings = rate(load.listings_per_second_peak);
+            let options = "--messages-per-day, --sidebars-share and --listings-per-message";
+            (format!("{appends} appends and {listings} listings"), options)
+        } else {
+            (format!("{appends} appends"), "--messages-per-day")
+        };
+        let why = format!("the peak of {peak} is more than {CLUSTERS_MAX} clusters carry: check {options}");
         BadInput::Impossible { option: "users", why }
     } else {
         let days = workload.retention_days;

@@ -302,6 +302,15 @@ impl Workload {
     pub(super) fn nodes_per_step(&self) -> u64 {
         if self.zones { 3 } else { 2 }
     }
+
+    /// Whether the load includes listings, such as those of sidebars.
+    pub(super) fn has_listings(&self) -> bool {
+        self.sidebars_share > 0.0 || self.listings_per_message > 0.0
+    }
+
+    pub(super) fn without_listings(&self) -> Workload {
+        Workload { sidebars_share: 0.0, listings_per_message: 0.0, ..self.clone() }
+    }
 }
 
 /// The user's description of a workload, before it is parsed.

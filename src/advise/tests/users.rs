@@ -5,7 +5,7 @@ use crate::advise::catalogue::Catalogue;
 use crate::advise::document::{Block, COLUMNS};
 use crate::advise::factors::Factors;
 use crate::advise::settings::Known;
-use crate::advise::tiers::tiers;
+use crate::advise::tiers::{Demand, tiers};
 use crate::advise::topology::is_too_large;
 use crate::advise::workload::{Given, Nodes, PRESETS, Workload};
 use crate::advise::{Plan, RULES, offers, report, rule};
@@ -224,7 +224,7 @@ fn a_million_users_get_several_clusters_or_one_with_expiry() {
 }
 
 #[test]
-fn sidebars_split_the_users_only_if_no_size_of_one_cluster_carries_them() {
+fn sidebars_split_the_users_only_if_that_saves_a_third_of_the_nodes() {
     let mut split = 0;
     for users in (100_000..=1_000_000).step_by(20_000) {
         let plan = asked(&[("users", &users.to_string()), ("sidebars-share", "3")]);
@@ -232,13 +232,46 @@ fn sidebars_split_the_users_only_if_no_size_of_one_cluster_carries_them() {
             split += 1;
             let whole = Workload { users, ..plan.workload.clone() };
             for nodes in (3..64).step_by(2) {
+                let is_wasteful = 2 * nodes >= 3 * plan.clusters * plan.nodes;
                 let node = &tiers(&whole, &plan.factors, nodes)[1];
-                assert!(is_too_large(node), "{users} users on {nodes} nodes");
+                assert!(is_wasteful || is_too_large(node), "{users} users on {nodes} nodes");
             }
-            assert!(report::report(&plan).text(false).contains("more nodes carry no more listings"));
         }
     }
     assert!(split > 0);
+    // One cluster would need 43 nodes.
+    let plan = asked(&[("users", "375000"), ("sidebars-share", "1")]);
+    assert_eq!((plan.clusters, plan.nodes), (2, 5));
+}
+
+#[test]
+fn a_plan_blames_listings_only_if_they_are_the_limit() {
+    let text = |users, option, value| {
+        report::report(&asked(&[("users", users), (option, value)])).text(false).replace('\n', " ")
+    };
+    let split = text("400000", "sidebars-share", "1");
+    assert!(split.contains("A lower --sidebars-share") && !split.contains("at most 64"), "{split}");
+    assert!(split.contains("60,000 are sidebars"), "{split}");
+    let by_disk = text("10000000", "listings-per-message", "0.001");
+    assert!(by_disk.contains("at most 64 nodes") && !by_disk.contains("--sidebars-share"), "{by_disk}");
+
+    let growing = asked(&[("users", "200000"), ("sidebars-share", "1")]);
+    assert!(growing.growth.iter().any(|it| it.action.ends_with("with listings")), "{:?}", growing.growth);
+    let too_many = plan(Workload { listings_per_message: 1e6, ..preset("medium") }).unwrap_err().to_string();
+    assert!(too_many.contains("--listings-per-message"), "{too_many}");
+}
+
+#[test]
+fn sidebars_fit_the_share_of_tokens() {
+    let plan = asked(&[("users", "1350"), ("nodes", "1"), ("sidebars-share", "1"), ("streams-share", "0")]);
+    assert_eq!((plan.load.open_sidebars.round(), plan.limits.streams), (405.0, 1_024));
+}
+
+#[test]
+fn a_node_does_at_most_one_part_of_each_listing() {
+    let workload = Workload { zones: true, listings_per_message: 1.0, ..preset("medium") };
+    let cores = |nodes| Demand::of(&workload, &Factors::built_in(), nodes).cpu_peak_one_lost.listing_cores;
+    assert_eq!(cores(54), cores(6));
 }
 
 #[test]

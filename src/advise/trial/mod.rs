@@ -160,6 +160,8 @@ fn comparisons(
     sampled: &[&NodeSamples],
 ) -> Vec<Comparison> {
     let factors = Factors::built_in();
+    // A load test sends no listings.
+    let workload = &workload.without_listings();
     let node = Demand::of(workload, &factors, nodes);
     let alone = Demand::of(workload, &factors, 1);
     let highest =
@@ -197,6 +199,14 @@ mod tests {
         let appends = requests();
         let windows = requests();
         Reached { seconds: 20.0, appends, windows, streams_due: 10, streams_open: 10, ..Reached::default() }
+    }
+
+    #[test]
+    fn a_trial_is_compared_with_a_plan_without_listings() {
+        let workload = Workload::preset("medium").unwrap();
+        let planned_cores = |workload: &Workload| comparisons(workload, 3, &reached(), &[])[0].planned;
+        let with_sidebars = Workload { sidebars_share: 1.0, ..workload.clone() };
+        assert_eq!(planned_cores(&with_sidebars), planned_cores(&workload));
     }
 
     #[test]
