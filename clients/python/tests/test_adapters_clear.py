@@ -221,7 +221,7 @@ def saved_notes(saver, config):
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
-@pytest.mark.parametrize("meanwhile", ["nothing", "read", "run", "run elsewhere"])
+@pytest.mark.parametrize("meanwhile", ["nothing", "read", "read by ID", "run", "run elsewhere"])
 @pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
 def test_the_checkpoints_of_a_graph_stay_out(fastpaca, durability, meanwhile, is_first):
     def build(saver):
@@ -237,9 +237,10 @@ def test_the_checkpoints_of_a_graph_stay_out(fastpaca, durability, meanwhile, is
             contextvars.Context().run(interfere)
 
     def interfere():
+        latest = graph.get_state(config).config if meanwhile == "read by ID" else config
         fastpaca.conversation(7).clear()
-        if meanwhile == "read":
-            graph.get_state(config)
+        if meanwhile.startswith("read"):
+            graph.get_state(latest)
         elif meanwhile != "nothing":
             (graph if meanwhile == "run" else build(FastpacaSaver(fastpaca))).invoke({"notes": ["New"]}, config)
 
@@ -303,12 +304,14 @@ def test_a_node_that_reads_another_thread_creates_no_chat(fastpaca, durability, 
     assert [chat["id"] for chat in fastpaca.conversations()] == ["chat"]
 
 
-def test_a_run_that_a_node_starts_on_another_thread_stays_out(fastpaca):
+@pytest.mark.parametrize("context", [contextvars.copy_context, contextvars.Context], ids=["node", "worker"])
+def test_a_run_that_a_node_starts_on_another_thread_stays_out(fastpaca, context):
     def clear(state):
         fastpaca.conversation("other").clear()
 
     def start(state, config):
-        graph_of(clear, saver).invoke({"notes": ["Secret"]}, copied(config, "other"), durability="exit")
+        invoke = graph_of(clear, saver).invoke
+        context().run(invoke, {"notes": ["Secret"]}, copied(config, "other"), durability="exit")
 
     saver = FastpacaSaver(fastpaca)
     with pytest.raises(Refused, match="erased"):
@@ -335,6 +338,17 @@ def test_a_first_run_that_failed_before_a_clear_rejects_no_later_fork(fastpaca):
     other.invoke({"notes": ["New"]}, config)
     *_, first = graph.get_state_history(config)
     assert graph.get_state(graph.update_state(first.config, None, "__copy__")).metadata["source"] == "fork"
+
+
+@pytest.mark.parametrize("method", ["invoke", "update_state"])
+def test_a_config_from_before_the_clear_begins_with_an_empty_state(fastpaca, method):
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca))
+    graph.invoke({"notes": ["Secret"]}, config)
+    old = graph.get_state(config).config
+    fastpaca.conversation("chat").clear()
+    graph.invoke({"notes": ["New"]}, old) if method == "invoke" else graph.update_state(old, {"notes": ["New"]}, "node")
+    assert saved_notes(saver, config) == ["New"]
 
 
 def test_a_run_that_saves_at_its_end_outlasts_an_outage_at_its_start(fastpaca, proxy, monkeypatch):

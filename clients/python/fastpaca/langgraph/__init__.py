@@ -345,8 +345,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         found = await self._get(config)
         if not exists:
             found = None
-        if not place_of(config)[1] and _framework.is_of_run(config):
-            await self._begin_run(config, is_first=found is None and place_of(config)[2] is None)
+        thread_id, namespace, id = place_of(config)
+        if id and not found and (namespace or _framework.is_of_run(config)):
+            self._thread(thread_id).restart_at((namespace, id))
+        if not namespace and _framework.is_of_run(config):
+            await self._begin_run(config, is_first=not (found or id))
         return found
 
     async def _begin_run(self, config: RunnableConfig, *, is_first: bool) -> None:

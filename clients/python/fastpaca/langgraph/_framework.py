@@ -93,10 +93,10 @@ def is_of_run(config: RunnableConfig) -> bool:
     """Whether a run reads with this config. `get_state` passes the application's config, or that of a run's task."""
     runtime = config["configurable"].get("__pregel_runtime")
     if "__pregel_task_id" not in config["configurable"]:
-        return runtime is not None
-    # The config was copied from a task's. A run has then replaced the task's runtime with its own.
-    of_task = ensure_config()["configurable"].get("__pregel_runtime")
-    return of_task is not None and runtime is not of_task
+        return getattr(runtime, "control", None) is not None
+    # The config is a copy of a task's. With the current task's own runtime, it is certainly not a new run's. Otherwise
+    # it may be, which is assumed only under `durability="exit"`, where nothing else would show a clear.
+    return saves_only_at_exit(config) and runtime is not ensure_config()["configurable"].get("__pregel_runtime")
 
 
 def note_of_run(config: RunnableConfig, conversation: str) -> str | None:

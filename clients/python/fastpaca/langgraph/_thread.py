@@ -166,6 +166,8 @@ class Thread:
         # The checkpoints from which a run of this process may continue, each with the thread's origin when it was read
         # or stored. They identify an old run even after a newer one has used the cleared thread.
         self._continued: dict[Place, str | None] = {}
+        # Those of them that a later read has not found. An `update_state` from there has begun with an empty state.
+        self._missed: set[Place] = set()
         # The `owned_by` metadata that the last check has verified for this conversation.
         self.owner: object = None
         # The keys that this process has merged into the conversation's metadata.
@@ -277,8 +279,8 @@ class Thread:
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
-                # A run that names a missing checkpoint begins with an empty state, so it may write.
-                self._continued.pop((namespace, found), None)
+                if (namespace, found) in self._continued:
+                    self._missed.add((namespace, found))
                 return None
             self._continued[namespace, found] = self._entries.origin
             channels = saved.channels
@@ -296,6 +298,10 @@ class Thread:
             )
 
         return await self._run(serde, work, refresh=refresh)
+
+    def restart_at(self, place: Place) -> None:
+        """Lets a run write that names a missing checkpoint, since it begins with an empty state."""
+        self._continued.pop(place, None)
 
     async def select(self, serde: Serde, wanted: Callable[[Place], bool], filter: Mapping[str, Any]) -> list[Place]:
         """Returns the namespace and ID of each matching checkpoint, newest first.
@@ -386,7 +392,8 @@ class Thread:
             if namespace and (root_id := root_of(metadata)):
                 self._check_not_erased(("", root_id))
             if parent_id:
-                self._check_not_erased((namespace, parent_id))
+                has_no_state = metadata.get("source") == "update" and (namespace, parent_id) in self._missed
+                self._check_not_erased(None if has_no_state else (namespace, parent_id))
                 self._require(namespace, parent_id)
             if self._entries.is_head_due:
                 self._put_head(values)
