@@ -11,7 +11,7 @@ use super::kernel::Container;
 use super::load::Load;
 use super::rule::Rule;
 use super::tiers::{MEMORY_SHARE_MAX, Needs, Tier};
-use super::units::{MIB, doubling, setting_size};
+use super::units::{MIB, doubling, percent, setting_size};
 use super::workload::Workload;
 use crate::config::ReadCaches;
 
@@ -61,7 +61,7 @@ pub const STREAM_LIMIT: Rule = Rule {
     id: "settings.streams",
     title: "FASTPACA_STREAM_MAX_CONNECTIONS",
     words: None,
-    inputs: "load.streams, load.listings, nodes",
+    inputs: "load.streams, --sidebars-share, nodes",
     source: "with one node lost the others stay below the threshold `streams`; 512 is the default. Sidebars use tokens, which get three quarters of the limit",
     departs: "",
 };
@@ -114,8 +114,8 @@ impl NodeLimits {
         let mut limits = NodeLimits { index_cache_bytes: 32 * MIB, ..NodeLimits::default() };
         let nodes = nodes as f64;
         let lost = workload.nodes_lost(nodes);
-        formula! { STREAM_LIMIT, lost:
-            usable = if load.open_sidebars > 0.0 { 0.75 } else { 0.8 };
+        let usable = workload.stream_share_max();
+        formula! { STREAM_LIMIT, lost, usable:
             limits.streams =
                 f64::min(doubling(load.open_streams / f64::max(nodes - lost, 1.0) / usable, 512.0), 1e6);
         }
@@ -223,7 +223,7 @@ fn limit_settings(
     all.add(
         "FASTPACA_STREAM_MAX_CONNECTIONS",
         limits.streams,
-        format!("open streams stay below 80 % of it{lost}"),
+        format!("open streams stay below {} of it{lost}", percent(workload.stream_share_max())),
     );
     all.add(
         "FASTPACA_MAX_CONNECTIONS",

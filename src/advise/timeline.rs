@@ -12,7 +12,7 @@ use super::rule::Rule;
 use super::scaling;
 use super::settings::NodeLimits;
 use super::tiers::{CPU_SHARE_MAX, Demand, MEMORY_SHARE_MAX, Tier};
-use super::topology::{NODE_DISK_GB_MAX, NODES_MAX};
+use super::topology::{NODE_DISK_GB_MAX, NODES_MAX, is_worth_splitting};
 use super::units::{bytes, percent};
 use super::workload::Workload;
 
@@ -41,7 +41,7 @@ pub const TIMELINE: Rule = Rule {
     words: Some(
         "users × (1 + growth_per_month)^month, and the load of that many; on the disk, which begins empty, 30 days of messages for every month, by the users at its \
               beginning, less what has expired, and what reclaiming and sealing leave of them; a limit is crossed in the first month at whose end CPU (one node lost) is above 70 %, memory or disk \
-              above 80 % of the machine that is priced, reclaiming has no room left, or streams are above 80 % of their setting",
+              above 80 % of the machine that is priced, reclaiming has no room left, or streams are above 80 % of their setting (75 % with sidebars)",
     ),
     inputs: "--growth-per-month, --expires-in, load.day, disk.reclaiming, disk.index, topology.cost, settings.streams",
     source: "the levels `soon` of the thresholds: in that month `advise check` begins to say so",
@@ -64,8 +64,9 @@ pub fn timeline(
                 let are_enough = |nodes: &u64| {
                     crossed(month + RESPITE_MONTHS, *nodes).iter().all(|(other, _)| *other != limit)
                 };
+                let later = after(workload, month + RESPITE_MONTHS);
                 let (steps, action) =
-                    action(limit, workload, tier, || more_nodes(limit, workload, nodes, are_enough));
+                    action(limit, workload, tier, || more_nodes(limit, &later, factors, nodes, are_enough));
                 let users = after(workload, month).users;
                 crossings.push(Crossing { month, users, limit, value, action, steps });
             }
@@ -122,7 +123,7 @@ fn crossed(
     let shares = [
         (CPU, demand.needs.cores_one_lost / tier.vcpu as f64, CPU_SHARE_MAX),
         (MEMORY, memory.total_bytes() / tier.memory_bytes(), MEMORY_SHARE_MAX),
-        (STREAMS, load.open_streams / left / limits.streams as f64, 0.8),
+        (STREAMS, load.open_streams / left / limits.streams as f64, workload.stream_share_max()),
     ];
     let mut crossed = Vec::new();
     if disk.to_have_bytes(DISK_SHARE_MAX) > tier.disk_bytes() {
@@ -144,15 +145,23 @@ fn crossed(
     crossed
 }
 
-/// Advises the fewest nodes beyond `nodes` that are enough for [`RESPITE_MONTHS`].
-fn more_nodes(limit: &str, workload: &Workload, nodes: u64, are_enough: impl Fn(&u64) -> bool) -> String {
-    let step = workload.nodes_per_step();
+/// Advises the fewest nodes beyond `nodes` that are enough for [`RESPITE_MONTHS`]. `later` is the workload by then.
+fn more_nodes(
+    limit: &str,
+    later: &Workload,
+    factors: &Factors,
+    nodes: u64,
+    are_enough: impl Fn(&u64) -> bool,
+) -> String {
+    let step = later.nodes_per_step();
     // Up to three nodes, each stores everything, so capacity grows only beyond that.
-    match (nodes.max(3) + step..NODES_MAX).step_by(step as usize).find(are_enough) {
+    let enough = (nodes.max(3) + step..NODES_MAX).step_by(step as usize).find(are_enough);
+    if limit == CPU && later.has_listings() && is_worth_splitting(later, factors, enough.unwrap_or(NODES_MAX))
+    {
+        return "a second cluster, since more nodes hardly help with listings".to_owned();
+    }
+    match enough {
         Some(nodes) => format!("{nodes} nodes, enough for {RESPITE_MONTHS} more months"),
-        None if limit == CPU && workload.has_listings() => {
-            "a second cluster, since more nodes hardly help with listings".to_owned()
-        }
         None => format!("a second cluster, since one has at most {NODES_MAX} nodes"),
     }
 }

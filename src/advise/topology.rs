@@ -38,7 +38,7 @@ pub const NODES: Rule = Rule {
     id: "topology.nodes",
     title: "how many nodes",
     words: Some(
-        "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users, and one more while that saves a third of all nodes. With --zones: at least three, and three more at a time",
+        "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users, and more while splitting each in two would save over a third of its nodes. With --zones: at least three, and three more at a time",
     ),
     inputs: "--nodes, --zones, --users, tier.recommended",
     source: "one node stops for each of its restarts, and is lost with its disk; for some hundred people who work with it, two small machines more are cheap against that. \
@@ -75,27 +75,27 @@ pub fn clusters_and_nodes(workload: &Workload, factors: &Factors) -> Result<(u64
         Nodes::Three => return Ok((1, 3)),
         Nodes::Auto => {}
     }
-    let node =
-        |clusters: u64, nodes: u64| tiers(&share_of_one(workload, clusters), factors, nodes).swap_remove(1);
-    let nodes_in_each = |clusters: u64| {
-        let single =
-            (workload.users <= SINGLE_NODE_USERS_MAX && clusters == 1 && !workload.zones).then_some(1);
-        let several = (3..NODES_MAX).step_by(workload.nodes_per_step() as usize);
-        single.into_iter().chain(several).find(|nodes| !is_too_large(&node(clusters, *nodes)))
-    };
-    let mut choices =
-        (1..=CLUSTERS_MAX).filter_map(|clusters| Some((clusters, nodes_in_each(clusters)?))).peekable();
-    while let Some((clusters, nodes)) = choices.next() {
-        // Every node works for each listing, so a cluster that listings keep busy gains little from dozens of
-        // nodes. One more cluster is worth its trouble if it saves a third of all nodes.
-        if choices.peek().is_none_or(|(more, smaller)| 3 * more * smaller > 2 * clusters * nodes) {
+    if workload.users <= SINGLE_NODE_USERS_MAX
+        && !workload.zones
+        && !is_too_large(&recommended(workload, factors, 1))
+    {
+        return Ok((1, 1));
+    }
+    for clusters in 1..=CLUSTERS_MAX {
+        let share = share_of_one(workload, clusters);
+        if let Some(nodes) = fewest_nodes(&share, factors)
+            && (clusters == CLUSTERS_MAX || !is_worth_splitting(&share, factors, nodes))
+        {
             return Ok((clusters, nodes));
         }
     }
-    Err(if node(CLUSTERS_MAX, NODES_MAX - 1).vcpu > NODE_VCPU_MAX {
+    let largest = recommended(&share_of_one(workload, CLUSTERS_MAX), factors, NODES_MAX - 1);
+    Err(if largest.vcpu > NODE_VCPU_MAX {
         let load = Load::of(workload);
         let appends = rate(load.appends_per_second_peak);
-        let (peak, options) = if workload.has_listings() {
+        let is_for_listings =
+            workload.has_listings() && clusters_and_nodes(&workload.without_listings(), factors).is_ok();
+        let (peak, options) = if is_for_listings {
             let listings = rate(load.listings_per_second_peak);
             let options = "--messages-per-day, --sidebars-share and --listings-per-message";
             (format!("{appends} appends and {listings} listings"), options)
@@ -111,6 +111,22 @@ pub fn clusters_and_nodes(workload: &Workload, factors: &Factors) -> Result<(u64
         );
         BadInput::Impossible { option: "retention-days", why }
     })
+}
+
+fn recommended(workload: &Workload, factors: &Factors, nodes: u64) -> Tier {
+    tiers(workload, factors, nodes).swap_remove(1)
+}
+
+/// The size of the smallest cluster that carries the workload.
+fn fewest_nodes(workload: &Workload, factors: &Factors) -> Option<u64> {
+    let mut sizes = (3..NODES_MAX).step_by(workload.nodes_per_step() as usize);
+    sizes.find(|nodes| !is_too_large(&recommended(workload, factors, *nodes)))
+}
+
+/// Whether two clusters would carry the workload with less than two thirds of these nodes. Every node works for each
+/// listing, so a cluster that listings keep busy gains little from dozens of nodes.
+pub fn is_worth_splitting(workload: &Workload, factors: &Factors, nodes: u64) -> bool {
+    fewest_nodes(&share_of_one(workload, 2), factors).is_some_and(|in_each| 3 * in_each < nodes)
 }
 
 /// The workload of one of several clusters that share the users evenly.

@@ -245,6 +245,18 @@ fn sidebars_split_the_users_only_if_that_saves_a_third_of_the_nodes() {
 }
 
 #[test]
+fn neither_many_clusters_nor_growth_add_nodes_that_only_repeat_listings() {
+    let zoned = |users, share| asked(&[("users", users), ("sidebars-share", share), ("zones", "true")]);
+    // The fewest clusters that carry this are 55, of 54 nodes each.
+    let plan = zoned("20000000", "1");
+    assert!(plan.clusters * plan.nodes < 1_200, "{} clusters of {}", plan.clusters, plan.nodes);
+    // These 12 nodes would have to become 51.
+    let growth = zoned("390000", "0.5").growth;
+    let cpu = growth.iter().find(|crossing| crossing.limit == "CPU").unwrap();
+    assert!(cpu.action.starts_with("a second cluster"), "{cpu:?}");
+}
+
+#[test]
 fn a_plan_blames_listings_only_if_they_are_the_limit() {
     let text = |users, option, value| {
         report::report(&asked(&[("users", users), (option, value)])).text(false).replace('\n', " ")
@@ -259,12 +271,24 @@ fn a_plan_blames_listings_only_if_they_are_the_limit() {
     assert!(growing.growth.iter().any(|it| it.action.ends_with("with listings")), "{:?}", growing.growth);
     let too_many = plan(Workload { listings_per_message: 1e6, ..preset("medium") }).unwrap_err().to_string();
     assert!(too_many.contains("--listings-per-message"), "{too_many}");
+
+    let streaming = |users, chunks_per_message| {
+        plan(Workload { users, chunks_per_message, listings_per_message: 0.001, ..preset("medium") })
+    };
+    let growth = streaming(13_000_000, 150.0).unwrap().growth;
+    assert!(growth.iter().all(|it| !it.action.contains("listings")), "{growth:?}");
+    let too_many = streaming(5_000_000, 100_000.0).unwrap_err().to_string();
+    assert!(!too_many.contains("listings"), "{too_many}");
 }
 
 #[test]
 fn sidebars_fit_the_share_of_tokens() {
     let plan = asked(&[("users", "1350"), ("nodes", "1"), ("sidebars-share", "1"), ("streams-share", "0")]);
     assert_eq!((plan.load.open_sidebars.round(), plan.limits.streams), (405.0, 1_024));
+    // With one node lost, each has 382.5 of the 384 streams that tokens may use.
+    let sidebars = [("users", "2550"), ("sidebars-share", "1"), ("streams-share", "0")];
+    let growth = asked(&[&sidebars[..], &[("growth-per-month", "0.01")]].concat()).growth;
+    assert_eq!(growth.iter().find(|it| it.limit == "streams").map(|it| it.month), Some(1));
 }
 
 #[test]
