@@ -145,7 +145,8 @@ fn crossed(
     crossed
 }
 
-/// Advises the fewest nodes beyond `nodes` that are enough for [`RESPITE_MONTHS`]. `later` is the workload by then.
+/// Advises the fewest nodes beyond `nodes` that are enough for [`RESPITE_MONTHS`]. `later` is the workload at
+/// the end of that time.
 fn more_nodes(
     limit: &str,
     later: &Workload,

@@ -123,8 +123,8 @@ fn fewest_nodes(workload: &Workload, factors: &Factors) -> Option<u64> {
     sizes.find(|nodes| !is_too_large(&recommended(workload, factors, *nodes)))
 }
 
-/// Whether two clusters would carry the workload with less than two thirds of these nodes. Every node works for each
-/// listing, so a cluster that listings keep busy gains little from dozens of nodes.
+/// Whether two clusters would carry the workload with less than two thirds of these nodes. Every node works
+/// for each listing, so a cluster that listings keep busy gains little from dozens of nodes.
 pub fn is_worth_splitting(workload: &Workload, factors: &Factors, nodes: u64) -> bool {
     fewest_nodes(&share_of_one(workload, 2), factors).is_some_and(|in_each| 3 * in_each < nodes)
 }

@@ -308,7 +308,8 @@ impl Workload {
         self.sidebars_share > 0.0 || self.listings_per_message > 0.0
     }
 
-    /// The share of a node's stream limit that a plan may use. Sidebars use tokens, which get three quarters of it.
+    /// The share of a node's stream limit that a plan may use. Sidebars use tokens, which get three quarters
+    /// of it.
     pub(super) fn stream_share_max(&self) -> f64 {
         if self.sidebars_share > 0.0 { 0.75 } else { 0.8 }
     }
