@@ -24,8 +24,11 @@ from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import EmptyInputError
-from langgraph.graph import START, StateGraph
+from langgraph.graph import END, START, StateGraph
+from langgraph.runtime import RunControl
+from langgraph.types import interrupt
 from support import UNAVAILABLE, assistant, at_request, until, user
+from test_langgraph import stored
 
 ANA = {"user": "ana"}
 
@@ -221,7 +224,7 @@ def saved_notes(saver, config):
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
-@pytest.mark.parametrize("meanwhile", ["nothing", "read", "read by ID", "run", "run elsewhere"])
+@pytest.mark.parametrize("meanwhile", ["nothing", "read", "read by ID", "run", "run by ID", "run elsewhere"])
 @pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
 def test_the_checkpoints_of_a_graph_stay_out(fastpaca, durability, meanwhile, is_first):
     def build(saver):
@@ -237,12 +240,13 @@ def test_the_checkpoints_of_a_graph_stay_out(fastpaca, durability, meanwhile, is
             contextvars.Context().run(interfere)
 
     def interfere():
-        latest = graph.get_state(config).config if meanwhile == "read by ID" else config
+        latest = graph.get_state(config).config if meanwhile.endswith("by ID") else config
         fastpaca.conversation(7).clear()
         if meanwhile.startswith("read"):
             graph.get_state(latest)
         elif meanwhile != "nothing":
-            (graph if meanwhile == "run" else build(FastpacaSaver(fastpaca))).invoke({"notes": ["New"]}, config)
+            other = build(FastpacaSaver(fastpaca)) if meanwhile == "run elsewhere" else graph
+            other.invoke({"notes": ["New"]}, latest)
 
     # LangGraph passes the saver a copy of the run's config if the ID is not a string.
     config = {"configurable": {"thread_id": 7}, "metadata": {"app": "shop"}}
@@ -340,26 +344,75 @@ def test_a_first_run_that_failed_before_a_clear_rejects_no_later_fork(fastpaca):
     assert graph.get_state(graph.update_state(first.config, None, "__copy__")).metadata["source"] == "fork"
 
 
-@pytest.mark.parametrize("method", ["invoke", "update_state"])
-def test_a_config_from_before_the_clear_begins_with_an_empty_state(fastpaca, method):
+@pytest.mark.parametrize("way", ["async", "exit", "node", "__input__"])
+def test_a_config_from_before_the_clear_begins_with_an_empty_state(fastpaca, way):
     config = {"configurable": {"thread_id": "chat"}}
     graph = graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca))
     graph.invoke({"notes": ["Secret"]}, config)
     old = graph.get_state(config).config
     fastpaca.conversation("chat").clear()
-    graph.invoke({"notes": ["New"]}, old) if method == "invoke" else graph.update_state(old, {"notes": ["New"]}, "node")
+    if way in ("async", "exit"):
+        graph.invoke({"notes": ["New"]}, old, durability=way)
+    else:
+        graph.invoke(None, graph.update_state(old, {"notes": ["New"]}, as_node=way))
     assert saved_notes(saver, config) == ["New"]
 
 
-def test_a_run_that_saves_at_its_end_outlasts_an_outage_at_its_start(fastpaca, proxy, monkeypatch):
+@pytest.mark.parametrize("index", [0, -1], ids=["latest checkpoint", "first checkpoint"])
+def test_an_update_in_progress_stays_out(fastpaca, index):
+    def route(state):
+        if "Edit" in state["notes"]:
+            fastpaca.conversation("chat").clear()
+            contextvars.Context().run(graph.get_state, old)
+        return END
+
+    config = {"configurable": {"thread_id": "chat"}}
+    builder = StateGraph(Notes).add_node("node", lambda state: {}).add_edge(START, "node")
+    graph = builder.add_conditional_edges("node", route).compile(saver := FastpacaSaver(fastpaca))
+    graph.invoke({"notes": ["Secret"]}, config)
+    old = list(graph.get_state_history(config))[index].config
+    with pytest.raises(Refused, match="erased"):
+        graph.update_state(old, {"notes": ["Edit"]}, "node")
+    assert not list(saver.list(config))
+
+
+def test_the_pause_of_a_subgraph_stays_out_although_its_checkpoint_is_read(fastpaca):
+    def ask(state):
+        contextvars.Context().run(interfere)
+        interrupt("Secret")
+
+    def interfere():
+        inner = graph.get_state(config, subgraphs=True).tasks[0].state.config
+        fastpaca.conversation("chat").clear()
+        graph.get_state(inner)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(graph_of(ask, None), FastpacaSaver(fastpaca))
+    graph.invoke({"notes": ["Hi"]}, config, durability="sync")
+    assert not stored(fastpaca)
+
+
+def test_a_reused_run_control_carries_nothing_over_a_clear(fastpaca):
+    class Unhashable(RunControl):
+        __hash__ = None
+
+    config, control = {"configurable": {"thread_id": "chat"}}, Unhashable()
+    for store in FastpacaMiddleware(fastpaca), fastpaca:
+        graph = graph_of(lambda state: {}, FastpacaSaver(store))
+        assert graph.invoke({"notes": ["Hi"]}, config, control=control) == {"notes": ["Hi"]}
+        fastpaca.conversation("chat").clear()
+
+
+@pytest.mark.parametrize("owner", [{}, {"owned_by": ANA}], ids=["unowned", "owned"])
+def test_a_run_that_saves_at_its_end_outlasts_an_outage_at_its_start(fastpaca, proxy, monkeypatch, owner):
     def reject(request):
-        return UNAVAILABLE if request.startswith("POST") and next(posts) <= ATTEMPTS_MAX else None
+        return UNAVAILABLE if not request.startswith("GET") and next(writes) <= ATTEMPTS_MAX else None
 
     monkeypatch.setattr("fastpaca._http.transport.pause", lambda attempt: 0.01)
-    posts = itertools.count()
+    writes = itertools.count()
     fastpaca.url = proxy.url
     proxy.fault = reject
-    config = {"configurable": {"thread_id": "chat"}}
+    config = {"configurable": {"thread_id": "chat", **owner}}
     graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config, durability="exit")
     assert saved_notes(saver, config) == ["Hi"]
 

@@ -345,32 +345,30 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         found = await self._get(config)
         if not exists:
             found = None
-        thread_id, namespace, id = place_of(config)
-        if id and not found and (namespace or _framework.is_of_run(config)):
-            self._thread(thread_id).restart_at((namespace, id))
-        if not namespace and _framework.is_of_run(config):
-            await self._begin_run(config, is_first=not (found or id))
+        if not place_of(config)[1] and _framework.is_of_run(config):
+            await self._begin_run(config, found.checkpoint["id"] if found else None)
         return found
 
-    async def _begin_run(self, config: RunnableConfig, *, is_first: bool) -> None:
+    async def _begin_run(self, config: RunnableConfig, found: str | None) -> None:
         """Records the thread's origin for a run that has no stored checkpoint whose loss would show a clear.
 
         That is a run that saves only when it ends. It is also a thread's first run, whose first checkpoint is saved in
-        the background, and so may arrive after the middleware's messages were stored and cleared.
+        the background, and so may arrive after the middleware's messages were stored and cleared. `found` is the ID of
+        the checkpoint that the run has read.
         """
         saves_at_exit = _framework.saves_only_at_exit(config) and self._origin_of_run(config) is None
-        if not (saves_at_exit or (is_first and self._store.keeps_messages)):
+        if not (saves_at_exit or (not found and self._store.keeps_messages)):
             return
-        await self._check_owner(config, writes=True)
         thread_id = place_of(config)[0]
         thread = self._thread(thread_id)
         # If the run saves only at its end, retry through an outage for as long as that save would.
         with writing(thread, has_results=saves_at_exit):
-            origin = await thread.begin(self.serde, metadata_of(config))
+            await self._check_owner(config, writes=True)
+            origin = await thread.begin(self.serde, found, metadata_of(config))
         if saves_at_exit:
             _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
         else:
-            _framework.notes_of_run(config, self._store.id_of(thread_id))["start"] = origin
+            _framework.set_start_of_run(config, origin)
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:
         return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))
@@ -428,8 +426,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
         origin = self._origin_of_run(config)
-        if origin is None and not (namespace or parent):
-            origin = _framework.notes_of_run(config, self._store.id_of(thread_id)).get("start")
+        if origin is None and _framework.begins_empty(checkpoint, metadata):
+            origin = _framework.start_of_run(config)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         thread = self._thread(thread_id)

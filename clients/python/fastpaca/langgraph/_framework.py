@@ -14,6 +14,8 @@ __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry
 PACKAGES = ("langgraph", "langgraph-checkpoint")
 # The underscores keep a key of a run's metadata out of its checkpoints.
 NOTE_PREFIX = "__fastpaca:"
+# LangGraph removes keys with this prefix from the configs that it streams to the application.
+START_KEY = "__pregel_fastpaca_start"
 
 with importing(PACKAGES):
     from langchain_core.runnables import RunnableConfig
@@ -91,11 +93,11 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
 
 def is_of_run(config: RunnableConfig) -> bool:
     """Whether a run reads with this config. `get_state` passes the application's config, or that of a run's task."""
-    runtime = config["configurable"].get("__pregel_runtime")
     if "__pregel_task_id" not in config["configurable"]:
-        return getattr(runtime, "control", None) is not None
+        return control_of(config) is not None
     # The config is a copy of a task's. With the current task's own runtime, it is certainly not a new run's. Otherwise
     # it may be, which is assumed only under `durability="exit"`, where nothing else would show a clear.
+    runtime = config["configurable"].get("__pregel_runtime")
     return saves_only_at_exit(config) and runtime is not ensure_config()["configurable"].get("__pregel_runtime")
 
 
@@ -103,7 +105,7 @@ def note_of_run(config: RunnableConfig, conversation: str) -> str | None:
     """Returns what `set_note_of_run` has recorded for the run to which this config belongs."""
     note: str | None = config.get("metadata", {}).get(NOTE_PREFIX + conversation)
     if note is None and config["configurable"].get("checkpoint_ns") and saves_only_at_exit(config):
-        return notes_of_run(config, conversation).get("note")
+        return notes_for_subgraphs(control_of(config), conversation).get("note")
     return note
 
 
@@ -112,22 +114,40 @@ def set_note_of_run(config: RunnableConfig, conversation: str, note: str | None)
     # Change the metadata in place where possible, because `config` is a shallow copy if the thread's ID is no string.
     if not copies_metadata():
         config["metadata"] = dict(config.get("metadata", {}))
-        # These versions do not pass the metadata on to the run's subgraphs.
-        notes_of_run(config, conversation)["note"] = note
+        notes_for_subgraphs(control_of(config), conversation)["note"] = note
     config.setdefault("metadata", {})[NOTE_PREFIX + conversation] = note
 
 
-def notes_of_run(config: RunnableConfig, conversation: str) -> dict[str, str | None]:
-    """Returns a dictionary that a run shares with its subgraphs, and that the application does not see.
-
-    It belongs to the run's `RunControl`. An application may reuse that, so it may hold the notes of an earlier run.
-    """
-    return notes_of_control(getattr(config["configurable"].get("__pregel_runtime"), "control", None), conversation)
-
-
 @functools.lru_cache(maxsize=10_000)
-def notes_of_control(control: object, conversation: str) -> dict[str, str | None]:
+def notes_for_subgraphs(control: object, conversation: str) -> dict[str, str | None]:
+    """Holds a run's note where LangGraph does not pass it on to the run's subgraphs."""
     return {}
+
+
+def control_of(config: RunnableConfig) -> object:
+    """Returns the `RunControl`, which a run shares with its subgraphs."""
+    return getattr(config["configurable"].get("__pregel_runtime"), "control", None)
+
+
+def start_of_run(config: RunnableConfig) -> str | None:
+    """Returns what `set_start_of_run` has recorded. Tasks inherit that, but may use their config for another thread."""
+    return None if "__pregel_task_id" in config["configurable"] else config["configurable"].get(START_KEY)
+
+
+def set_start_of_run(config: RunnableConfig, note: str | None) -> None:
+    """Adds a note to the config of a run's first read, with which the run also saves its checkpoints."""
+    config["configurable"][START_KEY] = note
+
+
+def begins_empty(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> bool:
+    """Whether a run or an `update_state` has made this checkpoint from an empty state, and not from a stored one.
+
+    Such a checkpoint still has a parent if the application's config names a missing checkpoint.
+    """
+    if metadata.get("source") == "update":
+        # An update of a run's first checkpoint has the same step, but it has seen that run's input.
+        return metadata.get("step") == 0 and "__input__" not in checkpoint.get("versions_seen", {})
+    return metadata.get("step") == -1
 
 
 @functools.cache

@@ -40,7 +40,16 @@ from ._entries import (
     WritesDetail,
     new_key,
 )
-from ._framework import INTERRUPT, Transcript, TranscriptRef, TranscriptWrite, delta_channels, parents_of, root_of
+from ._framework import (
+    INTERRUPT,
+    Transcript,
+    TranscriptRef,
+    TranscriptWrite,
+    begins_empty,
+    delta_channels,
+    parents_of,
+    root_of,
+)
 from ._values import Known, Values
 
 T = TypeVar("T")
@@ -166,8 +175,6 @@ class Thread:
         # The checkpoints from which a run of this process may continue, each with the thread's origin when it was read
         # or stored. They identify an old run even after a newer one has used the cleared thread.
         self._continued: dict[Place, str | None] = {}
-        # Those of them that a later read has not found. An `update_state` from there has begun with an empty state.
-        self._missed: set[Place] = set()
         # The `owned_by` metadata that the last check has verified for this conversation.
         self.owner: object = None
         # The keys that this process has merged into the conversation's metadata.
@@ -279,8 +286,6 @@ class Thread:
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
-                if (namespace, found) in self._continued:
-                    self._missed.add((namespace, found))
                 return None
             self._continued[namespace, found] = self._entries.origin
             channels = saved.channels
@@ -298,10 +303,6 @@ class Thread:
             )
 
         return await self._run(serde, work, refresh=refresh)
-
-    def restart_at(self, place: Place) -> None:
-        """Lets a run write that names a missing checkpoint, since it begins with an empty state."""
-        self._continued.pop(place, None)
 
     async def select(self, serde: Serde, wanted: Callable[[Place], bool], filter: Mapping[str, Any]) -> list[Place]:
         """Returns the namespace and ID of each matching checkpoint, newest first.
@@ -356,13 +357,16 @@ class Thread:
     async def transcript(self, serde: Serde, ref: TranscriptRef) -> Transcript:
         return await self._run(serde, lambda values: values.transcript(ref))
 
-    async def begin(self, serde: Serde, metadata: Mapping[str, Any]) -> str | None:
+    async def begin(self, serde: Serde, found: str | None, metadata: Mapping[str, Any]) -> str | None:
         """Returns the thread's origin, and first gives an empty thread one, which a clear then removes.
 
-        If the conversation is missing, creates it with `metadata`.
+        If the conversation is missing, creates it with `metadata`. Raises if the thread was cleared since the run has
+        read the checkpoint `found`.
         """
 
         async def work(_: Values) -> str | None:
+            if found:
+                self._check_not_erased(("", found))
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
                 await self._entries.send()
@@ -392,8 +396,9 @@ class Thread:
             if namespace and (root_id := root_of(metadata)):
                 self._check_not_erased(("", root_id))
             if parent_id:
-                has_no_state = metadata.get("source") == "update" and (namespace, parent_id) in self._missed
-                self._check_not_erased(None if has_no_state else (namespace, parent_id))
+                # A lost parent does no harm if the state is certainly newer than the clear.
+                is_newer = origin or begins_empty(checkpoint, metadata)
+                self._check_not_erased(None if is_newer else (namespace, parent_id))
                 self._require(namespace, parent_id)
             if self._entries.is_head_due:
                 self._put_head(values)
