@@ -240,4 +240,6 @@ addEventListener("unhandledrejection", ({ reason }) => {
   // That is how `fetch` reports a lost connection.
   else $("problem").textContent = reason instanceof TypeError ? "The server cannot be reached." : reason.message;
 });
+// The composer is disabled until here, because a message typed while the session was loading would be lost.
+$("text").disabled = $("send").disabled = false;
 openChat();

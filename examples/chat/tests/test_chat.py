@@ -252,6 +252,20 @@ def test_a_failure_is_shown_and_other_users_see_nothing(page, model, browser, mo
         expect(stranger.locator("#chats a, .text")).to_have_count(0)
 
 
+def test_the_composer_waits_for_the_session(page, model):
+    held = []
+    page.route("**/session", lambda route: held.append(route), times=1)
+    with page.expect_request("**/session"):
+        page.reload()
+    expect(page.get_by_label("Message")).to_be_disabled()
+    expect(page.locator("#send")).to_be_disabled()
+    held[0].continue_()
+    expect(page.get_by_label("Message")).to_be_focused()
+    send(page, "Hello")
+    model.next_call().say("Hi")
+    shows(page, "Hello", "Hi", replying=True)
+
+
 def test_a_page_that_loads_during_an_outage_fills_afterwards(page, model):
     send(page, "Hello")
     model.next_call().end("Hi")
