@@ -22,6 +22,7 @@ from fastpaca.langgraph import FastpacaSaver
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
+from langgraph.checkpoint.base import empty_checkpoint
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import EmptyInputError
 from langgraph.graph import END, START, StateGraph
@@ -193,6 +194,10 @@ def test_a_run_stays_out_of_a_chat_that_another_run_has_begun_since(fastpaca):
 @pytest.mark.parametrize("meanwhile", ["nothing", "read", "run", "run elsewhere"])
 def test_a_first_checkpoint_that_arrives_after_the_clear_stays_out(fastpaca, meanwhile):
     class Late(FastpacaSaver):
+        def get_tuple(self, config):
+            # A subclass may pass on a copy, for example to add an owner.
+            return super().get_tuple(config | {"configurable": dict(config["configurable"])})
+
         def put(self, *arguments):
             assert next(puts) > 0 or cleared.wait(30)
             return super().put(*arguments)
@@ -356,10 +361,38 @@ def test_a_config_from_before_the_clear_begins_with_an_empty_state(fastpaca, way
     else:
         graph.invoke(None, graph.update_state(old, {"notes": ["New"]}, as_node=way))
     assert saved_notes(saver, config) == ["New"]
+    *_, first = graph.get_state_history(config)
+    assert graph.get_state(graph.update_state(first.config, None, "__copy__")).metadata["source"] == "fork"
 
 
-@pytest.mark.parametrize("index", [0, -1], ids=["latest checkpoint", "first checkpoint"])
-def test_an_update_in_progress_stays_out(fastpaca, index):
+def test_an_application_restores_the_checkpoints_of_a_deleted_thread(fastpaca):
+    config = {"configurable": {"thread_id": "chat", "checkpoint_ns": ""}}
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    history = list(saver.list(config))
+    saver.delete_thread("chat")
+    for each in history:
+        saver.put(each.parent_config or config, each.checkpoint, each.metadata, each.checkpoint["channel_versions"])
+    assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
+
+
+def test_a_copy_of_the_first_checkpoint_stays_out(fastpaca):
+    class Late(FastpacaSaver):
+        def put(self, config, checkpoint, metadata, versions):
+            if metadata["source"] == "fork":
+                fastpaca.conversation("chat").clear()
+            return super().put(config, checkpoint, metadata, versions)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, saver := Late(fastpaca))
+    graph.invoke({"notes": ["Secret"]}, config)
+    *_, first = graph.get_state_history(config)
+    with pytest.raises(Refused, match="erased"):
+        graph.update_state(first.config, None, "__copy__")
+    assert not list(saver.list(config))
+
+
+@pytest.mark.parametrize("checkpoint", ["latest", "first", "imported"])
+def test_an_update_in_progress_stays_out(fastpaca, checkpoint):
     def route(state):
         if "Edit" in state["notes"]:
             fastpaca.conversation("chat").clear()
@@ -369,8 +402,12 @@ def test_an_update_in_progress_stays_out(fastpaca, index):
     config = {"configurable": {"thread_id": "chat"}}
     builder = StateGraph(Notes).add_node("node", lambda state: {}).add_edge(START, "node")
     graph = builder.add_conditional_edges("node", route).compile(saver := FastpacaSaver(fastpaca))
-    graph.invoke({"notes": ["Secret"]}, config)
-    old = list(graph.get_state_history(config))[index].config
+    if checkpoint == "imported":
+        imported = empty_checkpoint() | {"channel_values": {"notes": ["Secret"]}, "channel_versions": {"notes": 1}}
+        old = saver.put(config, imported, {"source": "input", "step": -1}, {"notes": 1})
+    else:
+        graph.invoke({"notes": ["Secret"]}, config)
+        old = list(graph.get_state_history(config))[0 if checkpoint == "latest" else -1].config
     with pytest.raises(Refused, match="erased"):
         graph.update_state(old, {"notes": ["Edit"]}, "node")
     assert not list(saver.list(config))

@@ -368,7 +368,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         if saves_at_exit:
             _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
         else:
-            _framework.set_start_of_run(config, origin)
+            runtime = _framework.runtime_of(config)
+            thread.first_runs[id(runtime)] = runtime, origin
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:
         return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))
@@ -425,15 +426,15 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         metadata = get_serializable_checkpoint_metadata(config, metadata)
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
-        origin = self._origin_of_run(config)
-        if origin is None and _framework.begins_empty(checkpoint, metadata):
-            origin = _framework.start_of_run(config)
+        thread = self._thread(thread_id)
+        run = id(_framework.runtime_of(config))
+        origin = thread.first_runs[run][1] if run in thread.first_runs else self._origin_of_run(config)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
-        thread = self._thread(thread_id)
         with writing(thread, has_results=metadata.get("source") != "input"):
             if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, origin):
                 await self._report_pause(saved)
+        thread.first_runs.pop(run, None)
         return saved
 
     async def _put_writes(

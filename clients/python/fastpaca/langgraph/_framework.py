@@ -12,14 +12,14 @@ from .._adapters.versions import assume, importing, verify
 __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry", "TranscriptRef", "TranscriptWrite"]
 
 PACKAGES = ("langgraph", "langgraph-checkpoint")
-# The underscores keep a key of a run's metadata out of its checkpoints.
-NOTE_PREFIX = "__fastpaca:"
-# LangGraph removes keys with this prefix from the configs that it streams to the application.
-START_KEY = "__pregel_fastpaca_start"
+# The underscores keep a key of a run's metadata out of its checkpoints. The random part makes other processes ignore
+# it: a `RemoteGraph` forwards the metadata, and its thread may have the same ID on another server.
+NOTE_PREFIX = f"__fastpaca:{secrets.token_hex(4)}:"
 
 with importing(PACKAGES):
     from langchain_core.runnables import RunnableConfig
     from langgraph._internal._config import ensure_config
+    from langgraph._internal._constants import INPUT
     from langgraph.channels.delta import DeltaChannel
     from langgraph.checkpoint.base import Checkpoint
     from langgraph.checkpoint.memory import InMemorySaver
@@ -97,8 +97,7 @@ def is_of_run(config: RunnableConfig) -> bool:
         return control_of(config) is not None
     # The config is a copy of a task's. With the current task's own runtime, it is certainly not a new run's. Otherwise
     # it may be, which is assumed only under `durability="exit"`, where nothing else would show a clear.
-    runtime = config["configurable"].get("__pregel_runtime")
-    return saves_only_at_exit(config) and runtime is not ensure_config()["configurable"].get("__pregel_runtime")
+    return saves_only_at_exit(config) and runtime_of(config) is not runtime_of(ensure_config())
 
 
 def note_of_run(config: RunnableConfig, conversation: str) -> str | None:
@@ -124,29 +123,29 @@ def notes_for_subgraphs(control: object, conversation: str) -> dict[str, str | N
     return {}
 
 
+def runtime_of(config: RunnableConfig) -> object:
+    """Returns the `Runtime`. Each run and each task has its own, and copies of their configs share it."""
+    return config["configurable"].get("__pregel_runtime")
+
+
 def control_of(config: RunnableConfig) -> object:
     """Returns the `RunControl`, which a run shares with its subgraphs."""
-    return getattr(config["configurable"].get("__pregel_runtime"), "control", None)
+    return getattr(runtime_of(config), "control", None)
 
 
-def start_of_run(config: RunnableConfig) -> str | None:
-    """Returns what `set_start_of_run` has recorded. Tasks inherit that, but may use their config for another thread."""
-    return None if "__pregel_task_id" in config["configurable"] else config["configurable"].get(START_KEY)
+def is_seed(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> bool:
+    """Whether an update of this checkpoint would look like one of an empty state, because the application built it."""
+    return metadata.get("step", -1) == -1 and INPUT not in checkpoint.get("versions_seen", {})
 
 
-def set_start_of_run(config: RunnableConfig, note: str | None) -> None:
-    """Adds a note to the config of a run's first read, with which the run also saves its checkpoints."""
-    config["configurable"][START_KEY] = note
-
-
-def begins_empty(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> bool:
-    """Whether a run or an `update_state` has made this checkpoint from an empty state, and not from a stored one.
+def begins_empty(checkpoint: Checkpoint, metadata: Mapping[str, Any], *, follows_seed: bool) -> bool:
+    """Whether a run or an `update_state` has certainly made this checkpoint from an empty state.
 
     Such a checkpoint still has a parent if the application's config names a missing checkpoint.
     """
-    if metadata.get("source") == "update":
+    if metadata.get("source") == "update" and not follows_seed:
         # An update of a run's first checkpoint has the same step, but it has seen that run's input.
-        return metadata.get("step") == 0 and "__input__" not in checkpoint.get("versions_seen", {})
+        return metadata.get("step") == 0 and INPUT not in checkpoint.get("versions_seen", {})
     return metadata.get("step") == -1
 
 

@@ -47,6 +47,7 @@ from ._framework import (
     TranscriptWrite,
     begins_empty,
     delta_channels,
+    is_seed,
     parents_of,
     root_of,
 )
@@ -175,6 +176,11 @@ class Thread:
         # The checkpoints from which a run of this process may continue, each with the thread's origin when it was read
         # or stored. They identify an old run even after a newer one has used the cleared thread.
         self._continued: dict[Place, str | None] = {}
+        # Those of them that the application has built itself.
+        self._seeds: set[Place] = set()
+        # The runs that began with an empty state and have stored no checkpoint yet: each one's `Runtime`, by its `id`,
+        # and the thread's origin at that time.
+        self.first_runs: dict[int, tuple[object, str | None]] = {}
         # The `owned_by` metadata that the last check has verified for this conversation.
         self.owner: object = None
         # The keys that this process has merged into the conversation's metadata.
@@ -294,10 +300,13 @@ class Thread:
             saved.is_loaded = True
             checkpoint = saved.checkpoint(values)
             checkpoint["channel_values"] = {name: values.decode(node) for name, node in channels.items()}
+            metadata = saved.metadata(values)
+            if is_seed(checkpoint, metadata):
+                self._seeds.add((namespace, found))
             return CheckpointTuple(
                 config_of(thread_id, namespace, found),
                 checkpoint,
-                cast(CheckpointMetadata, saved.metadata(values)),
+                cast(CheckpointMetadata, metadata),
                 config_of(thread_id, namespace, saved.parent) if saved.parent else None,
                 [(task, channel, values.decode(value)) for task, channel, value in pending],
             )
@@ -395,11 +404,9 @@ class Thread:
                 raise self._erased()
             if namespace and (root_id := root_of(metadata)):
                 self._check_not_erased(("", root_id))
-            if parent_id:
-                # A lost parent does no harm if the state is certainly newer than the clear.
-                is_newer = origin or begins_empty(checkpoint, metadata)
-                self._check_not_erased(None if is_newer else (namespace, parent_id))
-                self._require(namespace, parent_id)
+            if parent_id or metadata.get("source") == "fork":
+                self._check_not_erased()
+            follows = parent_id and self._check_parent((namespace, parent_id), checkpoint, metadata, origin)
             if self._entries.is_head_due:
                 self._put_head(values)
             self._entries.metadata = present(**conversation_metadata)
@@ -407,7 +414,7 @@ class Thread:
             channels = await parent.channels_of(checkpoint, new_versions, values)
             rest = {name: value for name, value in checkpoint.items() if name != "channel_values"}
             children = (values.inline(rest), values.inline(metadata), *channels.values())
-            detail = CheckpointDetail(namespace, checkpoint["id"], parent_id, tuple(channels))
+            detail = CheckpointDetail(namespace, checkpoint["id"], parent_id if follows else None, tuple(channels))
             begins_run = metadata.get("source") == "input"
             waiting = self._waiting if parent_id else []
             async with self._merging(conversation_metadata, begins_run):
@@ -422,6 +429,20 @@ class Thread:
             if rejection.code == "erased":
                 await self._discard(serde, (namespace, checkpoint["id"]))
             raise
+
+    def _check_parent(
+        self, parent: Place, checkpoint: Checkpoint, metadata: Mapping[str, Any], origin: str | None
+    ) -> bool:
+        """Raises if a checkpoint continues a state from before a clear. Returns whether it keeps its parent."""
+        self._require(*parent)
+        # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
+        is_restored = self._continued.get((parent[0], checkpoint["id"]), REJECTED) != REJECTED
+        if is_restored or not self._is_lost(parent):
+            return True
+        if origin or begins_empty(checkpoint, metadata, follows_seed=parent in self._seeds):
+            # The state is newer than the clear, and only the application's config is older.
+            return False
+        raise self._erased()
 
     @asynccontextmanager
     async def _merging(self, metadata: Mapping[str, Any], begins_run: bool) -> AsyncIterator[None]:
