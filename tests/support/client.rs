@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 /// Longest wait for a response. Far longer than the server's own timeouts, so that tests see the server's
 /// response.
 const RESPONSE_MAX: Duration = Duration::from_secs(60);
+/// How long an unused connection is kept. The server closes one after 10 s if it has never had a request, and
+/// otherwise after 75 s. A request that is sent at that moment gets no response.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub struct Client {
@@ -106,8 +109,8 @@ impl Client {
 
     /// A client of the server at this address, which waits `response_max` for each response.
     pub fn at(address: SocketAddr, response_max: Duration) -> Client {
-        let http = http_client().timeout(response_max).no_gzip().build().expect("plain settings are valid");
-        Client { http, base: format!("http://{address}") }
+        let http = http_client().timeout(response_max).pool_idle_timeout(IDLE_MAX).no_gzip().build();
+        Client { http: http.expect("plain settings are valid"), base: format!("http://{address}") }
     }
 
     /// A request to a path, for those that need headers or a body that is not JSON.

@@ -321,6 +321,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        // To a failing test, a server that has crashed looks like a closed connection.
+        if std::thread::panicking()
+            && let Ok(Some(status)) = self.child.try_wait()
+            && self.log_path.exists()
+        {
+            eprintln!("server {} had ended with {status}; its log ends:\n{}", self.pid(), self.log_end());
+        }
         self.kill();
     }
 }
