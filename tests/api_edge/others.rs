@@ -27,6 +27,8 @@ impl User {
     }
 
     async fn chat(&self, events: Value) -> String {
+        // Chats that are created in the same millisecond are ordered by their IDs.
+        tokio::time::sleep(Duration::from_millis(2)).await;
         let id = fresh("other");
         let body = json!({"create": {"metadata": {"user": self.name}}, "events": events});
         self.client.post(&id, body).await.expect(201);
