@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use reqwest::Method;
 use serde_json::json;
 use support::client::Response;
+use support::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -260,9 +261,13 @@ async fn an_http2_stream_that_cannot_be_sent_is_closed_alone() {
     timeout(PATIENCE, async { tokio::join!(cut_off, ended) }).await.expect("ended");
     assert!(begun.elapsed() > Duration::from_secs(20), "a pause is not held against anybody");
     client.get("a").await.expect(200);
-    let metrics = Response::of(client.raw(Method::GET, "/metrics")).await.expect(200).text;
+    // A stream's task ends a moment after its reset is sent.
     for line in ["fastpaca_slow_streams_closed_total 5", "fastpaca_streams 0"] {
-        assert!(metrics.lines().any(|other| other == line), "{line}: {metrics}");
+        until(line, async || {
+            let metrics = Response::of(client.raw(Method::GET, "/metrics")).await.expect(200).text;
+            metrics.lines().any(|other| other == line)
+        })
+        .await;
     }
 }
 
