@@ -55,7 +55,7 @@ pub(crate) struct Name {
     pub(crate) time: Timestamp,
     pub(crate) cluster: u128,
     pub(crate) kind: Kind,
-    /// Random, since two runners may choose the same number.
+    /// Partly random, since two runners may choose the same number.
     pub(crate) id: u64,
     /// The ID of the backup that an incremental one follows.
     pub(crate) parent: Option<u64>,
@@ -93,6 +93,14 @@ pub(crate) fn random_id() -> u64 {
     uuid::Uuid::new_v4().as_u64_pair().1 & 0xffff_ffff_ffff
 }
 
+/// Returns the ID of a backup that begins to read at `now`. Its first 10 bits are the milliseconds since the
+/// name's `time`, so that the later of two backups with the same number and second is the one that is
+/// restored.
+pub(crate) fn backup_id(time: Timestamp, now: Timestamp) -> u64 {
+    let milliseconds = now.duration_since(time).as_millis().clamp(0, 1_023) as u64;
+    (milliseconds << 38) | (random_id() >> 10)
+}
+
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         let Name { number, time, cluster, kind, id, parent } = self;
@@ -107,6 +115,17 @@ impl fmt::Display for Name {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backups_of_one_number_and_second_sort_by_their_start() {
+        let time: Timestamp = "2031-07-01T08:05:00Z".parse().unwrap();
+        let names = Vec::from_iter((0..1_000).map(|milliseconds| {
+            let id = backup_id(time, time + Duration::from_millis(milliseconds));
+            Name { number: 42, time, cluster: 0xab, kind: Kind::Recent, id, parent: Some(6) }
+        }));
+        assert!(names.is_sorted());
+        assert!(names.iter().all(|name| name.id >> 48 == 0), "an ID has 12 digits");
+    }
 
     #[test]
     fn only_exact_names_are_recognised() {

@@ -19,7 +19,7 @@ use super::catalog::{Catalog, HOUR, Increment};
 use super::destination::Destination;
 use super::erasures::{Ledger, set_of};
 use super::monitor::Monitor;
-use super::name::{Kind, Name, random_id};
+use super::name::{Kind, Name, backup_id, random_id};
 use super::prune;
 use super::scratch::Scratch;
 use super::verify::rejected_in;
@@ -201,7 +201,8 @@ impl Runner {
         self.scratch.clear_except(self.cached)?;
 
         let number = catalog.next_number().max(self.reserved + 1);
-        let mut name = Name { number, time, cluster, kind: Kind::Full, id: random_id(), parent: None };
+        let id = backup_id(time, Timestamp::now());
+        let mut name = Name { number, time, cluster, kind: Kind::Full, id, parent: None };
         let mut previous = None;
         if let Some(Increment { kind, parent }) = increment
             && let Some(inventory) = self.follow(&parent, catalog.size(&parent), &mut header).await?
