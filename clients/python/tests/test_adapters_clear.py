@@ -2,10 +2,14 @@
 
 import asyncio
 import contextvars
+import gc
 import itertools
+import json
 import operator
 import subprocess
+import sys
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Annotated, TypedDict
@@ -24,6 +28,7 @@ from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
 from langgraph.checkpoint.base import empty_checkpoint
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import EmptyInputError
 from langgraph.graph import END, START, StateGraph
 from langgraph.runtime import RunControl
@@ -300,6 +305,11 @@ def graph_of(node, saver):
     return StateGraph(Notes).add_node("node", node).add_edge(START, "node").compile(saver)
 
 
+def copy_first(graph, config):
+    *_, first = graph.get_state_history(config)
+    return graph.update_state(first.config, None, "__copy__")
+
+
 @pytest.mark.parametrize("durability", ["async", "exit"])
 @pytest.mark.parametrize("other", ["missing", "erased"])
 def test_a_node_that_reads_another_thread_creates_no_chat(fastpaca, durability, other):
@@ -345,8 +355,7 @@ def test_a_first_run_that_failed_before_a_clear_rejects_no_later_fork(fastpaca):
         graph.invoke(None, config)
     fastpaca.conversation("chat").clear()
     other.invoke({"notes": ["New"]}, config)
-    *_, first = graph.get_state_history(config)
-    assert graph.get_state(graph.update_state(first.config, None, "__copy__")).metadata["source"] == "fork"
+    assert graph.get_state(copy_first(graph, config)).metadata["source"] == "fork"
 
 
 @pytest.mark.parametrize("way", ["async", "exit", "node", "__input__"])
@@ -361,34 +370,178 @@ def test_a_config_from_before_the_clear_begins_with_an_empty_state(fastpaca, way
     else:
         graph.invoke(None, graph.update_state(old, {"notes": ["New"]}, as_node=way))
     assert saved_notes(saver, config) == ["New"]
-    *_, first = graph.get_state_history(config)
-    assert graph.get_state(graph.update_state(first.config, None, "__copy__")).metadata["source"] == "fork"
+    assert graph.get_state(copy_first(graph, config)).metadata["source"] == "fork"
 
 
 def test_an_application_restores_the_checkpoints_of_a_deleted_thread(fastpaca):
-    config = {"configurable": {"thread_id": "chat", "checkpoint_ns": ""}}
-    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(graph_of(lambda state: {}, None), saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
     history = list(saver.list(config))
     saver.delete_thread("chat")
+    with pytest.raises(Refused, match="erased"):
+        saver.put_writes(history[0].config, [("notes", ["Before its checkpoint"])], "task")
+    for each in history:
+        parent = each.parent_config or {"configurable": each.config["configurable"] | {"checkpoint_id": None}}
+        saver.put(parent, each.checkpoint, each.metadata, each.checkpoint["channel_versions"])
+    assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
+
+
+@pytest.mark.parametrize("store", [lambda client: client, FastpacaMiddleware], ids=["alone", "middleware"])
+@pytest.mark.parametrize("meanwhile", ["nothing", "run"])
+@pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
+def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, store, meanwhile, is_first):
+    def work(state):
+        if state["notes"][-1] == "Secret":
+            until(lambda: saved_notes(saver, config) == state["notes"])
+            contextvars.Context().run(interfere)
+
+    def interfere():
+        fastpaca.conversation("chat").clear()
+        if meanwhile == "run":
+            graph.invoke({"notes": ["New"]}, config)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    steps = [("work", work), ("route", lambda state: {}), ("inner", graph_of(lambda state: state, True))]
+    builder = StateGraph(Notes).add_sequence([*steps, ("repeat", lambda state: state)]).add_edge(START, "work")
+    graph = builder.compile(saver := FastpacaSaver(store(fastpaca)))
+    if not is_first:
+        graph.invoke({"notes": ["Secret too"]}, config)
+    with pytest.raises(Refused, match="erased"):
+        graph.invoke({"notes": ["Secret"]}, config)
+    assert b"Secret" not in stored(fastpaca)
+    assert set(graph.invoke({"notes": ["New"]}, config)["notes"]) == {"New"}
+
+
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+def test_a_run_stays_out_although_its_thread_has_left_the_cache(fastpaca, monkeypatch, durability):
+    def work(state):
+        until(lambda: durability == "exit" or saved_notes(saver, config) == state["notes"])
+        saver.get({"configurable": {"thread_id": "other"}})
+        fastpaca.conversation("chat").clear()
+        return state
+
+    monkeypatch.setattr("fastpaca.langgraph.CACHED_THREADS", 1)
+    config = {"configurable": {"thread_id": "chat"}}
+    with pytest.raises(Refused, match="erased"):
+        graph_of(work, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, config, durability=durability)
+    assert not stored(fastpaca)
+
+
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability):
+    def delegate(state):
+        for _ in range(3):
+            fastpaca.conversation("scratch").clear()
+            result = helper.invoke({"notes": ["Task"]}, {"configurable": {"thread_id": "scratch"}})
+            assert set(result["notes"]) == {"Task"}
+
+    helper = graph_of(graph_of(lambda state: {}, None), saver := FastpacaSaver(fastpaca))
+    graph_of(delegate, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability)
+
+
+def import_notes(saver, config, notes):
+    """Stores a checkpoint that the application has built, and returns its config."""
+    checkpoint = empty_checkpoint() | {"channel_values": {"notes": notes}, "channel_versions": {"notes": 1}}
+    return saver.put(config, checkpoint, {"source": "input", "step": -1}, {"notes": 1})
+
+
+@pytest.mark.parametrize("original", ["first", "latest", "only", "imported"])
+@pytest.mark.parametrize("meanwhile", ["nothing", "read", "run", "run elsewhere", "run and copy"])
+def test_a_copy_of_a_checkpoint_stays_out(fastpaca, original, meanwhile):
+    class Late(FastpacaSaver):
+        def put(self, config, checkpoint, metadata, versions):
+            if metadata["source"] == "fork" and "Secret" in str(checkpoint):
+                contextvars.Context().run(interfere)
+            return super().put(config, checkpoint, metadata, versions)
+
+    def interfere():
+        fastpaca.conversation("chat").clear()
+        if meanwhile == "read":
+            graph.get_state(config)
+        elif meanwhile != "nothing":
+            (other if meanwhile == "run elsewhere" else graph).invoke({"notes": ["New"]}, config)
+        if meanwhile == "run and copy":
+            copy_first(graph, config)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph, other = (graph_of(lambda state: {}, kind(fastpaca)) for kind in (Late, FastpacaSaver))
+    if original == "imported":
+        import_notes(other.checkpointer, config, ["Secret"])
+    else:
+        other.invoke({"notes": ["Secret"]}, config, durability="exit" if original == "only" else "sync")
+    with pytest.raises(Refused, match="erased"):
+        copy_first(graph, config) if original == "first" else graph.update_state(config, None, "__copy__")
+    history = list(other.get_state_history(config))
+    assert "Secret" not in str(history) and bool(history) == meanwhile.startswith("run")
+
+
+class Opaque:
+    """Is equal only to itself."""
+
+
+@pytest.mark.parametrize("note", ["New", Opaque()], ids=["text", "object"])
+def test_the_first_checkpoint_of_a_cleared_chat_can_be_copied(fastpaca, note):
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca, serde=JsonPlusSerializer(pickle_fallback=True)))
+    graph.update_state(import_notes(saver, config, ["Secret"]), None, "__copy__")
+    fastpaca.conversation("chat").clear()
+    graph.invoke({"notes": [note]}, config)
+    *_, first = graph.get_state_history(config)
+    for start in first.config, copy_first(graph, config):
+        assert list(map(type, graph.invoke(None, start)["notes"])) == [type(note)]
+
+
+def test_a_history_with_a_copy_is_imported_into_a_cleared_chat(fastpaca):
+    config = {"configurable": {"thread_id": "chat", "checkpoint_ns": ""}}
+    source = graph_of(lambda state: {}, InMemorySaver())
+    source.invoke({"notes": ["Imported"]}, config)
+    source.invoke(None, copy_first(source, config))
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, config)
+    fastpaca.conversation("chat").clear()
+    assert saver.get(config) is None
+    history = list(source.checkpointer.list(config))
     for each in history:
         saver.put(each.parent_config or config, each.checkpoint, each.metadata, each.checkpoint["channel_versions"])
     assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
 
 
-def test_a_copy_of_the_first_checkpoint_stays_out(fastpaca):
-    class Late(FastpacaSaver):
-        def put(self, config, checkpoint, metadata, versions):
-            if metadata["source"] == "fork":
-                fastpaca.conversation("chat").clear()
-            return super().put(config, checkpoint, metadata, versions)
+def test_failed_first_runs_do_not_accumulate(fastpaca, monkeypatch):
+    monkeypatch.setattr("fastpaca.langgraph._origins.BRIEF_MAX", 5)
+    graph = graph_of(lambda state: {}, FastpacaSaver(FastpacaMiddleware(fastpaca)))
+    contexts = weakref.WeakSet()
+    for _ in range(20):
+        contexts.add(context := Opaque())
+        with pytest.raises(EmptyInputError):
+            graph.invoke(None, {"configurable": {"thread_id": "chat"}}, context=context)
+    gc.collect()
+    assert len(contexts) <= 5
 
-    config = {"configurable": {"thread_id": "chat"}}
-    graph = graph_of(lambda state: {}, saver := Late(fastpaca))
-    graph.invoke({"notes": ["Secret"]}, config)
-    *_, first = graph.get_state_history(config)
-    with pytest.raises(Refused, match="erased"):
-        graph.update_state(first.config, None, "__copy__")
-    assert not list(saver.list(config))
+
+REMOTE_RUN = """
+import json, sys
+from fastpaca import Fastpaca
+from fastpaca.langgraph import FastpacaSaver
+from langgraph.graph import START, StateGraph
+
+url, key, config = sys.argv[1:]
+builder = StateGraph(dict).add_node("node", lambda state: state).add_edge(START, "node")
+graph = builder.compile(FastpacaSaver(Fastpaca(url, key)))
+graph.invoke({"text": "Remote"}, json.loads(config), durability="exit")
+"""
+
+
+def test_another_process_ignores_the_note_in_forwarded_metadata(fastpaca):
+    def record(state, config):
+        forwarded.update(config["metadata"])
+
+    config, forwarded = {"configurable": {"thread_id": "chat"}}, {}
+    graph_of(record, saver := FastpacaSaver(fastpaca)).invoke({"notes": []}, config, durability="exit")
+    assert any(key.startswith("__fastpaca") for key in forwarded)
+    # Like the thread of a `RemoteGraph` on another server, the cleared thread has the same ID and another origin.
+    fastpaca.conversation("chat").clear()
+    remote = json.dumps(config | {"metadata": forwarded})
+    subprocess.run([sys.executable, "-c", REMOTE_RUN, fastpaca.url, fastpaca.key, remote], check=True)
+    assert "Remote" in str(saver.get(config))
 
 
 @pytest.mark.parametrize("checkpoint", ["latest", "first", "imported"])
@@ -403,8 +556,7 @@ def test_an_update_in_progress_stays_out(fastpaca, checkpoint):
     builder = StateGraph(Notes).add_node("node", lambda state: {}).add_edge(START, "node")
     graph = builder.add_conditional_edges("node", route).compile(saver := FastpacaSaver(fastpaca))
     if checkpoint == "imported":
-        imported = empty_checkpoint() | {"channel_values": {"notes": ["Secret"]}, "channel_versions": {"notes": 1}}
-        old = saver.put(config, imported, {"source": "input", "step": -1}, {"notes": 1})
+        old = import_notes(saver, config, ["Secret"])
     else:
         graph.invoke({"notes": ["Secret"]}, config)
         old = list(graph.get_state_history(config))[0 if checkpoint == "latest" else -1].config

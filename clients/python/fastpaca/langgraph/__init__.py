@@ -43,7 +43,8 @@ from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
-from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint
+from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
+from ._origins import Identity, Origins
 from ._thread import Place, Thread, config_of
 
 if TYPE_CHECKING:
@@ -106,6 +107,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
                 "Encrypt the server's disk instead, or use the saver without the middleware"
             )
         self._threads: dict[str, Thread] = {}
+        self._origins = Origins()
         self._lock = threading.Lock()
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
@@ -318,7 +320,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         with self._lock:
             threads = self._threads
             store = self._store
-            thread = threads.pop(id, None) or Thread(store.conversation(id), store.keeps_messages, store.outage(id))
+            thread = threads.pop(id, None)
+            thread = thread or Thread(store.conversation(id), store.keeps_messages, store.outage(id), self._origins)
             threads[id] = thread
             size = sum(each.bytes for each in threads.values())
             while len(threads) > 1 and (size > self._store.cache_bytes or len(threads) > CACHED_THREADS):
@@ -332,7 +335,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     async def _get(self, config: RunnableConfig, refresh: bool = True) -> CheckpointTuple | None:
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
-        found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), refresh=refresh)
+        root = root_checkpoint(config)
+        found = await thread.get(self.serde, thread_id, namespace, id, root, run_of(config), refresh=refresh)
         if refresh and not namespace and thread.outage.is_ending:
             # Clear the record of a server outage that an earlier run has left, so that failed requests are retried
             # again. Each run begins with the read above, and its success shows that the server is reachable.
@@ -345,7 +349,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         found = await self._get(config)
         if not exists:
             found = None
-        if not place_of(config)[1] and _framework.is_of_run(config):
+        if not place_of(config)[1] and _framework.begins_run(config):
             await self._begin_run(config, found.checkpoint["id"] if found else None)
         return found
 
@@ -364,12 +368,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         # If the run saves only at its end, retry through an outage for as long as that save would.
         with writing(thread, has_results=saves_at_exit):
             await self._check_owner(config, writes=True)
-            origin = await thread.begin(self.serde, found, metadata_of(config))
+            origin = await thread.begin(self.serde, found, metadata_of(config), run_of(config))
         if saves_at_exit:
             _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
         else:
-            runtime = _framework.runtime_of(config)
-            thread.first_runs[id(runtime)] = runtime, origin
+            self._origins.brief.set(self._store.id_of(thread_id), Identity(_framework.runtime_of(config)), origin)
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:
         return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))
@@ -427,14 +430,15 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
         thread = self._thread(thread_id)
-        run = id(_framework.runtime_of(config))
-        origin = thread.first_runs[run][1] if run in thread.first_runs else self._origin_of_run(config)
+        first_run = self._store.id_of(thread_id), Identity(_framework.runtime_of(config))
+        origin = self._origins.brief.get(*first_run) or self._origin_of_run(config)
+        run = run_of(config)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
-            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, origin):
+            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, origin, run):
                 await self._report_pause(saved)
-        thread.first_runs.pop(run, None)
+        self._origins.brief.set(*first_run, None)
         return saved
 
     async def _put_writes(
@@ -448,7 +452,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         origin = self._origin_of_run(config)
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
-            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, origin):
+            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, origin, run_of(config)):
                 await self._report_pause(config)
 
     async def _report_pause(self, config: RunnableConfig) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 from .._adapters.versions import assume, importing, verify
+from ._origins import Identity
 
 __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry", "TranscriptRef", "TranscriptWrite"]
 
@@ -91,36 +92,41 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
     return bool(config["configurable"].get("__pregel_durability") == "exit")
 
 
-def is_of_run(config: RunnableConfig) -> bool:
-    """Whether a run reads with this config. `get_state` passes the application's config, or that of a run's task."""
-    if "__pregel_task_id" not in config["configurable"]:
-        return control_of(config) is not None
-    # The config is a copy of a task's. With the current task's own runtime, it is certainly not a new run's. Otherwise
-    # it may be, which is assumed only under `durability="exit"`, where nothing else would show a clear.
-    return saves_only_at_exit(config) and runtime_of(config) is not runtime_of(ensure_config())
+def run_of(config: RunnableConfig) -> Identity | None:
+    """Identifies the run that reads or writes with this config, by the `RunControl` that it shares with its subgraphs.
+
+    Returns `None` for `get_state` and `update_state`, which pass the application's config or the current task's.
+    """
+    runtime = runtime_of(config)
+    if (control := getattr(runtime, "control", None)) is None:
+        return None
+    return None if is_of_task(config) and runtime is runtime_of(ensure_config()) else Identity(control)
+
+
+def is_of_task(config: RunnableConfig) -> bool:
+    """Whether this is a task's config, or is derived from one."""
+    return "__pregel_task_id" in config["configurable"]
+
+
+def begins_run(config: RunnableConfig) -> bool:
+    """Whether a read with this config begins a run, for which a missing conversation may be created."""
+    # A task may pass its config to `get_state` in a worker thread, which looks like a new run. So assume one only under
+    # `durability="exit"`, where nothing else would show a clear.
+    return run_of(config) is not None and (not is_of_task(config) or saves_only_at_exit(config))
 
 
 def note_of_run(config: RunnableConfig, conversation: str) -> str | None:
     """Returns what `set_note_of_run` has recorded for the run to which this config belongs."""
     note: str | None = config.get("metadata", {}).get(NOTE_PREFIX + conversation)
-    if note is None and config["configurable"].get("checkpoint_ns") and saves_only_at_exit(config):
-        return notes_for_subgraphs(control_of(config), conversation).get("note")
     return note
 
 
 def set_note_of_run(config: RunnableConfig, conversation: str, note: str | None) -> None:
-    """Adds a note to the config of a run's first read, from which the run and its subgraphs derive their configs."""
+    """Adds a note to the config of a run's first read, from which the run derives its other configs."""
     # Change the metadata in place where possible, because `config` is a shallow copy if the thread's ID is no string.
     if not copies_metadata():
         config["metadata"] = dict(config.get("metadata", {}))
-        notes_for_subgraphs(control_of(config), conversation)["note"] = note
     config.setdefault("metadata", {})[NOTE_PREFIX + conversation] = note
-
-
-@functools.lru_cache(maxsize=10_000)
-def notes_for_subgraphs(control: object, conversation: str) -> dict[str, str | None]:
-    """Holds a run's note where LangGraph does not pass it on to the run's subgraphs."""
-    return {}
 
 
 def runtime_of(config: RunnableConfig) -> object:
@@ -128,9 +134,14 @@ def runtime_of(config: RunnableConfig) -> object:
     return config["configurable"].get("__pregel_runtime")
 
 
-def control_of(config: RunnableConfig) -> object:
-    """Returns the `RunControl`, which a run shares with its subgraphs."""
-    return getattr(runtime_of(config), "control", None)
+def copy_key(metadata: Mapping[str, Any]) -> Identity | None:
+    """Returns a key that a checkpoint shares with its `__copy__`, or `None` if it was built without `parents`."""
+    return Identity(metadata["parents"]) if "parents" in metadata else None
+
+
+def is_copy(metadata: Mapping[str, Any], new_versions: Mapping[str, Any]) -> bool:
+    """Whether LangGraph has just copied this checkpoint. An import of such a copy lists its channels as new."""
+    return metadata.get("source") == "fork" and not new_versions
 
 
 def is_seed(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> bool:

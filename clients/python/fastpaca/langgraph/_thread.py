@@ -6,7 +6,7 @@ A process keeps its in-memory copy of the thread's entries, the mirror, between 
 from __future__ import annotations
 
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Hashable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar, cast
@@ -46,11 +46,14 @@ from ._framework import (
     TranscriptRef,
     TranscriptWrite,
     begins_empty,
+    copy_key,
     delta_channels,
+    is_copy,
     is_seed,
     parents_of,
     root_of,
 )
+from ._origins import Identity, Origins
 from ._values import Known, Values
 
 T = TypeVar("T")
@@ -64,6 +67,8 @@ Keeps = Callable[[Place, Mapping[str, Any]], bool]
 PRUNED = Node(Kind.DICT, ())
 # Stands for the origin of a checkpoint that was not stored because its thread had been cleared. No thread has it.
 REJECTED = "rejected"
+# Marks the record of a checkpoint that the application has built itself.
+SEED = "seed"
 
 
 @dataclass(eq=False)
@@ -74,6 +79,7 @@ class Writes:
     values: Sequence[Any]
     # The result of `Thread.begin`, if the task's run has called it.
     origin: str | None
+    run: Identity | None
     is_stored: bool = False
 
     def encode(self, values: Values) -> Node:
@@ -161,26 +167,20 @@ class Saved:
 class Thread:
     """Reads and writes one LangGraph thread's checkpoints.
 
-    Operations run one at a time, because each relies on the entries that earlier operations have stored.
+    Operations run one at a time, because each relies on the entries that earlier operations have stored. Their
+    argument `run` identifies the run on whose behalf they are called, if any.
     """
 
-    def __init__(self, chat: Chat, refers: bool, outage: Outage) -> None:
+    def __init__(self, chat: Chat, refers: bool, outage: Outage, origins: Origins) -> None:
         self.outage = outage
         self._chat = chat
+        self._origins = origins
         self._refers = refers
         self._lock = threading.Lock()
         self._unlocked = chat.signal()
         # Whether the current run has read or written any checkpoint entries. If so, and the thread is later found
         # empty, its checkpoints were erased or deleted during the run.
         self._had_entries = False
-        # The checkpoints from which a run of this process may continue, each with the thread's origin when it was read
-        # or stored. They identify an old run even after a newer one has used the cleared thread.
-        self._continued: dict[Place, str | None] = {}
-        # Those of them that the application has built itself.
-        self._seeds: set[Place] = set()
-        # The runs that began with an empty state and have stored no checkpoint yet: each one's `Runtime`, by its `id`,
-        # and the thread's origin at that time.
-        self.first_runs: dict[int, tuple[object, str | None]] = {}
         # The `owned_by` metadata that the last check has verified for this conversation.
         self.owner: object = None
         # The keys that this process has merged into the conversation's metadata.
@@ -277,7 +277,15 @@ class Thread:
         return saved is not None and any(channel == INTERRUPT for _, channel, _ in saved.pending())
 
     async def get(
-        self, serde: Serde, thread_id: Any, namespace: str, id: str | None, root: str | None, *, refresh: bool = True
+        self,
+        serde: Serde,
+        thread_id: Any,
+        namespace: str,
+        id: str | None,
+        root: str | None,
+        run: Identity | None,
+        *,
+        refresh: bool = True,
     ) -> CheckpointTuple | None:
         """Returns the checkpoint `id`, or else the namespace's latest. Returns `None` if it is missing or was pruned.
 
@@ -285,6 +293,8 @@ class Thread:
         """
 
         async def work(values: Values) -> CheckpointTuple | None:
+            if run and refresh and not namespace:
+                self._remember(run)
             found = id or self._latest.get(namespace, "")
             # Check that the checkpoint's entries are in memory. Skip the check if a subgraph has no known checkpoint,
             # and the outermost graph's step is recent enough that all its entries are loaded. Such a subgraph has not
@@ -293,7 +303,7 @@ class Thread:
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
                 return None
-            self._continued[namespace, found] = self._entries.origin
+            self._remember((namespace, found))
             channels = saved.channels
             pending = saved.pending()
             await values.load([*channels.values(), *(value for _, _, value in pending)])
@@ -302,7 +312,9 @@ class Thread:
             checkpoint["channel_values"] = {name: values.decode(node) for name, node in channels.items()}
             metadata = saved.metadata(values)
             if is_seed(checkpoint, metadata):
-                self._seeds.add((namespace, found))
+                self._remember((SEED, (namespace, found)))
+            if refresh:
+                self._origins.brief.set(self._chat.id, copy_key(metadata) or (SEED, namespace), self._entries.origin)
             return CheckpointTuple(
                 config_of(thread_id, namespace, found),
                 checkpoint,
@@ -366,7 +378,9 @@ class Thread:
     async def transcript(self, serde: Serde, ref: TranscriptRef) -> Transcript:
         return await self._run(serde, lambda values: values.transcript(ref))
 
-    async def begin(self, serde: Serde, found: str | None, metadata: Mapping[str, Any]) -> str | None:
+    async def begin(
+        self, serde: Serde, found: str | None, metadata: Mapping[str, Any], run: Identity | None
+    ) -> str | None:
         """Returns the thread's origin, and first gives an empty thread one, which a clear then removes.
 
         If the conversation is missing, creates it with `metadata`. Raises if the thread was cleared since the run has
@@ -379,6 +393,8 @@ class Thread:
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
                 await self._entries.send()
+            if run:
+                self._remember(run)
             return self._entries.origin
 
         return await self._run(serde, work)
@@ -393,6 +409,7 @@ class Thread:
         new_versions: ChannelVersions,
         conversation_metadata: Mapping[str, Any],
         origin: str | None,
+        run: Identity | None,
     ) -> bool:
         """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused.
 
@@ -402,11 +419,19 @@ class Thread:
         async def work(values: Values) -> bool:
             if self._has_other_origin(origin):
                 raise self._erased()
-            if namespace and (root_id := root_of(metadata)):
-                self._check_not_erased(("", root_id))
-            if parent_id or metadata.get("source") == "fork":
+            if parent_id or metadata.get("source") == "fork" or (namespace and root_of(metadata)):
                 self._check_not_erased()
-            follows = parent_id and self._check_parent((namespace, parent_id), checkpoint, metadata, origin)
+            if parent_id:
+                self._require(namespace, parent_id)
+            follows = True
+            # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
+            if self._recall((namespace, checkpoint["id"])) in (None, REJECTED):
+                if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id), run):
+                    raise self._erased()
+                if is_copy(metadata, new_versions):
+                    self._check_original(namespace, metadata, run)
+                if parent_id:
+                    follows = self._check_parent((namespace, parent_id), checkpoint, metadata, origin)
             if self._entries.is_head_due:
                 self._put_head(values)
             self._entries.metadata = present(**conversation_metadata)
@@ -420,7 +445,9 @@ class Thread:
             async with self._merging(conversation_metadata, begins_run):
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
-            self._continued[namespace, checkpoint["id"]] = self._entries.origin
+            self._remember((namespace, checkpoint["id"]))
+            if run and not namespace:
+                self._remember(run)
             return self._is_paused((namespace, checkpoint["id"]))
 
         try:
@@ -430,16 +457,22 @@ class Thread:
                 await self._discard(serde, (namespace, checkpoint["id"]))
             raise
 
+    def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Identity | None) -> None:
+        """Raises if a copy was made of a checkpoint from before a clear. A copy does not name its original."""
+        origin = self._origins.brief.get(self._chat.id, copy_key(metadata))
+        if origin is None and not run:
+            # The original may have had no `parents`.
+            origin = self._origins.brief.get(self._chat.id, (SEED, namespace))
+        if self._has_other_origin(origin):
+            raise self._erased()
+
     def _check_parent(
         self, parent: Place, checkpoint: Checkpoint, metadata: Mapping[str, Any], origin: str | None
     ) -> bool:
         """Raises if a checkpoint continues a state from before a clear. Returns whether it keeps its parent."""
-        self._require(*parent)
-        # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
-        is_restored = self._continued.get((parent[0], checkpoint["id"]), REJECTED) != REJECTED
-        if is_restored or not self._is_lost(parent):
+        if not self._is_lost(parent):
             return True
-        if origin or begins_empty(checkpoint, metadata, follows_seed=parent in self._seeds):
+        if origin or begins_empty(checkpoint, metadata, follows_seed=self._recall((SEED, parent)) is not None):
             # The state is newer than the clear, and only the application's config is older.
             return False
         raise self._erased()
@@ -473,25 +506,34 @@ class Thread:
         async def has_arrived(values: Values) -> bool:
             return not all(keeps(place, saved.metadata(values)) for place, saved in self._saved.items())
 
-        self._continued[rejected] = REJECTED
+        self._origins.lasting.set(self._chat.id, rejected, REJECTED)
         if await self._run(serde, has_arrived):
             await self.prune(serde, keeps)
 
     async def put_writes(
-        self, serde: Serde, place: Place, writes: Sequence[tuple[str, Any]], task: str, path: str, origin: str | None
+        self,
+        serde: Serde,
+        place: Place,
+        writes: Sequence[tuple[str, Any]],
+        task: str,
+        path: str,
+        origin: str | None,
+        run: Identity | None,
     ) -> bool:
         """Stores a task's writes.
 
         Returns whether the graph is now paused: the writes contain an interrupt, and their checkpoint is stored too.
         """
         targets = tuple((WRITES_IDX_MAP.get(channel, at), channel) for at, (channel, _) in enumerate(writes))
-        own = Writes(WritesDetail(*place, task, path, targets), [value for _, value in writes], origin)
+        own = Writes(WritesDetail(*place, task, path, targets), [value for _, value in writes], origin, run)
 
         async def work(values: Values) -> bool:
             if own.is_stored:
                 return False
             self._check_not_erased()
             if self._is_late(own):
+                if not run:
+                    raise self._erased()
                 # The run's next checkpoint raises.
                 return False
             await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
@@ -523,11 +565,22 @@ class Thread:
     def _is_late(self, writes: Writes) -> bool:
         """Whether a task's writes come from a run that began before the thread was cleared or deleted."""
         place = writes.detail.namespace, writes.detail.checkpoint_id
-        return self._has_other_origin(writes.origin) or self._is_lost(place)
+        return self._has_other_origin(writes.origin) or self._is_lost(place, writes.run)
 
-    def _is_lost(self, place: Place) -> bool:
-        """Whether a checkpoint that this process has met is gone with its whole thread, and was not merely pruned."""
-        return not self._find(*place) and self._has_other_origin(self._continued.get(place))
+    def _is_lost(self, place: Place, run: Identity | None = None) -> bool:
+        """Whether a checkpoint is gone with its whole thread, and was not merely pruned.
+
+        A checkpoint that the saver has not met has the origin of its run. LangGraph saves in the background, and once a
+        checkpoint is rejected, it skips the later ones but still runs their tasks.
+        """
+        origin = self._recall(place)
+        return not self._find(*place) and self._has_other_origin(self._recall(run) if origin is None else origin)
+
+    def _remember(self, key: Hashable) -> None:
+        self._origins.lasting.set(self._chat.id, key, self._entries.origin)
+
+    def _recall(self, key: Hashable) -> str | None:
+        return self._origins.lasting.get(self._chat.id, key)
 
     def _has_other_origin(self, origin: str | None) -> bool:
         """Whether the thread has certainly been cleared or deleted since it had this origin."""
