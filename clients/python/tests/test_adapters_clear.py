@@ -26,6 +26,7 @@ from fastpaca.langgraph import FastpacaSaver
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
+from langgraph.channels.delta import DeltaChannel
 from langgraph.checkpoint.base import empty_checkpoint
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
@@ -386,10 +387,26 @@ def test_an_application_restores_the_checkpoints_of_a_deleted_thread(fastpaca):
     assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
 
 
-@pytest.mark.parametrize("store", [lambda client: client, FastpacaMiddleware], ids=["alone", "middleware"])
+class Renaming(FastpacaSaver):
+    """Stores every thread as "chat"."""
+
+    def get_tuple(self, config):
+        return super().get_tuple(self.renamed(config))
+
+    def put(self, config, *arguments):
+        return super().put(self.renamed(config), *arguments)
+
+    def put_writes(self, config, *arguments):
+        super().put_writes(self.renamed(config), *arguments)
+
+    def renamed(self, config):
+        return config | {"configurable": config["configurable"] | {"thread_id": "chat"}}
+
+
+@pytest.mark.parametrize("kind", ["alone", "middleware", "renaming"])
 @pytest.mark.parametrize("meanwhile", ["nothing", "run"])
 @pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
-def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, store, meanwhile, is_first):
+def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, meanwhile, is_first):
     def work(state):
         if state["notes"][-1] == "Secret":
             until(lambda: saved_notes(saver, config) == state["notes"])
@@ -400,10 +417,12 @@ def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, store, meanwhi
         if meanwhile == "run":
             graph.invoke({"notes": ["New"]}, config)
 
-    config = {"configurable": {"thread_id": "chat"}}
+    config = {"configurable": {"thread_id": "alias" if kind == "renaming" else "chat"}}
+    store = FastpacaMiddleware(fastpaca) if kind == "middleware" else fastpaca
+    saver = Renaming(store) if kind == "renaming" else FastpacaSaver(store)
     steps = [("work", work), ("route", lambda state: {}), ("inner", graph_of(lambda state: state, True))]
     builder = StateGraph(Notes).add_sequence([*steps, ("repeat", lambda state: state)]).add_edge(START, "work")
-    graph = builder.compile(saver := FastpacaSaver(store(fastpaca)))
+    graph = builder.compile(saver)
     if not is_first:
         graph.invoke({"notes": ["Secret too"]}, config)
     with pytest.raises(Refused, match="erased"):
@@ -427,13 +446,40 @@ def test_a_run_stays_out_although_its_thread_has_left_the_cache(fastpaca, monkey
     assert not stored(fastpaca)
 
 
+class Deltas(TypedDict):
+    notes: Annotated[list[str], DeltaChannel(lambda old, new: [*old, *itertools.chain(*new)])]
+
+
+@pytest.mark.parametrize("durability", ["async", "exit"])
+@pytest.mark.parametrize("meanwhile", ["nothing", "run"])
+def test_the_deltas_of_a_subgraph_stay_out(fastpaca, durability, meanwhile):
+    def work(state):
+        if state["notes"] == ["Secret"]:
+            until(lambda: durability == "exit" or saved_notes(graph.checkpointer, config) == state["notes"])
+            contextvars.Context().run(interfere)
+        inner.invoke(state)
+
+    def interfere():
+        fastpaca.conversation(7).clear()
+        if meanwhile == "run":
+            graph.invoke({"notes": ["New"]}, config, durability=durability)
+
+    config = {"configurable": {"thread_id": 7}}
+    inner = StateGraph(Deltas).add_node("note", lambda state: {}).add_edge(START, "note").compile(True)
+    graph = graph_of(work, FastpacaSaver(fastpaca))
+    with pytest.raises(Refused, match="erased"):
+        graph.invoke({"notes": ["Secret"]}, config, durability=durability)
+    assert b"Secret" not in stored(fastpaca, 7)
+
+
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
-def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability):
-    def delegate(state):
+@pytest.mark.parametrize("is_copied", [False, True], ids=["new config", "copied config"])
+def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability, is_copied):
+    def delegate(state, config):
+        scratch = copied(config, "scratch") if is_copied else {"configurable": {"thread_id": "scratch"}}
         for _ in range(3):
             fastpaca.conversation("scratch").clear()
-            result = helper.invoke({"notes": ["Task"]}, {"configurable": {"thread_id": "scratch"}})
-            assert set(result["notes"]) == {"Task"}
+            assert set(helper.invoke({"notes": ["Task"]}, scratch)["notes"]) == {"Task"}
 
     helper = graph_of(graph_of(lambda state: {}, None), saver := FastpacaSaver(fastpaca))
     graph_of(delegate, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability)

@@ -43,7 +43,7 @@ from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
-from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
+from ._framework import ERROR, Run, Transcript, TranscriptRef, encrypts, root_checkpoint
 from ._origins import Identity, Origins
 from ._thread import Place, Thread, config_of
 
@@ -336,7 +336,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         root = root_checkpoint(config)
-        found = await thread.get(self.serde, thread_id, namespace, id, root, run_of(config), refresh=refresh)
+        found = await thread.get(self.serde, thread_id, namespace, id, root, self._run_of(config), refresh=refresh)
         if refresh and not namespace and thread.outage.is_ending:
             # Clear the record of a server outage that an earlier run has left, so that failed requests are retried
             # again. Each run begins with the read above, and its success shows that the server is reachable.
@@ -368,11 +368,23 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         # If the run saves only at its end, retry through an outage for as long as that save would.
         with writing(thread, has_results=saves_at_exit):
             await self._check_owner(config, writes=True)
-            origin = await thread.begin(self.serde, found, metadata_of(config), run_of(config))
+            origin = await thread.begin(self.serde, found, metadata_of(config), self._run_of(config))
         if saves_at_exit:
             _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
         else:
-            self._origins.brief.set(self._store.id_of(thread_id), Identity(_framework.runtime_of(config)), origin)
+            self._origins.brief[self._store.id_of(thread_id), Identity(_framework.runtime_of(config))] = origin
+
+    def _run_of(self, config: RunnableConfig) -> Run | None:
+        if (run := _framework.run_of(config)) is None:
+            return None
+        thread_id, namespace, _ = place_of(config)
+        id = self._store.id_of(thread_id)
+        if not _framework.is_of_task(config):
+            self._origins.conversations[run.control] = id
+        elif namespace and self._origins.conversations[run.control] == id:
+            # The subgraph may only seem to run on another thread, because a wrapper of the saver rewrites thread IDs.
+            return run._replace(is_subgraph=True)
+        return run
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:
         return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))
@@ -431,14 +443,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         merged = metadata_of(config)
         thread = self._thread(thread_id)
         first_run = self._store.id_of(thread_id), Identity(_framework.runtime_of(config))
-        origin = self._origins.brief.get(*first_run) or self._origin_of_run(config)
-        run = run_of(config)
+        origin = self._origins.brief[first_run] or self._origin_of_run(config)
+        run = self._run_of(config)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
             if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, origin, run):
                 await self._report_pause(saved)
-        self._origins.brief.set(*first_run, None)
+        self._origins.brief[first_run] = None
         return saved
 
     async def _put_writes(
@@ -450,9 +462,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         origin = self._origin_of_run(config)
+        run = self._run_of(config)
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
-            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, origin, run_of(config)):
+            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, origin, run):
                 await self._report_pause(config)
 
     async def _report_pause(self, config: RunnableConfig) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import secrets
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypedDict
 
 from .._adapters.versions import assume, importing, verify
 from ._origins import Identity
@@ -92,15 +92,25 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
     return bool(config["configurable"].get("__pregel_durability") == "exit")
 
 
-def run_of(config: RunnableConfig) -> Identity | None:
-    """Identifies the run that reads or writes with this config, by the `RunControl` that it shares with its subgraphs.
+class Run(NamedTuple):
+    """A graph's run, on whose behalf LangGraph reads or writes."""
 
-    Returns `None` for `get_state` and `update_state`, which pass the application's config or the current task's.
-    """
+    # The `RunControl`, which a run shares with its subgraphs.
+    control: Identity
+    # Whether the graph is part of another one's run on the same thread.
+    is_subgraph: bool
+
+
+def run_of(config: RunnableConfig) -> Run | None:
+    """Returns `None` for `get_state` and `update_state`, which pass the application's config or the current task's."""
     runtime = runtime_of(config)
-    if (control := getattr(runtime, "control", None)) is None:
+    control = getattr(runtime, "control", None)
+    if control is None or (is_of_task(config) and runtime is runtime_of(ensure_config())):
         return None
-    return None if is_of_task(config) and runtime is runtime_of(ensure_config()) else Identity(control)
+    # A subgraph's runtime describes the task that has invoked it, which may have passed another `thread_id`.
+    outer_thread = getattr(getattr(runtime, "execution_info", None), "thread_id", None)
+    given = config["configurable"]
+    return Run(Identity(control), bool(given.get("checkpoint_ns")) and str(outer_thread) == str(given["thread_id"]))
 
 
 def is_of_task(config: RunnableConfig) -> bool:

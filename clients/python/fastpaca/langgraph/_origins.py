@@ -5,7 +5,7 @@ whatever LangGraph carries from the one to the other:
 
     A write of                        carries
     a run or an `update_state`        the ID of the checkpoint from which it continues
-    a subgraph or a task              the run's `RunControl`, if that checkpoint was never saved
+    a subgraph or a task              the run's `RunControl`
     a thread's first checkpoint       the run's `Runtime`
     a `__copy__`                      the `parents` of the original's metadata
 
@@ -21,6 +21,7 @@ from collections.abc import Hashable
 # About 20 MB, or the checkpoints of several thousand runs.
 LASTING_MAX = 50_000
 BRIEF_MAX = 2_048
+RUNS_MAX = 10_000
 
 
 class Identity:
@@ -39,29 +40,28 @@ class Identity:
 
 
 class Records:
-    """Maps a conversation's ID and a key to an origin. Keeps only the latest `limit` records."""
+    """A thread-safe dictionary that keeps only its latest `limit` items. A missing item is `None`."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._origins = OrderedDict[tuple[str, Hashable], str | None]()
+        self._items = OrderedDict[Hashable, str]()
         self._lock = threading.Lock()
 
-    def get(self, conversation: str, key: Hashable) -> str | None:
+    def __getitem__(self, key: Hashable) -> str | None:
         with self._lock:
-            return self._origins.get((conversation, key))
+            return self._items.get(key)
 
-    def set(self, conversation: str, key: Hashable, origin: str | None) -> None:
-        """Records an origin. `None`, the origin of an empty thread, removes the record."""
+    def __setitem__(self, key: Hashable, value: str | None) -> None:
         with self._lock:
-            self._origins.pop((conversation, key), None)
-            if origin is not None:
-                self._origins[conversation, key] = origin
-            if len(self._origins) > self._limit:
-                self._origins.popitem(last=False)
+            self._items.pop(key, None)
+            if value is not None:
+                self._items[key] = value
+            if len(self._items) > self._limit:
+                self._items.popitem(last=False)
 
 
 class Origins:
-    """The records of one saver."""
+    """The records of one saver. The key of an origin is a conversation's ID and what a write carries."""
 
     def __init__(self) -> None:
         # For checkpoints and runs, whose next write may follow a slow node.
@@ -69,3 +69,5 @@ class Origins:
         # For first checkpoints and copies, which are saved right after the read. The limit is low because a `Runtime`
         # holds the application's context, and stays on record if its run fails first.
         self.brief = Records(BRIEF_MAX)
+        # The ID of the conversation in which each `RunControl`'s outermost graph runs.
+        self.conversations = Records(RUNS_MAX)

@@ -42,6 +42,7 @@ from ._entries import (
 )
 from ._framework import (
     INTERRUPT,
+    Run,
     Transcript,
     TranscriptRef,
     TranscriptWrite,
@@ -53,7 +54,7 @@ from ._framework import (
     parents_of,
     root_of,
 )
-from ._origins import Identity, Origins
+from ._origins import Origins
 from ._values import Known, Values
 
 T = TypeVar("T")
@@ -79,7 +80,7 @@ class Writes:
     values: Sequence[Any]
     # The result of `Thread.begin`, if the task's run has called it.
     origin: str | None
-    run: Identity | None
+    run: Run | None
     is_stored: bool = False
 
     def encode(self, values: Values) -> Node:
@@ -167,8 +168,7 @@ class Saved:
 class Thread:
     """Reads and writes one LangGraph thread's checkpoints.
 
-    Operations run one at a time, because each relies on the entries that earlier operations have stored. Their
-    argument `run` identifies the run on whose behalf they are called, if any.
+    Operations run one at a time, because each relies on the entries that earlier operations have stored.
     """
 
     def __init__(self, chat: Chat, refers: bool, outage: Outage, origins: Origins) -> None:
@@ -283,7 +283,7 @@ class Thread:
         namespace: str,
         id: str | None,
         root: str | None,
-        run: Identity | None,
+        run: Run | None,
         *,
         refresh: bool = True,
     ) -> CheckpointTuple | None:
@@ -293,8 +293,8 @@ class Thread:
         """
 
         async def work(values: Values) -> CheckpointTuple | None:
-            if run and refresh and not namespace:
-                self._remember(run)
+            if refresh:
+                self._remember_run(run)
             found = id or self._latest.get(namespace, "")
             # Check that the checkpoint's entries are in memory. Skip the check if a subgraph has no known checkpoint,
             # and the outermost graph's step is recent enough that all its entries are loaded. Such a subgraph has not
@@ -314,7 +314,7 @@ class Thread:
             if is_seed(checkpoint, metadata):
                 self._remember((SEED, (namespace, found)))
             if refresh:
-                self._origins.brief.set(self._chat.id, copy_key(metadata) or (SEED, namespace), self._entries.origin)
+                self._origins.brief[self._chat.id, copy_key(metadata) or (SEED, namespace)] = self._entries.origin
             return CheckpointTuple(
                 config_of(thread_id, namespace, found),
                 checkpoint,
@@ -378,9 +378,7 @@ class Thread:
     async def transcript(self, serde: Serde, ref: TranscriptRef) -> Transcript:
         return await self._run(serde, lambda values: values.transcript(ref))
 
-    async def begin(
-        self, serde: Serde, found: str | None, metadata: Mapping[str, Any], run: Identity | None
-    ) -> str | None:
+    async def begin(self, serde: Serde, found: str | None, metadata: Mapping[str, Any], run: Run | None) -> str | None:
         """Returns the thread's origin, and first gives an empty thread one, which a clear then removes.
 
         If the conversation is missing, creates it with `metadata`. Raises if the thread was cleared since the run has
@@ -393,8 +391,7 @@ class Thread:
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
                 await self._entries.send()
-            if run:
-                self._remember(run)
+            self._remember_run(run)
             return self._entries.origin
 
         return await self._run(serde, work)
@@ -409,7 +406,7 @@ class Thread:
         new_versions: ChannelVersions,
         conversation_metadata: Mapping[str, Any],
         origin: str | None,
-        run: Identity | None,
+        run: Run | None,
     ) -> bool:
         """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused.
 
@@ -417,7 +414,7 @@ class Thread:
         """
 
         async def work(values: Values) -> bool:
-            if self._has_other_origin(origin):
+            if self._has_other_origin(origin) or (run and run.is_subgraph and self._is_old(run)):
                 raise self._erased()
             if parent_id or metadata.get("source") == "fork" or (namespace and root_of(metadata)):
                 self._check_not_erased()
@@ -426,7 +423,7 @@ class Thread:
             follows = True
             # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
             if self._recall((namespace, checkpoint["id"])) in (None, REJECTED):
-                if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id), run):
+                if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id)):
                     raise self._erased()
                 if is_copy(metadata, new_versions):
                     self._check_original(namespace, metadata, run)
@@ -446,8 +443,7 @@ class Thread:
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             self._remember((namespace, checkpoint["id"]))
-            if run and not namespace:
-                self._remember(run)
+            self._remember_run(run)
             return self._is_paused((namespace, checkpoint["id"]))
 
         try:
@@ -457,12 +453,12 @@ class Thread:
                 await self._discard(serde, (namespace, checkpoint["id"]))
             raise
 
-    def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Identity | None) -> None:
+    def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Run | None) -> None:
         """Raises if a copy was made of a checkpoint from before a clear. A copy does not name its original."""
-        origin = self._origins.brief.get(self._chat.id, copy_key(metadata))
+        origin = self._origins.brief[self._chat.id, copy_key(metadata)]
         if origin is None and not run:
             # The original may have had no `parents`.
-            origin = self._origins.brief.get(self._chat.id, (SEED, namespace))
+            origin = self._origins.brief[self._chat.id, (SEED, namespace)]
         if self._has_other_origin(origin):
             raise self._erased()
 
@@ -506,7 +502,7 @@ class Thread:
         async def has_arrived(values: Values) -> bool:
             return not all(keeps(place, saved.metadata(values)) for place, saved in self._saved.items())
 
-        self._origins.lasting.set(self._chat.id, rejected, REJECTED)
+        self._origins.lasting[self._chat.id, rejected] = REJECTED
         if await self._run(serde, has_arrived):
             await self.prune(serde, keeps)
 
@@ -518,7 +514,7 @@ class Thread:
         task: str,
         path: str,
         origin: str | None,
-        run: Identity | None,
+        run: Run | None,
     ) -> bool:
         """Stores a task's writes.
 
@@ -565,22 +561,30 @@ class Thread:
     def _is_late(self, writes: Writes) -> bool:
         """Whether a task's writes come from a run that began before the thread was cleared or deleted."""
         place = writes.detail.namespace, writes.detail.checkpoint_id
-        return self._has_other_origin(writes.origin) or self._is_lost(place, writes.run)
+        if (run := writes.run) and (run.is_subgraph or not self._find(*place)) and self._is_old(run):
+            return True
+        return self._has_other_origin(writes.origin) or self._is_lost(place)
 
-    def _is_lost(self, place: Place, run: Identity | None = None) -> bool:
-        """Whether a checkpoint is gone with its whole thread, and was not merely pruned.
+    def _is_lost(self, place: Place) -> bool:
+        """Whether a checkpoint that this process has met is gone with its whole thread, and was not merely pruned."""
+        return not self._find(*place) and self._has_other_origin(self._recall(place))
 
-        A checkpoint that the saver has not met has the origin of its run. LangGraph saves in the background, and once a
-        checkpoint is rejected, it skips the later ones but still runs their tasks.
+    def _is_old(self, run: Run) -> bool:
+        """Whether the thread was cleared since the run's outermost graph last read or stored a checkpoint.
+
+        Once a checkpoint is rejected, LangGraph saves no later one, but still runs their tasks and subgraphs.
         """
-        origin = self._recall(place)
-        return not self._find(*place) and self._has_other_origin(self._recall(run) if origin is None else origin)
+        return self._has_other_origin(self._recall(run.control))
+
+    def _remember_run(self, run: Run | None) -> None:
+        if run and not run.is_subgraph:
+            self._remember(run.control)
 
     def _remember(self, key: Hashable) -> None:
-        self._origins.lasting.set(self._chat.id, key, self._entries.origin)
+        self._origins.lasting[self._chat.id, key] = self._entries.origin
 
     def _recall(self, key: Hashable) -> str | None:
-        return self._origins.lasting.get(self._chat.id, key)
+        return self._origins.lasting[self._chat.id, key]
 
     def _has_other_origin(self, origin: str | None) -> bool:
         """Whether the thread has certainly been cleared or deleted since it had this origin."""
