@@ -485,6 +485,43 @@ def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability
     graph_of(delegate, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability)
 
 
+def on_thread(config, thread_id):
+    """Returns a node's config for a subgraph that runs on another thread."""
+    return config | {"configurable": config["configurable"] | {"thread_id": thread_id}}
+
+
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+@pytest.mark.parametrize("path", ["a b", "a b b", "a b c b", "b c b"])
+def test_subgraphs_on_several_threads_stay_out_of_the_cleared_one(fastpaca, durability, path):
+    def graph_on(threads):
+        def node(state, config):
+            if len(threads) == min(2, len(path.split()) - 1):
+                # Wait until the run's input is saved.
+                until(lambda: durability == "exit" or b"Secret" in stored(fastpaca, "b"))
+                fastpaca.conversation("b").clear()
+            if threads[1:]:
+                graph_on(threads[1:]).invoke(state, on_thread(config, threads[1]))
+
+        return graph_of(node, saver if threads == path.split() else True)
+
+    saver = FastpacaSaver(fastpaca)
+    graph_of(lambda state: {}, saver).invoke({"notes": ["Earlier"]}, {"configurable": {"thread_id": "b"}})
+    config = {"configurable": {"thread_id": path[0]}}
+    with pytest.raises(Refused, match="erased"):
+        graph_on(path.split()).invoke({"notes": ["Secret"]}, config, durability=durability)
+    assert not stored(fastpaca, "b")
+
+
+def test_a_subgraph_on_another_thread_is_not_part_of_an_earlier_run_there(fastpaca):
+    def node(state, config, runtime):
+        inner.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "other"}}, control=runtime.control)
+        fastpaca.conversation("other").clear()
+        return inner.invoke({"notes": ["New"]}, on_thread(config, "other"))
+
+    inner = graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca))
+    assert graph_of(node, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}) == {"notes": ["New"]}
+
+
 def import_notes(saver, config, notes):
     """Stores a checkpoint that the application has built, and returns its config."""
     checkpoint = empty_checkpoint() | {"channel_values": {"notes": notes}, "channel_versions": {"notes": 1}}

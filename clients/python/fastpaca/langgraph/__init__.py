@@ -44,7 +44,7 @@ from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
 from ._framework import ERROR, Run, Transcript, TranscriptRef, encrypts, root_checkpoint
-from ._origins import Identity, Origins
+from ._origins import SEVERAL, Identity, Origins
 from ._thread import Place, Thread, config_of
 
 if TYPE_CHECKING:
@@ -375,15 +375,17 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             self._origins.brief[self._store.id_of(thread_id), Identity(_framework.runtime_of(config))] = origin
 
     def _run_of(self, config: RunnableConfig) -> Run | None:
+        """Returns the config's run. Finds its outermost graph even if a wrapper of the saver rewrites thread IDs."""
         if (run := _framework.run_of(config)) is None:
             return None
-        thread_id, namespace, _ = place_of(config)
-        id = self._store.id_of(thread_id)
+        id = self._store.id_of(place_of(config)[0])
+        outermost = self._origins.conversations[run.control]
         if not _framework.is_of_task(config):
-            self._origins.conversations[run.control] = id
-        elif namespace and self._origins.conversations[run.control] == id:
-            # The subgraph may only seem to run on another thread, because a wrapper of the saver rewrites thread IDs.
-            return run._replace(is_subgraph=True)
+            self._origins.conversations[run.control] = id if outermost in (None, id) else SEVERAL
+        elif run.namespace and (
+            outermost == id or (outermost == SEVERAL and _framework.hides_note_from_subgraphs(config))
+        ):
+            return run._replace(enclosing=("", *run.enclosing))
         return run
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:

@@ -93,12 +93,14 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
 
 
 class Run(NamedTuple):
-    """A graph's run, on whose behalf LangGraph reads or writes."""
+    """The run of one graph or subgraph, on whose behalf LangGraph reads or writes."""
 
     # The `RunControl`, which a run shares with its subgraphs.
     control: Identity
-    # Whether the graph is part of another one's run on the same thread.
-    is_subgraph: bool
+    namespace: str
+    # The namespaces of the enclosing graphs, outermost first. A node may invoke a graph on another thread, where the
+    # empty namespace belongs to other runs. So it is included only if the outermost graph runs on this thread.
+    enclosing: tuple[str, ...]
 
 
 def run_of(config: RunnableConfig) -> Run | None:
@@ -107,10 +109,20 @@ def run_of(config: RunnableConfig) -> Run | None:
     control = getattr(runtime, "control", None)
     if control is None or (is_of_task(config) and runtime is runtime_of(ensure_config())):
         return None
-    # A subgraph's runtime describes the task that has invoked it, which may have passed another `thread_id`.
-    outer_thread = getattr(getattr(runtime, "execution_info", None), "thread_id", None)
     given = config["configurable"]
-    return Run(Identity(control), bool(given.get("checkpoint_ns")) and str(outer_thread) == str(given["thread_id"]))
+    namespace = given.get("checkpoint_ns", "")
+    # After time travel, the map also names the graph itself and its subgraphs.
+    enclosing = tuple(each for each in given.get("checkpoint_map") or () if each and not each.startswith(namespace))
+    # A subgraph's runtime describes the task that has invoked it.
+    callers_thread = getattr(getattr(runtime, "execution_info", None), "thread_id", None)
+    if namespace and not enclosing and str(callers_thread) == str(given["thread_id"]):
+        enclosing = ("",)
+    return Run(Identity(control), namespace, enclosing)
+
+
+def hides_note_from_subgraphs(config: RunnableConfig) -> bool:
+    """Whether this run has a note, which an early version of LangGraph does not pass on."""
+    return saves_only_at_exit(config) and not copies_metadata()
 
 
 def is_of_task(config: RunnableConfig) -> bool:

@@ -5,7 +5,7 @@ whatever LangGraph carries from the one to the other:
 
     A write of                        carries
     a run or an `update_state`        the ID of the checkpoint from which it continues
-    a subgraph or a task              the run's `RunControl`
+    a subgraph or a task              the run's `RunControl`, and the namespaces of the enclosing graphs
     a thread's first checkpoint       the run's `Runtime`
     a `__copy__`                      the `parents` of the original's metadata
 
@@ -22,6 +22,8 @@ from collections.abc import Hashable
 LASTING_MAX = 50_000
 BRIEF_MAX = 2_048
 RUNS_MAX = 10_000
+# Stands for the conversation of a `RunControl` that the application has used for several. No conversation has this ID.
+SEVERAL = ""
 
 
 class Identity:

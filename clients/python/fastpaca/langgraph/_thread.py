@@ -293,7 +293,7 @@ class Thread:
         """
 
         async def work(values: Values) -> CheckpointTuple | None:
-            if refresh:
+            if run and refresh:
                 self._remember_run(run)
             found = id or self._latest.get(namespace, "")
             # Check that the checkpoint's entries are in memory. Skip the check if a subgraph has no known checkpoint,
@@ -391,7 +391,8 @@ class Thread:
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
                 await self._entries.send()
-            self._remember_run(run)
+            if run:
+                self._remember_run(run)
             return self._entries.origin
 
         return await self._run(serde, work)
@@ -414,7 +415,7 @@ class Thread:
         """
 
         async def work(values: Values) -> bool:
-            if self._has_other_origin(origin) or (run and run.is_subgraph and self._is_old(run)):
+            if self._has_other_origin(origin) or (run and namespace and self._is_old(run)):
                 raise self._erased()
             if parent_id or metadata.get("source") == "fork" or (namespace and root_of(metadata)):
                 self._check_not_erased()
@@ -443,7 +444,8 @@ class Thread:
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             self._remember((namespace, checkpoint["id"]))
-            self._remember_run(run)
+            if run:
+                self._remember_run(run)
             return self._is_paused((namespace, checkpoint["id"]))
 
         try:
@@ -561,7 +563,7 @@ class Thread:
     def _is_late(self, writes: Writes) -> bool:
         """Whether a task's writes come from a run that began before the thread was cleared or deleted."""
         place = writes.detail.namespace, writes.detail.checkpoint_id
-        if (run := writes.run) and (run.is_subgraph or not self._find(*place)) and self._is_old(run):
+        if (run := writes.run) and (run.namespace or not self._find(*place)) and self._is_old(run):
             return True
         return self._has_other_origin(writes.origin) or self._is_lost(place)
 
@@ -570,15 +572,19 @@ class Thread:
         return not self._find(*place) and self._has_other_origin(self._recall(place))
 
     def _is_old(self, run: Run) -> bool:
-        """Whether the thread was cleared since the run's outermost graph last read or stored a checkpoint.
+        """Whether the thread was cleared since the run last read or stored a checkpoint.
 
         Once a checkpoint is rejected, LangGraph saves no later one, but still runs their tasks and subgraphs.
         """
-        return self._has_other_origin(self._recall(run.control))
+        return self._has_other_origin(self._inherited(run) or self._recall((run.control, run.namespace)))
 
-    def _remember_run(self, run: Run | None) -> None:
-        if run and not run.is_subgraph:
-            self._remember(run.control)
+    def _remember_run(self, run: Run) -> None:
+        origin = self._inherited(run) or self._entries.origin
+        self._origins.lasting[self._chat.id, (run.control, run.namespace)] = origin
+
+    def _inherited(self, run: Run) -> str | None:
+        """Returns the origin of the outermost graph on this thread that encloses a subgraph."""
+        return next(filter(None, (self._recall((run.control, namespace)) for namespace in run.enclosing)), None)
 
     def _remember(self, key: Hashable) -> None:
         self._origins.lasting[self._chat.id, key] = self._entries.origin
