@@ -522,6 +522,26 @@ def test_a_subgraph_on_another_thread_is_not_part_of_an_earlier_run_there(fastpa
     assert graph_of(node, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}) == {"notes": ["New"]}
 
 
+def test_a_reused_run_control_carries_no_subgraph_over_to_another_thread(fastpaca):
+    def hand_off(state, config):
+        if state["notes"] == ["Hand off"]:
+            return graph_of(lambda state: {}, None).invoke({"notes": ["Done"]}, on_thread(config, "b"))
+
+    graph, control = graph_of(graph_of(hand_off, True), FastpacaSaver(fastpaca)), RunControl()
+    graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "b"}}, control=control)
+    fastpaca.conversation("b").clear()
+    result = graph.invoke({"notes": ["Hand off"]}, {"configurable": {"thread_id": "a"}}, control=control)
+    assert result["notes"][-1] == "Done"
+
+
+def test_a_thread_in_use_survives_its_eviction(fastpaca, monkeypatch):
+    monkeypatch.setattr("fastpaca.langgraph.CACHED_THREADS", 1)
+    saver = FastpacaSaver(fastpaca)
+    in_use = saver._thread("chat")
+    idle = weakref.ref(saver._thread("other"))
+    assert saver._thread("chat") is in_use and idle() is None
+
+
 def import_notes(saver, config, notes):
     """Stores a checkpoint that the application has built, and returns its config."""
     checkpoint = empty_checkpoint() | {"channel_values": {"notes": notes}, "channel_versions": {"notes": 1}}

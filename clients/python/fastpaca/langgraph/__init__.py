@@ -14,6 +14,7 @@ import threading
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
+from weakref import WeakValueDictionary
 
 # Import `_framework` first. If LangGraph is missing or too old, that import raises an error that names the version to
 # install.
@@ -107,6 +108,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
                 "Encrypt the server's disk instead, or use the saver without the middleware"
             )
         self._threads: dict[str, Thread] = {}
+        # Also finds an evicted thread that is still in use. With two objects, one could lag behind `_origins`, and
+        # would mistake that for a clear.
+        self._in_use = WeakValueDictionary[str, Thread]()
         self._origins = Origins()
         self._lock = threading.Lock()
 
@@ -320,9 +324,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         with self._lock:
             threads = self._threads
             store = self._store
-            thread = threads.pop(id, None)
+            thread = threads.pop(id, None) or self._in_use.get(id)
             thread = thread or Thread(store.conversation(id), store.keeps_messages, store.outage(id), self._origins)
-            threads[id] = thread
+            threads[id] = self._in_use[id] = thread
             size = sum(each.bytes for each in threads.values())
             while len(threads) > 1 and (size > self._store.cache_bytes or len(threads) > CACHED_THREADS):
                 size -= threads.pop(next(iter(threads))).bytes
@@ -382,11 +386,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         outermost = self._origins.conversations[run.control]
         if not _framework.is_of_task(config):
             self._origins.conversations[run.control] = id if outermost in (None, id) else SEVERAL
-        elif run.namespace and (
-            outermost == id or (outermost == SEVERAL and _framework.hides_note_from_subgraphs(config))
-        ):
-            return run._replace(enclosing=("", *run.enclosing))
-        return run
+            return run
+        lineage = run.lineage
+        if outermost == SEVERAL:
+            # Earlier runs with this control have left records under the namespaces that every run uses.
+            lineage = tuple(each for each in lineage if not each or _framework.is_of_one_task(each))
+        if outermost == id or (outermost == SEVERAL and _framework.hides_note_from_subgraphs(config)):
+            lineage = ("", *lineage)
+        return run._replace(lineage=lineage)
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:
         return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))

@@ -69,9 +69,7 @@ def parents_of(namespace: str, metadata: Mapping[str, Any]) -> dict[str, str]:
 
     The result is empty for the outermost graph, and for a subgraph that keeps its state between tasks.
     """
-    # Use the parents only if the namespace contains a task ID, which follows a colon. A namespace without a task ID
-    # belongs to the outermost graph, or to a subgraph that keeps its state between tasks.
-    parents = metadata.get("parents", {}) if ":" in namespace else {}
+    parents = metadata.get("parents", {}) if is_of_one_task(namespace) else {}
     return {graph: id for graph, id in parents.items() if graph != namespace}
 
 
@@ -98,9 +96,9 @@ class Run(NamedTuple):
     # The `RunControl`, which a run shares with its subgraphs.
     control: Identity
     namespace: str
-    # The namespaces of the enclosing graphs, outermost first. A node may invoke a graph on another thread, where the
-    # empty namespace belongs to other runs. So it is included only if the outermost graph runs on this thread.
-    enclosing: tuple[str, ...]
+    # The namespaces of the enclosing graphs, outermost first, and then its own. A node may invoke a graph on another
+    # thread, where the empty namespace belongs to other runs. So it is included only if it is certainly this run's.
+    lineage: tuple[str, ...]
 
 
 def run_of(config: RunnableConfig) -> Run | None:
@@ -117,7 +115,12 @@ def run_of(config: RunnableConfig) -> Run | None:
     callers_thread = getattr(getattr(runtime, "execution_info", None), "thread_id", None)
     if namespace and not enclosing and str(callers_thread) == str(given["thread_id"]):
         enclosing = ("",)
-    return Run(Identity(control), namespace, enclosing)
+    return Run(Identity(control), namespace, (*enclosing, namespace))
+
+
+def is_of_one_task(namespace: str) -> bool:
+    """Whether a namespace contains a task's ID, unlike that of a subgraph that keeps its state between tasks."""
+    return ":" in namespace
 
 
 def hides_note_from_subgraphs(config: RunnableConfig) -> bool:

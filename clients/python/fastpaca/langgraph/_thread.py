@@ -576,15 +576,14 @@ class Thread:
 
         Once a checkpoint is rejected, LangGraph saves no later one, but still runs their tasks and subgraphs.
         """
-        return self._has_other_origin(self._inherited(run) or self._recall((run.control, run.namespace)))
+        return self._has_other_origin(self._first_origin(run.control, run.lineage))
 
     def _remember_run(self, run: Run) -> None:
-        origin = self._inherited(run) or self._entries.origin
-        self._origins.lasting[self._chat.id, (run.control, run.namespace)] = origin
+        inherited = self._first_origin(run.control, [each for each in run.lineage if each != run.namespace])
+        self._origins.lasting[self._chat.id, (run.control, run.namespace)] = inherited or self._entries.origin
 
-    def _inherited(self, run: Run) -> str | None:
-        """Returns the origin of the outermost graph on this thread that encloses a subgraph."""
-        return next(filter(None, (self._recall((run.control, namespace)) for namespace in run.enclosing)), None)
+    def _first_origin(self, control: Hashable, namespaces: Sequence[str]) -> str | None:
+        return next(filter(None, (self._recall((control, namespace)) for namespace in namespaces)), None)
 
     def _remember(self, key: Hashable) -> None:
         self._origins.lasting[self._chat.id, key] = self._entries.origin
