@@ -296,6 +296,11 @@ def test_a_run_continues_after_a_prune_has_removed_its_checkpoint(fastpaca, dura
     assert saved_notes(FastpacaSaver(fastpaca), config) == [*earlier, "Slow", "Done"]
 
 
+def on_thread(config, thread_id):
+    """Changes only a config's thread. A graph that a node invokes with the result is still a subgraph."""
+    return config | {"configurable": config["configurable"] | {"thread_id": thread_id}}
+
+
 def copied(config, thread_id):
     """Returns a node's config for the outermost graph of another thread."""
     place = {"thread_id": thread_id, "checkpoint_ns": "", "checkpoint_id": None}
@@ -391,16 +396,13 @@ class Renaming(FastpacaSaver):
     """Stores every thread as "chat"."""
 
     def get_tuple(self, config):
-        return super().get_tuple(self.renamed(config))
+        return super().get_tuple(on_thread(config, "chat"))
 
     def put(self, config, *arguments):
-        return super().put(self.renamed(config), *arguments)
+        return super().put(on_thread(config, "chat"), *arguments)
 
     def put_writes(self, config, *arguments):
-        super().put_writes(self.renamed(config), *arguments)
-
-    def renamed(self, config):
-        return config | {"configurable": config["configurable"] | {"thread_id": "chat"}}
+        super().put_writes(on_thread(config, "chat"), *arguments)
 
 
 @pytest.mark.parametrize("kind", ["alone", "middleware", "renaming"])
@@ -483,11 +485,6 @@ def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability
 
     helper = graph_of(graph_of(lambda state: {}, None), saver := FastpacaSaver(fastpaca))
     graph_of(delegate, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability)
-
-
-def on_thread(config, thread_id):
-    """Returns a node's config for a subgraph that runs on another thread."""
-    return config | {"configurable": config["configurable"] | {"thread_id": thread_id}}
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])

@@ -424,8 +424,8 @@ class Thread:
             follows = True
             # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
             if self._recall((namespace, checkpoint["id"])) in (None, REJECTED):
-                if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id)):
-                    raise self._erased()
+                if namespace and (root_id := root_of(metadata)):
+                    self._check_not_erased(("", root_id))
                 if is_copy(metadata, new_versions):
                     self._check_original(namespace, metadata, run)
                 if parent_id:
