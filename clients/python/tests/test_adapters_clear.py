@@ -392,23 +392,28 @@ def test_an_application_restores_the_checkpoints_of_a_deleted_thread(fastpaca):
     assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
 
 
+def renamed(config):
+    return on_thread(config, config["configurable"]["thread_id"].replace("alias", "chat"))
+
+
 class Renaming(FastpacaSaver):
-    """Stores every thread as "chat"."""
+    """Stores the thread "alias" as "chat"."""
 
     def get_tuple(self, config):
-        return super().get_tuple(on_thread(config, "chat"))
+        return super().get_tuple(renamed(config))
 
     def put(self, config, *arguments):
-        return super().put(on_thread(config, "chat"), *arguments)
+        return super().put(renamed(config), *arguments)
 
     def put_writes(self, config, *arguments):
-        super().put_writes(on_thread(config, "chat"), *arguments)
+        super().put_writes(renamed(config), *arguments)
 
 
 @pytest.mark.parametrize("kind", ["alone", "middleware", "renaming"])
 @pytest.mark.parametrize("meanwhile", ["nothing", "run"])
 @pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
-def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, meanwhile, is_first):
+@pytest.mark.parametrize("control", [None, RunControl()], ids=["own control", "shared control"])
+def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, meanwhile, is_first, control):
     def work(state):
         if state["notes"][-1] == "Secret":
             until(lambda: saved_notes(saver, config) == state["notes"])
@@ -417,7 +422,7 @@ def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, meanwhil
     def interfere():
         fastpaca.conversation("chat").clear()
         if meanwhile == "run":
-            graph.invoke({"notes": ["New"]}, config)
+            graph.invoke({"notes": ["New"]}, config, control=control)
 
     config = {"configurable": {"thread_id": "alias" if kind == "renaming" else "chat"}}
     store = FastpacaMiddleware(fastpaca) if kind == "middleware" else fastpaca
@@ -425,12 +430,69 @@ def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, meanwhil
     steps = [("work", work), ("route", lambda state: {}), ("inner", graph_of(lambda state: state, True))]
     builder = StateGraph(Notes).add_sequence([*steps, ("repeat", lambda state: state)]).add_edge(START, "work")
     graph = builder.compile(saver)
+    graph_of(lambda state: {}, saver).invoke({"notes": []}, {"configurable": {"thread_id": "other"}}, control=control)
     if not is_first:
-        graph.invoke({"notes": ["Secret too"]}, config)
+        graph.invoke({"notes": ["Secret too"]}, config, control=control)
     with pytest.raises(Refused, match="erased"):
-        graph.invoke({"notes": ["Secret"]}, config)
+        graph.invoke({"notes": ["Secret"]}, config, control=control)
     assert b"Secret" not in stored(fastpaca)
-    assert set(graph.invoke({"notes": ["New"]}, config)["notes"]) == {"New"}
+    assert set(graph.invoke({"notes": ["New"]}, config, control=control)["notes"]) == {"New"}
+
+
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+@pytest.mark.parametrize("control", [None, RunControl()], ids=["own control", "shared control"])
+@pytest.mark.parametrize("timeout", [None, 60], ids=["no timeout", "timeout"])
+def test_nested_subgraphs_that_keep_their_state_stay_out(fastpaca, durability, control, timeout):
+    def clear(state):
+        if state["notes"][-1] == "Secret":
+            fastpaca.conversation("chat").clear()
+
+    def then_subgraph(first, saver):
+        builder = StateGraph(Notes).add_sequence([("first", first), ("route", lambda state: {})])
+        builder.add_node("last", graph_of(lambda state: state, True), timeout=timeout)
+        return builder.add_edge(START, "first").add_edge("route", "last").compile(saver)
+
+    def ask(thread_id, text):
+        config = {"configurable": {"thread_id": thread_id}}
+        return asyncio.run(graph.ainvoke({"notes": [text]}, config, durability=durability, control=control))
+
+    graph = then_subgraph(then_subgraph(then_subgraph(clear, True), True), FastpacaSaver(fastpaca))
+    for thread_id in "other", "chat":
+        ask(thread_id, "Hi")
+    with pytest.raises(Refused, match="erased"):
+        ask("chat", "Secret")
+    assert not stored(fastpaca)
+    assert set(ask("chat", "New")["notes"]) == {"New"}
+
+
+def test_a_replay_stays_out_if_the_clear_follows_its_first_read(fastpaca):
+    class Cleared(FastpacaSaver):
+        def get_tuple(self, config):
+            found = super().get_tuple(config)
+            if found and found.config == first.config:
+                fastpaca.conversation("chat").clear()
+            return found
+
+    config = {"configurable": {"thread_id": "chat"}}
+    steps = [("route", lambda state: {}), ("inner", graph_of(lambda state: state, True))]
+    builder = StateGraph(Notes).add_sequence(steps).add_edge(START, "route")
+    (graph := builder.compile(FastpacaSaver(fastpaca))).invoke({"notes": ["Secret"]}, config)
+    *_, first = graph.get_state_history(config)
+    with pytest.raises(Refused, match="erased"):
+        builder.compile(Cleared(fastpaca)).invoke(None, first.config)
+    assert not stored(fastpaca)
+
+
+def test_a_graph_that_a_node_invokes_on_its_own_thread_stays_out(fastpaca):
+    def delegate(state, config):
+        until(lambda: saved_notes(saver, chat) == ["Secret"])
+        fastpaca.conversation("chat").clear()
+        graph_of(lambda state: state, saver).invoke(state, copied(config, "chat"))
+
+    chat = {"configurable": {"thread_id": "chat"}}
+    with pytest.raises(Refused, match="erased"):
+        graph_of(delegate, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, chat)
+    assert not stored(fastpaca)
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
@@ -476,7 +538,8 @@ def test_the_deltas_of_a_subgraph_stay_out(fastpaca, durability, meanwhile):
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
 @pytest.mark.parametrize("is_copied", [False, True], ids=["new config", "copied config"])
-def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability, is_copied):
+@pytest.mark.parametrize("subgraphs", [False, True], ids=["own stream", "shared stream"])
+def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability, is_copied, subgraphs):
     def delegate(state, config):
         scratch = copied(config, "scratch") if is_copied else {"configurable": {"thread_id": "scratch"}}
         for _ in range(3):
@@ -484,7 +547,8 @@ def test_a_node_clears_another_thread_before_each_run_on_it(fastpaca, durability
             assert set(helper.invoke({"notes": ["Task"]}, scratch)["notes"]) == {"Task"}
 
     helper = graph_of(graph_of(lambda state: {}, None), saver := FastpacaSaver(fastpaca))
-    graph_of(delegate, saver).invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability)
+    config = {"configurable": {"thread_id": "chat"}}
+    list(graph_of(delegate, saver).stream({"notes": []}, config, durability=durability, subgraphs=subgraphs))
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])

@@ -44,8 +44,8 @@ from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
-from ._framework import ERROR, Run, Transcript, TranscriptRef, encrypts, root_checkpoint
-from ._origins import SEVERAL, Identity, Origins
+from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
+from ._origins import Identity, Origins
 from ._thread import Place, Thread, config_of
 
 if TYPE_CHECKING:
@@ -340,7 +340,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         root = root_checkpoint(config)
-        found = await thread.get(self.serde, thread_id, namespace, id, root, self._run_of(config), refresh=refresh)
+        found = await thread.get(self.serde, thread_id, namespace, id, root, run_of(config), refresh=refresh)
         if refresh and not namespace and thread.outage.is_ending:
             # Clear the record of a server outage that an earlier run has left, so that failed requests are retried
             # again. Each run begins with the read above, and its success shows that the server is reachable.
@@ -372,28 +372,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         # If the run saves only at its end, retry through an outage for as long as that save would.
         with writing(thread, has_results=saves_at_exit):
             await self._check_owner(config, writes=True)
-            origin = await thread.begin(self.serde, found, metadata_of(config), self._run_of(config))
+            origin = await thread.begin(self.serde, found, metadata_of(config), run_of(config))
         if saves_at_exit:
             _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
         else:
             self._origins.brief[self._store.id_of(thread_id), Identity(_framework.runtime_of(config))] = origin
-
-    def _run_of(self, config: RunnableConfig) -> Run | None:
-        """Returns the config's run. Finds its outermost graph even if a wrapper of the saver rewrites thread IDs."""
-        if (run := _framework.run_of(config)) is None:
-            return None
-        id = self._store.id_of(place_of(config)[0])
-        outermost = self._origins.conversations[run.control]
-        if not _framework.is_of_task(config):
-            self._origins.conversations[run.control] = id if outermost in (None, id) else SEVERAL
-            return run
-        lineage = run.lineage
-        if outermost == SEVERAL:
-            # Earlier runs with this control have left records under the namespaces that every run uses.
-            lineage = tuple(each for each in lineage if not each or _framework.is_of_one_task(each))
-        if outermost == id or (outermost == SEVERAL and _framework.hides_note_from_subgraphs(config)):
-            lineage = ("", *lineage)
-        return run._replace(lineage=lineage)
 
     def _origin_of_run(self, config: RunnableConfig) -> str | None:
         return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))
@@ -453,7 +436,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread = self._thread(thread_id)
         first_run = self._store.id_of(thread_id), Identity(_framework.runtime_of(config))
         origin = self._origins.brief[first_run] or self._origin_of_run(config)
-        run = self._run_of(config)
+        run = run_of(config)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
@@ -471,7 +454,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         origin = self._origin_of_run(config)
-        run = self._run_of(config)
+        run = run_of(config)
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
             if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, origin, run):

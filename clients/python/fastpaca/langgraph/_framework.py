@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import secrets
-from collections.abc import Mapping, Sequence
+import weakref
+from collections.abc import Hashable, Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypedDict
 
 from .._adapters.versions import assume, importing, verify
@@ -69,7 +71,7 @@ def parents_of(namespace: str, metadata: Mapping[str, Any]) -> dict[str, str]:
 
     The result is empty for the outermost graph, and for a subgraph that keeps its state between tasks.
     """
-    parents = metadata.get("parents", {}) if is_of_one_task(namespace) else {}
+    parents = metadata.get("parents", {}) if ":" in namespace else {}
     return {graph: id for graph, id in parents.items() if graph != namespace}
 
 
@@ -93,39 +95,51 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
 class Run(NamedTuple):
     """The run of one graph or subgraph, on whose behalf LangGraph reads or writes."""
 
-    # The `RunControl`, which a run shares with its subgraphs.
-    control: Identity
-    namespace: str
-    # The namespaces of the enclosing graphs, outermost first, and then its own. A node may invoke a graph on another
-    # thread, where the empty namespace belongs to other runs. So it is included only if it is certainly this run's.
-    lineage: tuple[str, ...]
+    key: Hashable
+    # The keys of the runs whose nodes have invoked this one, outermost first. They may be on other threads.
+    callers: tuple[Hashable, ...]
 
 
 def run_of(config: RunnableConfig) -> Run | None:
     """Returns `None` for `get_state` and `update_state`, which pass the application's config or the current task's."""
     runtime = runtime_of(config)
-    control = getattr(runtime, "control", None)
-    if control is None or (is_of_task(config) and runtime is runtime_of(ensure_config())):
+    if getattr(runtime, "control", None) is None or (is_of_task(config) and runtime is runtime_of(ensure_config())):
         return None
+    keys = []
+    current: RunnableConfig | None = config
+    while current:
+        keys.append(run_key(current))
+        current = caller_of(current)
+    return Run(keys[0], tuple(reversed(keys[1:])))
+
+
+def run_key(config: RunnableConfig) -> Hashable:
+    """Identifies a run without keeping its `Runtime` alive, which holds the application's context.
+
+    The control is not enough, because an application may pass the same one to many runs. Each run creates its own
+    stream writer, except that a subgraph may inherit one, and then differs by its task and namespace.
+    """
     given = config["configurable"]
-    namespace = given.get("checkpoint_ns", "")
-    # After time travel, the map also names the graph itself and its subgraphs.
-    enclosing = tuple(each for each in given.get("checkpoint_map") or () if each and not each.startswith(namespace))
-    # A subgraph's runtime describes the task that has invoked it.
-    callers_thread = getattr(getattr(runtime, "execution_info", None), "thread_id", None)
-    if namespace and not enclosing and str(callers_thread) == str(given["thread_id"]):
-        enclosing = ("",)
-    return Run(Identity(control), namespace, (*enclosing, namespace))
+    runtime = runtime_of(config)
+    place = given.get("__pregel_task_id"), given.get("checkpoint_ns", "")
+    return Identity(runtime.control), weakref.ref(runtime.stream_writer), place
 
 
-def is_of_one_task(namespace: str) -> bool:
-    """Whether a namespace contains a task's ID, unlike that of a subgraph that keeps its state between tasks."""
-    return ":" in namespace
+def caller_of(config: RunnableConfig) -> RunnableConfig | None:
+    """Returns the config of the run whose node has invoked this graph, or `None` for an outermost graph.
 
-
-def hides_note_from_subgraphs(config: RunnableConfig) -> bool:
-    """Whether this run has a note, which an early version of LangGraph does not pass on."""
-    return saves_only_at_exit(config) and not copies_metadata()
+    A config names the namespaces of the enclosing graphs, but neither their threads nor their runs. The only link to
+    the calling run is the function through which a node schedules a `@task` in it.
+    """
+    call: Any = config["configurable"].get("__pregel_call")
+    # A node's timeout wraps that function.
+    if inspect.isfunction(call):
+        call = inspect.getclosurevars(call).nonlocals.get("call")
+    try:
+        caller: RunnableConfig = call.keywords["schedule_task"].__self__.config
+    except (AttributeError, KeyError):
+        return None
+    return caller
 
 
 def is_of_task(config: RunnableConfig) -> bool:
@@ -154,7 +168,7 @@ def set_note_of_run(config: RunnableConfig, conversation: str, note: str | None)
     config.setdefault("metadata", {})[NOTE_PREFIX + conversation] = note
 
 
-def runtime_of(config: RunnableConfig) -> object:
+def runtime_of(config: RunnableConfig) -> Any:
     """Returns the `Runtime`. Each run and each task has its own, and copies of their configs share it."""
     return config["configurable"].get("__pregel_runtime")
 
@@ -218,8 +232,15 @@ async def probe() -> None:
     outer = schema("Outer", {"notes": Annotated[list[str], DeltaChannel(lambda old, new: [*old, *new])], "text": str})
     inner = StateGraph(schema("Inner", {"text": str})).add_node("ask", lambda state: interrupt("?"))
     builder = StateGraph(outer).add_node("note", lambda state: {"notes": "a"})
-    builder.add_node("inner", inner.add_edge(START, "ask").compile())
-    saver = InMemorySaver()
+    builder.add_node("inner", inner.add_edge(START, "ask").compile(), timeout=600)
+    runs: set[Run | None] = set()
+
+    class Saver(InMemorySaver):
+        def put(self, config: RunnableConfig, *arguments: Any, **named: Any) -> RunnableConfig:
+            runs.add(run_of(config))
+            return super().put(config, *arguments, **named)
+
+    saver = Saver()
     graph: Any = builder.add_edge(START, "note").add_edge("note", "inner").compile(saver)
     config: RunnableConfig = {"configurable": {"thread_id": secrets.token_hex(8)}}
     with tracing_context(enabled=False):
@@ -231,5 +252,7 @@ async def probe() -> None:
         namespace = each.config["configurable"]["checkpoint_ns"]
         parents = {"": root.checkpoint["id"]} if namespace else {}
         assume(parents_of(namespace, each.metadata) == parents, "a subgraph's checkpoint names those of its parents")
+    is_linked = any(run and caller and run.callers == (caller.key,) for run in runs for caller in runs)
+    assume(len(runs) == 2 and is_linked, "a config identifies its run, and the run that has invoked it")
     assume(delta_channels(root.checkpoint, root.metadata) == {"notes"}, "a checkpoint names its delta channels")
     assume(INTERRUPT in [channel for _, channel, _ in root.pending_writes or []], "a pause is stored as a write")

@@ -5,7 +5,7 @@ whatever LangGraph carries from the one to the other:
 
     A write of                        carries
     a run or an `update_state`        the ID of the checkpoint from which it continues
-    a subgraph or a task              the run's `RunControl`, and the namespaces of the enclosing graphs
+    a subgraph or a task              its own run and the runs that have invoked it (`_framework.Run`)
     a thread's first checkpoint       the run's `Runtime`
     a `__copy__`                      the `parents` of the original's metadata
 
@@ -21,9 +21,6 @@ from collections.abc import Hashable
 # About 20 MB, or the checkpoints of several thousand runs.
 LASTING_MAX = 50_000
 BRIEF_MAX = 2_048
-RUNS_MAX = 10_000
-# Stands for the conversation of a `RunControl` that the application has used for several. No conversation has this ID.
-SEVERAL = ""
 
 
 class Identity:
@@ -71,5 +68,3 @@ class Origins:
         # For first checkpoints and copies, which are saved right after the read. The limit is low because a `Runtime`
         # holds the application's context, and stays on record if its run fails first.
         self.brief = Records(BRIEF_MAX)
-        # The ID of the conversation in which each `RunControl`'s outermost graph runs.
-        self.conversations = Records(RUNS_MAX)

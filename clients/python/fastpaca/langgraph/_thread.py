@@ -293,7 +293,8 @@ class Thread:
         """
 
         async def work(values: Values) -> CheckpointTuple | None:
-            if run and refresh:
+            # An outermost graph that begins at a given checkpoint reads twice, and its state comes from the first read.
+            if run and refresh and (run.callers or not self._recall(run.key)):
                 self._remember_run(run)
             found = id or self._latest.get(namespace, "")
             # Check that the checkpoint's entries are in memory. Skip the check if a subgraph has no known checkpoint,
@@ -415,7 +416,7 @@ class Thread:
         """
 
         async def work(values: Values) -> bool:
-            if self._has_other_origin(origin) or (run and namespace and self._is_old(run)):
+            if self._has_other_origin(origin) or (run and run.callers and self._is_old(run)):
                 raise self._erased()
             if parent_id or metadata.get("source") == "fork" or (namespace and root_of(metadata)):
                 self._check_not_erased()
@@ -563,7 +564,7 @@ class Thread:
     def _is_late(self, writes: Writes) -> bool:
         """Whether a task's writes come from a run that began before the thread was cleared or deleted."""
         place = writes.detail.namespace, writes.detail.checkpoint_id
-        if (run := writes.run) and (run.namespace or not self._find(*place)) and self._is_old(run):
+        if (run := writes.run) and (run.callers or not self._find(*place)) and self._is_old(run):
             return True
         return self._has_other_origin(writes.origin) or self._is_lost(place)
 
@@ -572,18 +573,18 @@ class Thread:
         return not self._find(*place) and self._has_other_origin(self._recall(place))
 
     def _is_old(self, run: Run) -> bool:
-        """Whether the thread was cleared since the run last read or stored a checkpoint.
+        """Whether the thread was cleared since the run, or one that has invoked it, last read or stored a checkpoint.
 
         Once a checkpoint is rejected, LangGraph saves no later one, but still runs their tasks and subgraphs.
         """
-        return self._has_other_origin(self._first_origin(run.control, run.lineage))
+        return self._has_other_origin(self._first_origin([*run.callers, run.key]))
 
     def _remember_run(self, run: Run) -> None:
-        inherited = self._first_origin(run.control, [each for each in run.lineage if each != run.namespace])
-        self._origins.lasting[self._chat.id, (run.control, run.namespace)] = inherited or self._entries.origin
+        self._origins.lasting[self._chat.id, run.key] = self._first_origin(run.callers) or self._entries.origin
 
-    def _first_origin(self, control: Hashable, namespaces: Sequence[str]) -> str | None:
-        return next(filter(None, (self._recall((control, namespace)) for namespace in namespaces)), None)
+    def _first_origin(self, runs: Sequence[Hashable]) -> str | None:
+        """Returns the origin that the outermost of these runs on this thread has recorded."""
+        return next(filter(None, map(self._recall, runs)), None)
 
     def _remember(self, key: Hashable) -> None:
         self._origins.lasting[self._chat.id, key] = self._entries.origin
