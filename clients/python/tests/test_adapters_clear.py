@@ -4,10 +4,8 @@ import asyncio
 import contextvars
 import gc
 import itertools
-import json
 import operator
 import subprocess
-import sys
 import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +21,7 @@ from fastpaca._adapters.store import store_of
 from fastpaca._http import ATTEMPTS_MAX
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
+from fastpaca.langgraph._entries import ORIGIN_KEY
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
@@ -392,31 +391,43 @@ def test_an_application_restores_the_checkpoints_of_a_deleted_thread(fastpaca):
     assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
 
 
-def renamed(config):
-    return on_thread(config, config["configurable"]["thread_id"].replace("alias", "chat"))
+def wrapped(change):
+    """Returns a kind of saver that passes on each config with the `configurable` that `change` makes of it."""
+
+    def changed(config):
+        return config | {"configurable": change(config["configurable"])}
+
+    class Wrapper(FastpacaSaver):
+        def get_tuple(self, config):
+            return super().get_tuple(changed(config))
+
+        def put(self, config, *arguments):
+            return super().put(changed(config), *arguments)
+
+        def put_writes(self, config, *arguments):
+            super().put_writes(changed(config), *arguments)
+
+    return Wrapper
 
 
-class Renaming(FastpacaSaver):
-    """Stores the thread "alias" as "chat"."""
-
-    def get_tuple(self, config):
-        return super().get_tuple(renamed(config))
-
-    def put(self, config, *arguments):
-        return super().put(renamed(config), *arguments)
-
-    def put_writes(self, config, *arguments):
-        super().put_writes(renamed(config), *arguments)
+SAVERS = {
+    "alone": FastpacaSaver,
+    "middleware": lambda fp: FastpacaSaver(FastpacaMiddleware(fp)),
+    "renaming": wrapped(lambda given: given | {"thread_id": given["thread_id"].replace("alias", "chat")}),
+    "namespacing": wrapped(lambda given: given | {"checkpoint_ns": "/" + given.get("checkpoint_ns", "").lstrip("/")}),
+    "filtering": wrapped(lambda given: {key: value for key, value in given.items() if not callable(value)}),
+}
 
 
-@pytest.mark.parametrize("kind", ["alone", "middleware", "renaming"])
+@pytest.mark.parametrize("kind", SAVERS)
+@pytest.mark.parametrize("durability", ["async", "exit"])
 @pytest.mark.parametrize("meanwhile", ["nothing", "run"])
 @pytest.mark.parametrize("is_first", [False, True], ids=["later run", "first run"])
 @pytest.mark.parametrize("control", [None, RunControl()], ids=["own control", "shared control"])
-def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, meanwhile, is_first, control):
+def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, durability, meanwhile, is_first, control):
     def work(state):
         if state["notes"][-1] == "Secret":
-            until(lambda: saved_notes(saver, config) == state["notes"])
+            until(lambda: durability == "exit" or saved_notes(saver, config) == state["notes"])
             contextvars.Context().run(interfere)
 
     def interfere():
@@ -425,8 +436,7 @@ def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, meanwhil
             graph.invoke({"notes": ["New"]}, config, control=control)
 
     config = {"configurable": {"thread_id": "alias" if kind == "renaming" else "chat"}}
-    store = FastpacaMiddleware(fastpaca) if kind == "middleware" else fastpaca
-    saver = Renaming(store) if kind == "renaming" else FastpacaSaver(store)
+    saver = SAVERS[kind](fastpaca)
     steps = [("work", work), ("route", lambda state: {}), ("inner", graph_of(lambda state: state, True))]
     builder = StateGraph(Notes).add_sequence([*steps, ("repeat", lambda state: state)]).add_edge(START, "work")
     graph = builder.compile(saver)
@@ -434,7 +444,7 @@ def test_the_steps_after_a_rejected_checkpoint_stay_out(fastpaca, kind, meanwhil
     if not is_first:
         graph.invoke({"notes": ["Secret too"]}, config, control=control)
     with pytest.raises(Refused, match="erased"):
-        graph.invoke({"notes": ["Secret"]}, config, control=control)
+        graph.invoke({"notes": ["Secret"]}, config, durability=durability, control=control)
     assert b"Secret" not in stored(fastpaca)
     assert set(graph.invoke({"notes": ["New"]}, config, control=control)["notes"]) == {"New"}
 
@@ -465,7 +475,9 @@ def test_nested_subgraphs_that_keep_their_state_stay_out(fastpaca, durability, c
     assert set(ask("chat", "New")["notes"]) == {"New"}
 
 
-def test_a_replay_stays_out_if_the_clear_follows_its_first_read(fastpaca):
+@pytest.mark.parametrize("durability", ["async", "exit"])
+@pytest.mark.parametrize("by_node", [False, True], ids=["outermost", "by a node"])
+def test_a_replay_stays_out_if_the_clear_follows_its_first_read(fastpaca, durability, by_node):
     class Cleared(FastpacaSaver):
         def get_tuple(self, config):
             found = super().get_tuple(config)
@@ -473,26 +485,115 @@ def test_a_replay_stays_out_if_the_clear_follows_its_first_read(fastpaca):
                 fastpaca.conversation("chat").clear()
             return found
 
+    def replay(state, config):
+        given = config["configurable"] | first.config["configurable"] | {"checkpoint_map": {}}
+        builder.compile(saver).invoke(None, {"configurable": given}, durability=durability)
+
     config = {"configurable": {"thread_id": "chat"}}
     steps = [("route", lambda state: {}), ("inner", graph_of(lambda state: state, True))]
     builder = StateGraph(Notes).add_sequence(steps).add_edge(START, "route")
     (graph := builder.compile(FastpacaSaver(fastpaca))).invoke({"notes": ["Secret"]}, config)
     *_, first = graph.get_state_history(config)
+    saver = Cleared(fastpaca)
     with pytest.raises(Refused, match="erased"):
-        builder.compile(Cleared(fastpaca)).invoke(None, first.config)
+        (graph_of(replay, saver).invoke if by_node else replay)({"notes": []}, on_thread(config, "other"))
     assert not stored(fastpaca)
 
 
-def test_a_graph_that_a_node_invokes_on_its_own_thread_stays_out(fastpaca):
+@pytest.mark.parametrize("durability", ["async", "exit"])
+@pytest.mark.parametrize("method", ["invoke", "update_state"])
+def test_what_a_node_writes_to_its_own_thread_stays_out(fastpaca, durability, method):
     def delegate(state, config):
-        until(lambda: saved_notes(saver, chat) == ["Secret"])
+        until(lambda: durability == "exit" or saved_notes(saver, chat) == ["Secret"])
         fastpaca.conversation("chat").clear()
-        graph_of(lambda state: state, saver).invoke(state, copied(config, "chat"))
+        inner = graph_of(lambda state: state, saver)
+        if method == "invoke":
+            inner.invoke(state, copied(config, "chat"))
+        else:
+            inner.update_state(copied(config, "chat"), state, "node")
 
     chat = {"configurable": {"thread_id": "chat"}}
     with pytest.raises(Refused, match="erased"):
-        graph_of(delegate, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, chat)
+        graph_of(delegate, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, chat, durability=durability)
     assert not stored(fastpaca)
+
+
+@pytest.mark.parametrize("durability", ["async", "exit"])
+@pytest.mark.parametrize("method", ["put", "update_state"])
+def test_a_worker_clears_another_thread_before_each_write_to_it(fastpaca, durability, method):
+    def work(scratch):
+        for note in "ab":
+            fastpaca.conversation("scratch").clear()
+            if method == "put":
+                import_notes(saver, scratch, [note])
+            else:
+                graph.update_state(scratch, {"notes": [note]}, "node")
+
+    saver = FastpacaSaver(fastpaca)
+    graph = graph_of(lambda state, config: contextvars.Context().run(work, copied(config, "scratch")), saver)
+    graph.invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability)
+    assert saved_notes(saver, {"configurable": {"thread_id": "scratch"}}) == ["b"]
+
+
+def test_a_run_begins_the_new_chat_if_the_clear_falls_inside_its_first_read(fastpaca, fastpaca_server, proxy):
+    class Late(FastpacaSaver):
+        def put(self, config, checkpoint, metadata, versions):
+            assert config["configurable"]["checkpoint_ns"] or subgraph_has_ended.wait(30)
+            return super().put(config, checkpoint, metadata, versions)
+
+    def clear_before_values(request):
+        if "keys=" in request and "cursor=" in request:
+            proxy.fault = lambda request: None
+            fastpaca_server.conversation("chat").clear()
+
+    def node(state):
+        try:
+            graph_of(lambda state: {}, None).invoke(state)
+        finally:
+            subgraph_has_ended.set()
+
+    config, subgraph_has_ended = {"configurable": {"thread_id": "chat"}}, threading.Event()
+    # The value is so large that a read fetches it with a request of its own.
+    graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Secret" * 50_000]}, config)
+    fastpaca.url = proxy.url
+    proxy.fault = clear_before_values
+    assert graph_of(node, Late(fastpaca)).invoke({"notes": ["New"]}, config) == {"notes": ["New"]}
+
+
+def test_the_subgraphs_of_a_thread_without_an_origin_stay_out(fastpaca):
+    def work(state):
+        if state["notes"][-1] == "Secret":
+            until(lambda: saved_notes(saver, config) == state["notes"])
+            fastpaca.conversation("chat").clear()
+
+    config = {"configurable": {"thread_id": "chat"}}
+    steps = [("work", work), ("route", lambda state: {}), ("inner", graph_of(lambda state: {}, None))]
+    graph = StateGraph(Notes).add_sequence(steps).add_edge(START, "work").compile(saver := FastpacaSaver(fastpaca))
+    graph.invoke({"notes": ["Hi"]}, config)
+    # Release 0.8.0 stores no origin.
+    saver._store.run_blocking(saver._thread("chat")._entries.send([ORIGIN_KEY]))
+    graph.checkpointer = saver = FastpacaSaver(fastpaca)
+    graph.invoke({"notes": ["Not cleared"]}, config)
+    with pytest.raises(Refused, match="erased"):
+        graph.invoke({"notes": ["Secret"]}, config)
+    assert not stored(fastpaca)
+
+
+def test_a_head_without_the_origin_is_no_sign_of_a_clear(fastpaca, monkeypatch):
+    def read_history(state):
+        contextvars.Context().run(lambda: list(saver.list(config)))
+        return graph_of(lambda state: {}, None).invoke({"notes": ["Done"]})
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca))
+    graph.invoke({"notes": ["Hi"]}, config)
+    with monkeypatch.context() as patch:
+        # Write a head as release 0.8.0 does.
+        patch.setattr("fastpaca.langgraph._entries.ORIGIN_KEY", "unknown")
+        patch.setattr("fastpaca.langgraph._entries.TAIL_BYTES_MIN", 0)
+        graph.update_state(config, {"notes": ["More"]})
+    graph_of(read_history, saver := FastpacaSaver(fastpaca)).invoke({"notes": []}, config)
+    assert saved_notes(saver, config) == ["Hi", "More", "Done"]
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
@@ -669,43 +770,31 @@ def test_a_history_with_a_copy_is_imported_into_a_cleared_chat(fastpaca):
     assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
 
 
-def test_failed_first_runs_do_not_accumulate(fastpaca, monkeypatch):
-    monkeypatch.setattr("fastpaca.langgraph._origins.BRIEF_MAX", 5)
-    graph = graph_of(lambda state: {}, FastpacaSaver(FastpacaMiddleware(fastpaca)))
+def test_failed_first_runs_do_not_accumulate(fastpaca):
+    graph = graph_of(lambda state: {}, saver := FastpacaSaver(FastpacaMiddleware(fastpaca)))
     contexts = weakref.WeakSet()
     for _ in range(20):
         contexts.add(context := Opaque())
         with pytest.raises(EmptyInputError):
             graph.invoke(None, {"configurable": {"thread_id": "chat"}}, context=context)
+    del context
     gc.collect()
-    assert len(contexts) <= 5
+    assert not contexts and not saver._origins.starts._by_writer
 
 
-REMOTE_RUN = """
-import json, sys
-from fastpaca import Fastpaca
-from fastpaca.langgraph import FastpacaSaver
-from langgraph.graph import START, StateGraph
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+def test_a_worker_that_a_node_has_started_begins_the_next_chat(fastpaca, durability):
+    def start_worker(state, config):
+        assert not any("fastpaca" in key for key in config["metadata"])
+        workers.append(contextvars.copy_context())
 
-url, key, config = sys.argv[1:]
-builder = StateGraph(dict).add_node("node", lambda state: state).add_edge(START, "node")
-graph = builder.compile(FastpacaSaver(Fastpaca(url, key)))
-graph.invoke({"text": "Remote"}, json.loads(config), durability="exit")
-"""
-
-
-def test_another_process_ignores_the_note_in_forwarded_metadata(fastpaca):
-    def record(state, config):
-        forwarded.update(config["metadata"])
-
-    config, forwarded = {"configurable": {"thread_id": "chat"}}, {}
-    graph_of(record, saver := FastpacaSaver(fastpaca)).invoke({"notes": []}, config, durability="exit")
-    assert any(key.startswith("__fastpaca") for key in forwarded)
-    # Like the thread of a `RemoteGraph` on another server, the cleared thread has the same ID and another origin.
+    config, workers = {"configurable": {"thread_id": "chat"}}, []
+    graph_of(start_worker, saver := FastpacaSaver(fastpaca)).invoke(
+        {"notes": ["Secret"]}, config, durability=durability
+    )
     fastpaca.conversation("chat").clear()
-    remote = json.dumps(config | {"metadata": forwarded})
-    subprocess.run([sys.executable, "-c", REMOTE_RUN, fastpaca.url, fastpaca.key, remote], check=True)
-    assert "Remote" in str(saver.get(config))
+    workers[0].run(graph_of(lambda state: {}, saver).invoke, {"notes": ["New"]}, config)
+    assert saved_notes(saver, config) == ["New"]
 
 
 @pytest.mark.parametrize("checkpoint", ["latest", "first", "imported"])

@@ -45,7 +45,7 @@ from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
 from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
-from ._origins import Identity, Origins
+from ._origins import Origins, Run
 from ._thread import Place, Thread, config_of
 
 if TYPE_CHECKING:
@@ -116,11 +116,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """Returns the checkpoint that `config` names, by default the thread's latest, or `None` if there is none."""
-        return self._store.run_blocking(self._get_owned(config))
+        return self._store.run_blocking(self._get(config))
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """The asynchronous version of `get_tuple`."""
-        return await self._store.run(self._get_owned(config))
+        return await self._store.run(self._get(config))
 
     def list(
         self,
@@ -141,7 +141,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             limit: The most checkpoints to yield. Unlimited by default.
         """
         for found in self._store.run_blocking(self._select(config, filter, before, limit)):
-            if checkpoint := self._store.run_blocking(self._get(found, refresh=False)):
+            if checkpoint := self._store.run_blocking(self._get_cached(found)):
                 yield checkpoint
 
     async def alist(
@@ -163,7 +163,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             limit: The most checkpoints to yield. Unlimited by default.
         """
         for found in await self._store.run(self._select(config, filter, before, limit)):
-            if checkpoint := await self._store.run(self._get(found, refresh=False)):
+            if checkpoint := await self._store.run(self._get_cached(found)):
                 yield checkpoint
 
     def put(
@@ -336,50 +336,40 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         conversations = self._store.client.conversations(prefix=self._store.prefix)
         return [conversation["id"].removeprefix(self._store.prefix) async for conversation in conversations]
 
-    async def _get(self, config: RunnableConfig, refresh: bool = True) -> CheckpointTuple | None:
+    async def _get_cached(self, config: RunnableConfig) -> CheckpointTuple | None:
+        thread_id, namespace, id = place_of(config)
+        return await self._thread(thread_id).get(self.serde, thread_id, namespace, id, None, Run(), refresh=False)
+
+    async def _get(self, config: RunnableConfig) -> CheckpointTuple | None:
+        exists = await self._check_owner(config)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
-        root = root_checkpoint(config)
-        found = await thread.get(self.serde, thread_id, namespace, id, root, run_of(config), refresh=refresh)
-        if refresh and not namespace and thread.outage.is_ending:
+        run = run_of(config)
+        # Read a missing conversation too, so that the cached entries of one that has expired are discarded.
+        found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), run)
+        if not exists:
+            found = None
+        if not namespace and thread.outage.is_ending:
             # Clear the record of a server outage that an earlier run has left, so that failed requests are retried
             # again. Each run begins with the read above, and its success shows that the server is reachable.
             thread.outage.end()
+        if run.key and _framework.begins_thread(config):
+            await self._begin_run(config, run, is_first=not found)
         return found
 
-    async def _get_owned(self, config: RunnableConfig) -> CheckpointTuple | None:
-        exists = await self._check_owner(config)
-        # Read a missing conversation too, so that the cached entries of one that has expired are discarded.
-        found = await self._get(config)
-        if not exists:
-            found = None
-        if not place_of(config)[1] and _framework.begins_run(config):
-            await self._begin_run(config, found.checkpoint["id"] if found else None)
-        return found
+    async def _begin_run(self, config: RunnableConfig, run: Run, *, is_first: bool) -> None:
+        """Gives an empty thread an origin if the run's first checkpoint would come too late to show a clear.
 
-    async def _begin_run(self, config: RunnableConfig, found: str | None) -> None:
-        """Records the thread's origin for a run that has no stored checkpoint whose loss would show a clear.
-
-        That is a run that saves only when it ends. It is also a thread's first run, whose first checkpoint is saved in
-        the background, and so may arrive after the middleware's messages were stored and cleared. `found` is the ID of
-        the checkpoint that the run has read.
+        That is so if the run saves only when it ends. It is also so with the middleware, because the checkpoint is
+        saved in the background, and may arrive after the middleware's messages were stored and cleared.
         """
-        saves_at_exit = _framework.saves_only_at_exit(config) and self._origin_of_run(config) is None
-        if not (saves_at_exit or (not found and self._store.keeps_messages)):
-            return
-        thread_id = place_of(config)[0]
-        thread = self._thread(thread_id)
-        # If the run saves only at its end, retry through an outage for as long as that save would.
-        with writing(thread, has_results=saves_at_exit):
-            await self._check_owner(config, writes=True)
-            origin = await thread.begin(self.serde, found, metadata_of(config), run_of(config))
-        if saves_at_exit:
-            _framework.set_note_of_run(config, self._store.id_of(thread_id), origin)
-        else:
-            self._origins.brief[self._store.id_of(thread_id), Identity(_framework.runtime_of(config))] = origin
-
-    def _origin_of_run(self, config: RunnableConfig) -> str | None:
-        return _framework.note_of_run(config, self._store.id_of(place_of(config)[0]))
+        saves_at_exit = _framework.saves_only_at_exit(config)
+        if saves_at_exit or (is_first and self._store.keeps_messages):
+            thread = self._thread(place_of(config)[0])
+            # If the run saves only at its end, retry through an outage for as long as that save would.
+            with writing(thread, has_results=saves_at_exit):
+                await self._check_owner(config, writes=True)
+                await thread.begin(self.serde, metadata_of(config), run)
 
     async def _check_owner(self, config: RunnableConfig, *, writes: bool = False) -> bool:
         """Raises if the thread's conversation does not have the metadata that `owned_by` or `others` requires.
@@ -434,15 +424,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
         thread = self._thread(thread_id)
-        first_run = self._store.id_of(thread_id), Identity(_framework.runtime_of(config))
-        origin = self._origins.brief[first_run] or self._origin_of_run(config)
-        run = run_of(config)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
-            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, origin, run):
+            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, run_of(config)):
                 await self._report_pause(saved)
-        self._origins.brief[first_run] = None
         return saved
 
     async def _put_writes(
@@ -453,15 +439,13 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         await self._check_owner(config, writes=True)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
-        origin = self._origin_of_run(config)
-        run = run_of(config)
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
-            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, origin, run):
+            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, run_of(config)):
                 await self._report_pause(config)
 
     async def _report_pause(self, config: RunnableConfig) -> None:
-        if self._store.keeps_messages and (paused := await self._get(config, refresh=False)):
+        if self._store.keeps_messages and (paused := await self._get_cached(config)):
             state = paused.checkpoint["channel_values"]
             # Store the paused tool calls only if `messages` is a plain list of messages. If the channel is stored as
             # deltas, only the graph can rebuild the list.

@@ -219,12 +219,14 @@ class Entries:
         Returns the snapshot's entries, except those whose data is fetched on demand. Returns an empty list if no
         snapshot is stored.
         """
-        found = (await self._page(HEAD_KEY))["entries"]
-        if not found:
+        # A head that release 0.8.0 has written lacks the origin.
+        page = await self._page(f"{HEAD_KEY},{ORIGIN_KEY}")
+        found = {entry["key"]: unpack(entry["data"]) for entry in page["entries"]}
+        if HEAD_KEY not in found:
             return []
-        data = zlib.decompress(unpack(found[0]["data"]).detail.data)
+        data = zlib.decompress(found.pop(HEAD_KEY).detail.data)
         self._cursor, entries = ormsgpack.unpackb(data)
-        self.nodes = {key: node and node_of(*node) for key, node in entries}
+        self.nodes = {key: node and node_of(*node) for key, node in entries} | found
         self.is_partial = True
         self._head_bytes = len(data)
         self.bytes += 300 * len(entries) + 4 * len(data)
@@ -235,7 +237,7 @@ class Entries:
         """Identifies the thread until it is cleared or deleted.
 
         It is `None` while the thread is empty, and `""` if it is unknown, because release 0.8.0 or an earlier one has
-        begun or pruned the thread, or written its head.
+        begun or pruned the thread.
         """
         if not self.nodes:
             return None

@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-import functools
 import inspect
 import secrets
-import weakref
-from collections.abc import Hashable, Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypedDict
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 from .._adapters.versions import assume, importing, verify
-from ._origins import Identity
+from ._origins import Identity, Run, RunKey
 
 __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry", "TranscriptRef", "TranscriptWrite"]
 
 PACKAGES = ("langgraph", "langgraph-checkpoint")
-# The underscores keep a key of a run's metadata out of its checkpoints. The random part makes other processes ignore
-# it: a `RemoteGraph` forwards the metadata, and its thread may have the same ID on another server.
-NOTE_PREFIX = f"__fastpaca:{secrets.token_hex(4)}:"
 
 with importing(PACKAGES):
     from langchain_core.runnables import RunnableConfig
@@ -92,37 +87,33 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
     return bool(config["configurable"].get("__pregel_durability") == "exit")
 
 
-class Run(NamedTuple):
-    """The run of one graph or subgraph, on whose behalf LangGraph reads or writes."""
+def run_of(config: RunnableConfig) -> Run:
+    """Returns the run on whose behalf LangGraph reads or writes, and the runs that have invoked it."""
+    key = run_key(config)
+    caller = caller_of(config)
+    if task := task_of(config):
+        current = ensure_config()
+        if runtime_of(config) is runtime_of(current):
+            # The task has passed its own config to `get_state` or `update_state`.
+            key = None
+        if not caller and task == task_of(current):
+            # The application has filtered the config.
+            caller = caller_of(current)
+    callers = []
+    while caller:
+        callers.append(run_key(caller))
+        caller = caller_of(caller)
+    return Run(key, tuple(filter(None, reversed(callers))))
 
-    key: Hashable
-    # The keys of the runs whose nodes have invoked this one, outermost first. They may be on other threads.
-    callers: tuple[Hashable, ...]
 
-
-def run_of(config: RunnableConfig) -> Run | None:
-    """Returns `None` for `get_state` and `update_state`, which pass the application's config or the current task's."""
+def run_key(config: RunnableConfig) -> RunKey | None:
+    """Returns `None` for an application's own config. The `RunControl` is no key, because runs may share one."""
     runtime = runtime_of(config)
-    if getattr(runtime, "control", None) is None or (is_of_task(config) and runtime is runtime_of(ensure_config())):
+    if getattr(runtime, "control", None) is None or not inspect.isfunction(runtime.stream_writer):
         return None
-    keys = []
-    current: RunnableConfig | None = config
-    while current:
-        keys.append(run_key(current))
-        current = caller_of(current)
-    return Run(keys[0], tuple(reversed(keys[1:])))
-
-
-def run_key(config: RunnableConfig) -> Hashable:
-    """Identifies a run without keeping its `Runtime` alive, which holds the application's context.
-
-    The control is not enough, because an application may pass the same one to many runs. Each run creates its own
-    stream writer, except that a subgraph may inherit one, and then differs by its task and namespace.
-    """
-    given = config["configurable"]
-    runtime = runtime_of(config)
-    place = given.get("__pregel_task_id"), given.get("checkpoint_ns", "")
-    return Identity(runtime.control), weakref.ref(runtime.stream_writer), place
+    # A subgraph's runtime describes the task that has invoked it.
+    task = runtime.execution_info
+    return RunKey(runtime.stream_writer, task and (task.task_id, config["configurable"].get("checkpoint_ns", "")))
 
 
 def caller_of(config: RunnableConfig) -> RunnableConfig | None:
@@ -142,30 +133,17 @@ def caller_of(config: RunnableConfig) -> RunnableConfig | None:
     return caller
 
 
-def is_of_task(config: RunnableConfig) -> bool:
-    """Whether this is a task's config, or is derived from one."""
-    return "__pregel_task_id" in config["configurable"]
+def task_of(config: RunnableConfig) -> str | None:
+    """Returns the task's ID if this is a task's config, or is derived from one."""
+    id: str | None = config["configurable"].get("__pregel_task_id")
+    return id
 
 
-def begins_run(config: RunnableConfig) -> bool:
-    """Whether a read with this config begins a run, for which a missing conversation may be created."""
+def begins_thread(config: RunnableConfig) -> bool:
+    """Whether a run's first read with this config may create the conversation, because it is its thread's own graph."""
     # A task may pass its config to `get_state` in a worker thread, which looks like a new run. So assume one only under
     # `durability="exit"`, where nothing else would show a clear.
-    return run_of(config) is not None and (not is_of_task(config) or saves_only_at_exit(config))
-
-
-def note_of_run(config: RunnableConfig, conversation: str) -> str | None:
-    """Returns what `set_note_of_run` has recorded for the run to which this config belongs."""
-    note: str | None = config.get("metadata", {}).get(NOTE_PREFIX + conversation)
-    return note
-
-
-def set_note_of_run(config: RunnableConfig, conversation: str, note: str | None) -> None:
-    """Adds a note to the config of a run's first read, from which the run derives its other configs."""
-    # Change the metadata in place where possible, because `config` is a shallow copy if the thread's ID is no string.
-    if not copies_metadata():
-        config["metadata"] = dict(config.get("metadata", {}))
-    config.setdefault("metadata", {})[NOTE_PREFIX + conversation] = note
+    return not task_of(config) or (saves_only_at_exit(config) and not config["configurable"].get("checkpoint_ns"))
 
 
 def runtime_of(config: RunnableConfig) -> Any:
@@ -199,13 +177,6 @@ def begins_empty(checkpoint: Checkpoint, metadata: Mapping[str, Any], *, follows
     return metadata.get("step") == -1
 
 
-@functools.cache
-def copies_metadata() -> bool:
-    """Whether each run has its own metadata. Early versions of LangGraph use the application's dictionary."""
-    given = {"key": "value"}
-    return ensure_config({"metadata": given})["metadata"] is not given
-
-
 def delta_channels(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> set[str]:
     """Returns the names of a checkpoint's `DeltaChannel`s that must be rebuilt from earlier writes.
 
@@ -233,7 +204,7 @@ async def probe() -> None:
     inner = StateGraph(schema("Inner", {"text": str})).add_node("ask", lambda state: interrupt("?"))
     builder = StateGraph(outer).add_node("note", lambda state: {"notes": "a"})
     builder.add_node("inner", inner.add_edge(START, "ask").compile(), timeout=600)
-    runs: set[Run | None] = set()
+    runs: set[Run] = set()
 
     class Saver(InMemorySaver):
         def put(self, config: RunnableConfig, *arguments: Any, **named: Any) -> RunnableConfig:
@@ -252,7 +223,7 @@ async def probe() -> None:
         namespace = each.config["configurable"]["checkpoint_ns"]
         parents = {"": root.checkpoint["id"]} if namespace else {}
         assume(parents_of(namespace, each.metadata) == parents, "a subgraph's checkpoint names those of its parents")
-    is_linked = any(run and caller and run.callers == (caller.key,) for run in runs for caller in runs)
+    is_linked = any(run.key and run.callers == (caller.key,) for run in runs for caller in runs)
     assume(len(runs) == 2 and is_linked, "a config identifies its run, and the run that has invoked it")
     assume(delta_channels(root.checkpoint, root.metadata) == {"notes"}, "a checkpoint names its delta channels")
     assume(INTERRUPT in [channel for _, channel, _ in root.pending_writes or []], "a pause is stored as a write")

@@ -3,11 +3,10 @@
 LangGraph does not say which read a write comes from. So the saver records the thread's origin (see `_entries`) under
 whatever LangGraph carries from the one to the other:
 
-    A write of                        carries
-    a run or an `update_state`        the ID of the checkpoint from which it continues
-    a subgraph or a task              its own run and the runs that have invoked it (`_framework.Run`)
-    a thread's first checkpoint       the run's `Runtime`
-    a `__copy__`                      the `parents` of the original's metadata
+    A write of                         carries
+    a run, its tasks and subgraphs     the `Run`
+    a run or an `update_state`         the ID of the checkpoint from which it continues
+    a `__copy__`                       the `parents` of the original's metadata
 
 A write without a record is accepted. The records contain no state, and outlast the cached entries of their thread.
 """
@@ -16,11 +15,41 @@ from __future__ import annotations
 
 import threading
 from collections import OrderedDict
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
 # About 20 MB, or the checkpoints of several thousand runs.
-LASTING_MAX = 50_000
-BRIEF_MAX = 2_048
+CHECKPOINTS_MAX = 50_000
+# A copy is saved right after its original is read.
+ORIGINALS_MAX = 2_048
+
+
+class RunKey(NamedTuple):
+    """Identifies one run of a graph or subgraph."""
+
+    # LangGraph creates a stream writer for each run. Unlike the run's `Runtime`, it allows a weak reference.
+    writer: Callable[..., object]
+    # A subgraph may inherit its caller's writer, so it is also identified by the calling task and its namespace.
+    call: tuple[str, str] | None
+
+
+class Run(NamedTuple):
+    """On whose behalf LangGraph reads or writes."""
+
+    # `None` for a call such as `get_state` or `update_state`.
+    key: RunKey | None = None
+    # The runs whose nodes have made this call, outermost first. They may be on other threads.
+    callers: tuple[RunKey, ...] = ()
+
+
+class Start(NamedTuple):
+    """What a run has found at its start."""
+
+    # `None` until a thread that was empty has the run's first checkpoint.
+    origin: str | None
+    # Whether the run has just read a checkpoint by its ID. LangGraph then also reads the latest one, to compare them.
+    is_replay: bool = False
 
 
 class Identity:
@@ -59,12 +88,24 @@ class Records:
                 self._items.popitem(last=False)
 
 
+class Starts:
+    """The starts of runs, by conversation. Each is kept for as long as its run exists, however long that is."""
+
+    def __init__(self) -> None:
+        self._by_writer = WeakKeyDictionary[Callable[..., object], dict[Hashable, Start]]()
+
+    def get(self, conversation: str, run: RunKey | None) -> Start | None:
+        return self._by_writer.get(run.writer, {}).get((conversation, run.call)) if run else None
+
+    def set(self, conversation: str, run: RunKey | None, start: Start) -> None:
+        if run:
+            self._by_writer.setdefault(run.writer, {})[conversation, run.call] = start
+
+
 class Origins:
     """The records of one saver. The key of an origin is a conversation's ID and what a write carries."""
 
     def __init__(self) -> None:
-        # For checkpoints and runs, whose next write may follow a slow node.
-        self.lasting = Records(LASTING_MAX)
-        # For first checkpoints and copies, which are saved right after the read. The limit is low because a `Runtime`
-        # holds the application's context, and stays on record if its run fails first.
-        self.brief = Records(BRIEF_MAX)
+        self.starts = Starts()
+        self.checkpoints = Records(CHECKPOINTS_MAX)
+        self.originals = Records(ORIGINALS_MAX)

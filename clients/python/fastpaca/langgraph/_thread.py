@@ -42,7 +42,6 @@ from ._entries import (
 )
 from ._framework import (
     INTERRUPT,
-    Run,
     Transcript,
     TranscriptRef,
     TranscriptWrite,
@@ -54,7 +53,7 @@ from ._framework import (
     parents_of,
     root_of,
 )
-from ._origins import Origins
+from ._origins import Origins, Run, RunKey, Start
 from ._values import Known, Values
 
 T = TypeVar("T")
@@ -78,9 +77,7 @@ class Writes:
 
     detail: WritesDetail
     values: Sequence[Any]
-    # The result of `Thread.begin`, if the task's run has called it.
-    origin: str | None
-    run: Run | None
+    run: Run
     is_stored: bool = False
 
     def encode(self, values: Values) -> Node:
@@ -283,7 +280,7 @@ class Thread:
         namespace: str,
         id: str | None,
         root: str | None,
-        run: Run | None,
+        run: Run,
         *,
         refresh: bool = True,
     ) -> CheckpointTuple | None:
@@ -291,17 +288,19 @@ class Thread:
 
         If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint.
         """
+        start = self._origins.starts.get(self._chat.id, run.key)
 
         async def work(values: Values) -> CheckpointTuple | None:
-            # An outermost graph that begins at a given checkpoint reads twice, and its state comes from the first read.
-            if run and refresh and (run.callers or not self._recall(run.key)):
-                self._remember_run(run)
             found = id or self._latest.get(namespace, "")
             # Check that the checkpoint's entries are in memory. Skip the check if a subgraph has no known checkpoint,
             # and the outermost graph's step is recent enough that all its entries are loaded. Such a subgraph has not
             # begun yet, so reading older entries would find nothing.
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
+            if start and start.is_replay and not id:
+                self._origins.starts.set(self._chat.id, run.key, Start(start.origin))
+            else:
+                self._remember_run(run, is_replay=self._find(namespace, id) is not None)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
                 return None
             self._remember((namespace, found))
@@ -315,7 +314,7 @@ class Thread:
             if is_seed(checkpoint, metadata):
                 self._remember((SEED, (namespace, found)))
             if refresh:
-                self._origins.brief[self._chat.id, copy_key(metadata) or (SEED, namespace)] = self._entries.origin
+                self._origins.originals[self._chat.id, copy_key(metadata) or (SEED, namespace)] = self._entries.origin
             return CheckpointTuple(
                 config_of(thread_id, namespace, found),
                 checkpoint,
@@ -379,24 +378,23 @@ class Thread:
     async def transcript(self, serde: Serde, ref: TranscriptRef) -> Transcript:
         return await self._run(serde, lambda values: values.transcript(ref))
 
-    async def begin(self, serde: Serde, found: str | None, metadata: Mapping[str, Any], run: Run | None) -> str | None:
-        """Returns the thread's origin, and first gives an empty thread one, which a clear then removes.
+    async def begin(self, serde: Serde, metadata: Mapping[str, Any], run: Run) -> None:
+        """Gives an empty thread an origin, which a clear then removes. Raises if it was cleared since the run's read.
 
-        If the conversation is missing, creates it with `metadata`. Raises if the thread was cleared since the run has
-        read the checkpoint `found`.
+        If the conversation is missing, creates it with `metadata`.
         """
 
-        async def work(_: Values) -> str | None:
-            if found:
-                self._check_not_erased(("", found))
+        async def work(_: Values) -> None:
+            origin = self._origin_of(*run.callers, run.key)
+            if self._has_other_origin(origin):
+                raise self._erased()
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
                 await self._entries.send()
-            if run:
+            if origin is None:
                 self._remember_run(run)
-            return self._entries.origin
 
-        return await self._run(serde, work)
+        await self._run(serde, work)
 
     async def put(
         self,
@@ -407,17 +405,11 @@ class Thread:
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
         conversation_metadata: Mapping[str, Any],
-        origin: str | None,
-        run: Run | None,
+        run: Run,
     ) -> bool:
-        """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused.
-
-        `origin` is the result of `begin`, if the run has called it.
-        """
+        """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused."""
 
         async def work(values: Values) -> bool:
-            if self._has_other_origin(origin) or (run and run.callers and self._is_old(run)):
-                raise self._erased()
             if parent_id or metadata.get("source") == "fork" or (namespace and root_of(metadata)):
                 self._check_not_erased()
             if parent_id:
@@ -425,12 +417,14 @@ class Thread:
             follows = True
             # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
             if self._recall((namespace, checkpoint["id"])) in (None, REJECTED):
+                if self._is_old(run, (namespace, parent_id or "")):
+                    raise self._erased()
                 if namespace and (root_id := root_of(metadata)):
                     self._check_not_erased(("", root_id))
                 if is_copy(metadata, new_versions):
                     self._check_original(namespace, metadata, run)
                 if parent_id:
-                    follows = self._check_parent((namespace, parent_id), checkpoint, metadata, origin)
+                    follows = self._check_parent((namespace, parent_id), checkpoint, metadata, run)
             if self._entries.is_head_due:
                 self._put_head(values)
             self._entries.metadata = present(**conversation_metadata)
@@ -445,7 +439,7 @@ class Thread:
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             self._remember((namespace, checkpoint["id"]))
-            if run:
+            if self._origins.starts.get(self._chat.id, run.key):
                 self._remember_run(run)
             return self._is_paused((namespace, checkpoint["id"]))
 
@@ -456,22 +450,21 @@ class Thread:
                 await self._discard(serde, (namespace, checkpoint["id"]))
             raise
 
-    def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Run | None) -> None:
+    def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Run) -> None:
         """Raises if a copy was made of a checkpoint from before a clear. A copy does not name its original."""
-        origin = self._origins.brief[self._chat.id, copy_key(metadata)]
-        if origin is None and not run:
+        origin = self._origins.originals[self._chat.id, copy_key(metadata)]
+        if origin is None and not run.key:
             # The original may have had no `parents`.
-            origin = self._origins.brief[self._chat.id, (SEED, namespace)]
+            origin = self._origins.originals[self._chat.id, (SEED, namespace)]
         if self._has_other_origin(origin):
             raise self._erased()
 
-    def _check_parent(
-        self, parent: Place, checkpoint: Checkpoint, metadata: Mapping[str, Any], origin: str | None
-    ) -> bool:
+    def _check_parent(self, parent: Place, checkpoint: Checkpoint, metadata: Mapping[str, Any], run: Run) -> bool:
         """Raises if a checkpoint continues a state from before a clear. Returns whether it keeps its parent."""
         if not self._is_lost(parent):
             return True
-        if origin or begins_empty(checkpoint, metadata, follows_seed=self._recall((SEED, parent)) is not None):
+        is_new_run = self._origin_of(run.key) and metadata.get("source") != "update"
+        if is_new_run or begins_empty(checkpoint, metadata, follows_seed=self._recall((SEED, parent)) is not None):
             # The state is newer than the clear, and only the application's config is older.
             return False
         raise self._erased()
@@ -505,33 +498,26 @@ class Thread:
         async def has_arrived(values: Values) -> bool:
             return not all(keeps(place, saved.metadata(values)) for place, saved in self._saved.items())
 
-        self._origins.lasting[self._chat.id, rejected] = REJECTED
+        self._origins.checkpoints[self._chat.id, rejected] = REJECTED
         if await self._run(serde, has_arrived):
             await self.prune(serde, keeps)
 
     async def put_writes(
-        self,
-        serde: Serde,
-        place: Place,
-        writes: Sequence[tuple[str, Any]],
-        task: str,
-        path: str,
-        origin: str | None,
-        run: Run | None,
+        self, serde: Serde, place: Place, writes: Sequence[tuple[str, Any]], task: str, path: str, run: Run
     ) -> bool:
         """Stores a task's writes.
 
         Returns whether the graph is now paused: the writes contain an interrupt, and their checkpoint is stored too.
         """
         targets = tuple((WRITES_IDX_MAP.get(channel, at), channel) for at, (channel, _) in enumerate(writes))
-        own = Writes(WritesDetail(*place, task, path, targets), [value for _, value in writes], origin, run)
+        own = Writes(WritesDetail(*place, task, path, targets), [value for _, value in writes], run)
 
         async def work(values: Values) -> bool:
             if own.is_stored:
                 return False
             self._check_not_erased()
             if self._is_late(own):
-                if not run:
+                if not run.key:
                     raise self._erased()
                 # The run's next checkpoint raises.
                 return False
@@ -564,33 +550,35 @@ class Thread:
     def _is_late(self, writes: Writes) -> bool:
         """Whether a task's writes come from a run that began before the thread was cleared or deleted."""
         place = writes.detail.namespace, writes.detail.checkpoint_id
-        if (run := writes.run) and (run.callers or not self._find(*place)) and self._is_old(run):
-            return True
-        return self._has_other_origin(writes.origin) or self._is_lost(place)
+        return self._is_old(writes.run, place) or self._is_lost(place)
 
     def _is_lost(self, place: Place) -> bool:
         """Whether a checkpoint that this process has met is gone with its whole thread, and was not merely pruned."""
         return not self._find(*place) and self._has_other_origin(self._recall(place))
 
-    def _is_old(self, run: Run) -> bool:
-        """Whether the thread was cleared since the run, or one that has invoked it, last read or stored a checkpoint.
+    def _is_old(self, run: Run, follows: Place) -> bool:
+        """Whether the thread was cleared since the start of this run, or of one that has invoked it.
 
-        Once a checkpoint is rejected, LangGraph saves no later one, but still runs their tasks and subgraphs.
+        The checkpoint that a write `follows` does not show that. Once one is rejected, LangGraph saves no later one,
+        but still runs their tasks and subgraphs. An outermost graph continues if its checkpoint has been restored.
         """
-        return self._has_other_origin(self._first_origin([*run.callers, run.key]))
+        is_restored = not run.callers and self._find(*follows)
+        return not is_restored and self._has_other_origin(self._origin_of(*run.callers, run.key))
 
-    def _remember_run(self, run: Run) -> None:
-        self._origins.lasting[self._chat.id, run.key] = self._first_origin(run.callers) or self._entries.origin
+    def _remember_run(self, run: Run, *, is_replay: bool = False) -> None:
+        origin = self._origin_of(*run.callers) or self._entries.origin
+        self._origins.starts.set(self._chat.id, run.key, Start(origin, is_replay))
 
-    def _first_origin(self, runs: Sequence[Hashable]) -> str | None:
-        """Returns the origin that the outermost of these runs on this thread has recorded."""
-        return next(filter(None, map(self._recall, runs)), None)
+    def _origin_of(self, *runs: RunKey | None) -> str | None:
+        """Returns the origin that the first of these runs has found in this thread."""
+        starts = (self._origins.starts.get(self._chat.id, run) for run in runs)
+        return next((start.origin for start in starts if start and start.origin is not None), None)
 
     def _remember(self, key: Hashable) -> None:
-        self._origins.lasting[self._chat.id, key] = self._entries.origin
+        self._origins.checkpoints[self._chat.id, key] = self._entries.origin
 
     def _recall(self, key: Hashable) -> str | None:
-        return self._origins.lasting[self._chat.id, key]
+        return self._origins.checkpoints[self._chat.id, key]
 
     def _has_other_origin(self, origin: str | None) -> bool:
         """Whether the thread has certainly been cleared or deleted since it had this origin."""
