@@ -560,6 +560,17 @@ def test_a_run_begins_the_new_chat_if_the_clear_falls_inside_its_first_read(fast
     assert graph_of(node, Late(fastpaca)).invoke({"notes": ["New"]}, config) == {"notes": ["New"]}
 
 
+def test_a_run_that_saves_at_its_end_stays_out_with_a_new_saver_for_each_call(fastpaca):
+    class Routing(FastpacaSaver):
+        def get_tuple(self, config):
+            return FastpacaSaver(fastpaca).get_tuple(config)
+
+    graph = graph_of(lambda state: fastpaca.conversation("chat").clear() and None, Routing(fastpaca))
+    with pytest.raises(Refused, match="erased"):
+        graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "chat"}}, durability="exit")
+    assert not stored(fastpaca)
+
+
 def test_the_subgraphs_of_a_thread_without_an_origin_stay_out(fastpaca):
     def work(state):
         if state["notes"][-1] == "Secret":
@@ -779,7 +790,7 @@ def test_failed_first_runs_do_not_accumulate(fastpaca):
             graph.invoke(None, {"configurable": {"thread_id": "chat"}}, context=context)
     del context
     gc.collect()
-    assert not contexts and not saver._origins.starts._by_writer
+    assert not contexts and not saver._origins._own
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])

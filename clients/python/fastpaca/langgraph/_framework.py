@@ -113,7 +113,8 @@ def run_key(config: RunnableConfig) -> RunKey | None:
         return None
     # A subgraph's runtime describes the task that has invoked it.
     task = runtime.execution_info
-    return RunKey(runtime.stream_writer, task and (task.task_id, config["configurable"].get("checkpoint_ns", "")))
+    call = task and (task.task_id, config["configurable"].get("checkpoint_ns", ""))
+    return RunKey(runtime.stream_writer, call, saves_only_at_exit(config))
 
 
 def caller_of(config: RunnableConfig) -> RunnableConfig | None:
@@ -140,7 +141,7 @@ def task_of(config: RunnableConfig) -> str | None:
 
 
 def begins_thread(config: RunnableConfig) -> bool:
-    """Whether a run's first read with this config may create the conversation, because it is its thread's own graph."""
+    """Whether a run with this config is its thread's outermost graph, whose first read may create the conversation."""
     # A task may pass its config to `get_state` in a worker thread, which looks like a new run. So assume one only under
     # `durability="exit"`, where nothing else would show a clear.
     return not task_of(config) or (saves_only_at_exit(config) and not config["configurable"].get("checkpoint_ns"))

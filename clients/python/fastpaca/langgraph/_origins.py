@@ -32,6 +32,7 @@ class RunKey(NamedTuple):
     writer: Callable[..., object]
     # A subgraph may inherit its caller's writer, so it is also identified by the calling task and its namespace.
     call: tuple[str, str] | None
+    saves_at_exit: bool
 
 
 class Run(NamedTuple):
@@ -88,24 +89,28 @@ class Records:
                 self._items.popitem(last=False)
 
 
-class Starts:
-    """The starts of runs, by conversation. Each is kept for as long as its run exists, however long that is."""
-
-    def __init__(self) -> None:
-        self._by_writer = WeakKeyDictionary[Callable[..., object], dict[Hashable, Start]]()
-
-    def get(self, conversation: str, run: RunKey | None) -> Start | None:
-        return self._by_writer.get(run.writer, {}).get((conversation, run.call)) if run else None
-
-    def set(self, conversation: str, run: RunKey | None, start: Start) -> None:
-        if run:
-            self._by_writer.setdefault(run.writer, {})[conversation, run.call] = start
+# Each run's starts, by conversation. They are kept for as long as the run exists, however long that is.
+Starts = WeakKeyDictionary[Callable[..., object], dict[Hashable, Start]]
+# A client's savers share the starts of runs that save at their end, in case a wrapper creates a saver for each call.
+# Other runs write concurrently, so a second saver could lag behind the record and mistake that for a clear.
+shared_starts = WeakKeyDictionary[object, Starts]()
 
 
 class Origins:
     """The records of one saver. The key of an origin is a conversation's ID and what a write carries."""
 
-    def __init__(self) -> None:
-        self.starts = Starts()
+    def __init__(self, client: object) -> None:
         self.checkpoints = Records(CHECKPOINTS_MAX)
         self.originals = Records(ORIGINALS_MAX)
+        self._own = Starts()
+        self._shared = shared_starts.setdefault(client, Starts())
+
+    def start(self, conversation: str, run: RunKey | None) -> Start | None:
+        return self._starts(run).get((conversation, run.call)) if run else None
+
+    def set_start(self, conversation: str, run: RunKey | None, start: Start) -> None:
+        if run:
+            self._starts(run)[conversation, run.call] = start
+
+    def _starts(self, run: RunKey) -> dict[Hashable, Start]:
+        return (self._shared if run.saves_at_exit else self._own).setdefault(run.writer, {})

@@ -288,7 +288,7 @@ class Thread:
 
         If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint.
         """
-        start = self._origins.starts.get(self._chat.id, run.key)
+        start = self._origins.start(self._chat.id, run.key)
 
         async def work(values: Values) -> CheckpointTuple | None:
             found = id or self._latest.get(namespace, "")
@@ -298,7 +298,7 @@ class Thread:
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if start and start.is_replay and not id:
-                self._origins.starts.set(self._chat.id, run.key, Start(start.origin))
+                self._origins.set_start(self._chat.id, run.key, Start(start.origin))
             else:
                 self._remember_run(run, is_replay=self._find(namespace, id) is not None)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
@@ -439,7 +439,7 @@ class Thread:
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             self._remember((namespace, checkpoint["id"]))
-            if self._origins.starts.get(self._chat.id, run.key):
+            if self._origins.start(self._chat.id, run.key):
                 self._remember_run(run)
             return self._is_paused((namespace, checkpoint["id"]))
 
@@ -567,11 +567,11 @@ class Thread:
 
     def _remember_run(self, run: Run, *, is_replay: bool = False) -> None:
         origin = self._origin_of(*run.callers) or self._entries.origin
-        self._origins.starts.set(self._chat.id, run.key, Start(origin, is_replay))
+        self._origins.set_start(self._chat.id, run.key, Start(origin, is_replay))
 
     def _origin_of(self, *runs: RunKey | None) -> str | None:
         """Returns the origin that the first of these runs has found in this thread."""
-        starts = (self._origins.starts.get(self._chat.id, run) for run in runs)
+        starts = (self._origins.start(self._chat.id, run) for run in runs)
         return next((start.origin for start in starts if start and start.origin is not None), None)
 
     def _remember(self, key: Hashable) -> None:
