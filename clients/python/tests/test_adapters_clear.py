@@ -32,7 +32,7 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import EmptyInputError
 from langgraph.graph import END, START, StateGraph
 from langgraph.runtime import RunControl
-from langgraph.types import interrupt
+from langgraph.types import Command, interrupt
 from support import UNAVAILABLE, assistant, at_request, until, user
 from test_langgraph import stored
 
@@ -410,11 +410,18 @@ def wrapped(change):
     return Wrapper
 
 
+class Rereading(FastpacaSaver):
+    def put(self, config, *arguments):
+        self.get_tuple(config)
+        return super().put(config, *arguments)
+
+
 SAVERS = {
     "alone": FastpacaSaver,
     "middleware": lambda fp: FastpacaSaver(FastpacaMiddleware(fp)),
     "renaming": wrapped(lambda given: given | {"thread_id": given["thread_id"].replace("alias", "chat")}),
     "namespacing": wrapped(lambda given: given | {"checkpoint_ns": "/" + given.get("checkpoint_ns", "").lstrip("/")}),
+    "rereading": Rereading,
     "filtering": wrapped(lambda given: {key: value for key, value in given.items() if not callable(value)}),
 }
 
@@ -520,7 +527,8 @@ def test_what_a_node_writes_to_its_own_thread_stays_out(fastpaca, durability, me
 
 @pytest.mark.parametrize("durability", ["async", "exit"])
 @pytest.mark.parametrize("method", ["put", "update_state"])
-def test_a_worker_clears_another_thread_before_each_write_to_it(fastpaca, durability, method):
+@pytest.mark.parametrize("subgraphs", [False, True], ids=["own stream", "shared stream"])
+def test_a_worker_clears_another_thread_before_each_write_to_it(fastpaca, durability, method, subgraphs):
     def work(scratch):
         for note in "ab":
             fastpaca.conversation("scratch").clear()
@@ -531,7 +539,9 @@ def test_a_worker_clears_another_thread_before_each_write_to_it(fastpaca, durabi
 
     saver = FastpacaSaver(fastpaca)
     graph = graph_of(lambda state, config: contextvars.Context().run(work, copied(config, "scratch")), saver)
-    graph.invoke({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability)
+    list(
+        graph.stream({"notes": []}, {"configurable": {"thread_id": "chat"}}, durability=durability, subgraphs=subgraphs)
+    )
     assert saved_notes(saver, {"configurable": {"thread_id": "scratch"}}) == ["b"]
 
 
@@ -560,12 +570,73 @@ def test_a_run_begins_the_new_chat_if_the_clear_falls_inside_its_first_read(fast
     assert graph_of(node, Late(fastpaca)).invoke({"notes": ["New"]}, config) == {"notes": ["New"]}
 
 
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+def test_a_run_stays_out_of_a_chat_that_was_reset_from_its_template(fastpaca, durability):
+    def ask(state):
+        answer = interrupt("?")
+        fastpaca.conversation("chat").clear()
+        saver.copy_thread("template", "chat")
+        return {"notes": [answer]}
+
+    graph = graph_of(ask, saver := FastpacaSaver(fastpaca))
+    graph.invoke({"notes": ["Welcome"]}, {"configurable": {"thread_id": "template"}})
+    saver.copy_thread("template", "chat")
+    with pytest.raises(Refused, match="erased"):
+        graph.invoke(Command(resume="Secret"), {"configurable": {"thread_id": "chat"}}, durability=durability)
+    assert b"Secret" not in stored(fastpaca)
+
+
+def test_a_first_checkpoint_stays_out_if_its_subgraph_was_cleared(fastpaca):
+    class Late(FastpacaSaver):
+        def put(self, config, *arguments):
+            assert config["configurable"]["checkpoint_ns"] or cleared.wait(30)
+            return super().put(config, *arguments)
+
+    def node(state):
+        graph_of(lambda state: {}, None).invoke(state)
+        fastpaca.conversation("chat").clear()
+        cleared.set()
+
+    cleared = threading.Event()
+    with pytest.raises(Refused, match="erased"):
+        graph_of(node, Late(fastpaca)).invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "chat"}})
+    assert not stored(fastpaca)
+
+
+@pytest.mark.parametrize("before", ["missing", "cleared", "deleted"])
+def test_two_workers_begin_an_empty_thread_at_once(fastpaca, before):
+    class Meeting(FastpacaSaver):
+        def get_tuple(self, config):
+            found = super().get_tuple(config)
+            if not config["configurable"].get("checkpoint_ns"):
+                both.wait()
+            return found
+
+    def wait(state):
+        both.wait()
+
+    def run(note):
+        steps = [("wait", wait), ("inner", graph_of(lambda state: {}, None))]
+        graph = StateGraph(Notes).add_sequence(steps).add_edge(START, "wait").compile(Meeting(fastpaca))
+        return graph.invoke({"notes": [note]}, config, durability="sync")["notes"][0]
+
+    config, both = {"configurable": {"thread_id": "chat"}}, threading.Barrier(2, timeout=30)
+    if before != "missing":
+        graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Old"]}, config)
+        saver.delete_thread("chat") if before == "deleted" else fastpaca.conversation("chat").clear()
+    with ThreadPoolExecutor(2) as workers:
+        assert list(workers.map(run, "ab")) == ["a", "b"]
+
+
 def test_a_run_that_saves_at_its_end_stays_out_with_a_new_saver_for_each_call(fastpaca):
     class Routing(FastpacaSaver):
         def get_tuple(self, config):
             return FastpacaSaver(fastpaca).get_tuple(config)
 
-    graph = graph_of(lambda state: fastpaca.conversation("chat").clear() and None, Routing(fastpaca))
+    def clear(state):
+        fastpaca.conversation("chat").clear()
+
+    graph = graph_of(clear, Routing(fastpaca))
     with pytest.raises(Refused, match="erased"):
         graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "chat"}}, durability="exit")
     assert not stored(fastpaca)
@@ -790,7 +861,7 @@ def test_failed_first_runs_do_not_accumulate(fastpaca):
             graph.invoke(None, {"configurable": {"thread_id": "chat"}}, context=context)
     del context
     gc.collect()
-    assert not contexts and not saver._origins._own
+    assert not contexts and not saver._origins._starts
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])

@@ -481,6 +481,29 @@ def test_after_pruning_and_redacting_no_checkpoint_has_the_text(fastpaca, channe
     assert [message.text for message in messages] == ["erased", "Done.", "Thanks.", "Done."]
 
 
+@pytest.mark.parametrize("snapshot_frequency", [1, 2, 1_000])
+@pytest.mark.parametrize("prunes", [False, True], ids=["head", "prune"])
+def test_a_delta_channel_survives_updates_of_another_channel(fastpaca, monkeypatch, snapshot_frequency, prunes):
+    """LangGraph 1.2.0 does not name the `DeltaChannel`s in the checkpoint of an update."""
+
+    class State(TypedDict):
+        text: str
+        messages: Annotated[list, DeltaChannel(add_all, snapshot_frequency=snapshot_frequency)]
+
+    monkeypatch.setattr(_entries, "TAIL_BYTES_MIN", 0)
+    builder = StateGraph(State).add_node("reply", lambda state: {"messages": [AIMessage("Hi", id=str(uuid.uuid4()))]})
+    graph = builder.add_edge(START, "reply").compile(FastpacaSaver(fastpaca))
+    config = {"configurable": {"thread_id": "chat"}}
+    for turn in range(1, 5):
+        graph.invoke({"text": "Input"}, config)
+        for _ in range(2):
+            graph.update_state(config, {"text": os.urandom(100).hex()}, "reply")
+            if prunes:
+                graph.checkpointer.prune(["chat"])
+                assert b"Input" not in stored(fastpaca)
+            assert len(builder.compile(FastpacaSaver(fastpaca)).get_state(config).values["messages"]) == turn
+
+
 def test_the_saver_alone_merges_the_metadata_of_a_run(fastpaca):
     builder = StateGraph(Counter).add_node("work", lambda state: {}).add_edge(START, "work")
     graph = builder.compile(FastpacaSaver(fastpaca, metadata={"app": "shop"}))

@@ -89,31 +89,41 @@ def saves_only_at_exit(config: RunnableConfig) -> bool:
 
 def run_of(config: RunnableConfig) -> Run:
     """Returns the run on whose behalf LangGraph reads or writes, and the runs that have invoked it."""
-    key = run_key(config)
     caller = caller_of(config)
-    if task := task_of(config):
-        current = ensure_config()
-        if runtime_of(config) is runtime_of(current):
-            # The task has passed its own config to `get_state` or `update_state`.
-            key = None
-        if not caller and task == task_of(current):
-            # The application has filtered the config.
-            caller = caller_of(current)
+    if not caller and task_of(config) and task_of(config) == task_of(current := ensure_config()):
+        # The application has filtered the config.
+        caller = caller_of(current)
+    key = run_key(config) if is_of_run(config, caller) else None
     callers = []
     while caller:
         callers.append(run_key(caller))
         caller = caller_of(caller)
-    return Run(key, tuple(filter(None, reversed(callers))))
+    return Run(key, tuple(reversed(callers)))
 
 
-def run_key(config: RunnableConfig) -> RunKey | None:
-    """Returns `None` for an application's own config. The `RunControl` is no key, because runs may share one."""
+def is_of_run(config: RunnableConfig, caller: RunnableConfig | None) -> bool:
+    """Returns false for `get_state` and `update_state`, which pass on the application's config or a task's."""
+    given = config["configurable"]
     runtime = runtime_of(config)
-    if getattr(runtime, "control", None) is None or not inspect.isfunction(runtime.stream_writer):
-        return None
+    if getattr(runtime, "execution_info", None) and "__pregel_stream" in given:
+        # When subgraphs are streamed, their runtime equals their task's. In a worker thread, where the current config
+        # is unknown, assume a subgraph once the task has begun one.
+        counter = getattr(given.get("__pregel_scratchpad"), "subgraph_counter", None)
+        has_begun_subgraph = getattr(counter, "_counter", True) is not None
+        is_new = has_begun_subgraph and runtime is not runtime_of(ensure_config())
+        return is_new and inspect.isfunction(runtime.stream_writer)
+    # Otherwise each run has a new writer, and its tasks have that one or a wrapper of it.
+    writer = getattr(runtime, "stream_writer", None)
+    is_callers = caller is not None and writer is runtime_of(caller).stream_writer
+    return getattr(writer, "__name__", "") == "stream_writer" and not is_callers
+
+
+def run_key(config: RunnableConfig) -> RunKey:
+    """The `RunControl` would be no key, because an application may pass the same one to many runs."""
+    runtime = runtime_of(config)
     # A subgraph's runtime describes the task that has invoked it.
     task = runtime.execution_info
-    call = task and (task.task_id, config["configurable"].get("checkpoint_ns", ""))
+    call = task and (task.task_id, task.node_attempt, config["configurable"].get("checkpoint_ns", ""))
     return RunKey(runtime.stream_writer, call, saves_only_at_exit(config))
 
 
@@ -142,8 +152,7 @@ def task_of(config: RunnableConfig) -> str | None:
 
 def begins_thread(config: RunnableConfig) -> bool:
     """Whether a run with this config is its thread's outermost graph, whose first read may create the conversation."""
-    # A task may pass its config to `get_state` in a worker thread, which looks like a new run. So assume one only under
-    # `durability="exit"`, where nothing else would show a clear.
+    # For a graph that a node invokes on another thread, that is needed only if nothing else would show a clear.
     return not task_of(config) or (saves_only_at_exit(config) and not config["configurable"].get("checkpoint_ns"))
 
 
@@ -178,12 +187,19 @@ def begins_empty(checkpoint: Checkpoint, metadata: Mapping[str, Any], *, follows
     return metadata.get("step") == -1
 
 
-def delta_channels(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> set[str]:
+def delta_channels(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> set[str] | None:
     """Returns the names of a checkpoint's `DeltaChannel`s that must be rebuilt from earlier writes.
 
-    Channels that were never written are omitted.
+    Channels that were never written are omitted. Returns `None` if the checkpoint may have some that it does not name,
+    as after an `update_state` of early versions of LangGraph.
     """
+    if "counters_since_delta_snapshot" not in metadata and metadata.get("source") in ("update", "fork"):
+        return None
     return set(metadata.get("counters_since_delta_snapshot", ())) & checkpoint["channel_versions"].keys()
+
+
+def is_internal(channel: str) -> bool:
+    return channel.startswith(("__", "branch:", "join:"))
 
 
 async def probe() -> None:

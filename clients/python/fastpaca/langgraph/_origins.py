@@ -30,8 +30,8 @@ class RunKey(NamedTuple):
 
     # LangGraph creates a stream writer for each run. Unlike the run's `Runtime`, it allows a weak reference.
     writer: Callable[..., object]
-    # A subgraph may inherit its caller's writer, so it is also identified by the calling task and its namespace.
-    call: tuple[str, str] | None
+    # A subgraph may inherit its caller's writer. It differs by the calling task's ID and attempt, and by its namespace.
+    call: tuple[str, int, str] | None
     saves_at_exit: bool
 
 
@@ -43,14 +43,9 @@ class Run(NamedTuple):
     # The runs whose nodes have made this call, outermost first. They may be on other threads.
     callers: tuple[RunKey, ...] = ()
 
-
-class Start(NamedTuple):
-    """What a run has found at its start."""
-
-    # `None` until a thread that was empty has the run's first checkpoint.
-    origin: str | None
-    # Whether the run has just read a checkpoint by its ID. LangGraph then also reads the latest one, to compare them.
-    is_replay: bool = False
+    @property
+    def keys(self) -> tuple[RunKey, ...]:
+        return (*self.callers, self.key) if self.key else self.callers
 
 
 class Identity:
@@ -89,28 +84,23 @@ class Records:
                 self._items.popitem(last=False)
 
 
-# Each run's starts, by conversation. They are kept for as long as the run exists, however long that is.
-Starts = WeakKeyDictionary[Callable[..., object], dict[Hashable, Start]]
-# A client's savers share the starts of runs that save at their end, in case a wrapper creates a saver for each call.
-# Other runs write concurrently, so a second saver could lag behind the record and mistake that for a clear.
-shared_starts = WeakKeyDictionary[object, Starts]()
+# The origin of each conversation that a run has read, by the run's `writer` and `call`. It is `None` until the thread
+# has one. These records are kept while the run exists, however long that is.
+Starts = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]
+# All savers share the records of runs that save at their end, in case a wrapper chooses a saver for each call. Other
+# runs write concurrently, so a second saver could lag behind the record and mistake that for a clear.
+shared_starts = Starts()
 
 
 class Origins:
     """The records of one saver. The key of an origin is a conversation's ID and what a write carries."""
 
-    def __init__(self, client: object) -> None:
+    def __init__(self) -> None:
         self.checkpoints = Records(CHECKPOINTS_MAX)
         self.originals = Records(ORIGINALS_MAX)
-        self._own = Starts()
-        self._shared = shared_starts.setdefault(client, Starts())
+        self._starts = Starts()
 
-    def start(self, conversation: str, run: RunKey | None) -> Start | None:
-        return self._starts(run).get((conversation, run.call)) if run else None
-
-    def set_start(self, conversation: str, run: RunKey | None, start: Start) -> None:
-        if run:
-            self._starts(run)[conversation, run.call] = start
-
-    def _starts(self, run: RunKey) -> dict[Hashable, Start]:
-        return (self._shared if run.saves_at_exit else self._own).setdefault(run.writer, {})
+    def of_run(self, run: RunKey) -> dict[str, str | None]:
+        """Returns a run's records, which the caller may change."""
+        starts = shared_starts if run.saves_at_exit else self._starts
+        return starts.setdefault(run.writer, {}).setdefault(run.call, {})

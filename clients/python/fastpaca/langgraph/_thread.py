@@ -49,11 +49,12 @@ from ._framework import (
     copy_key,
     delta_channels,
     is_copy,
+    is_internal,
     is_seed,
     parents_of,
     root_of,
 )
-from ._origins import Origins, Run, RunKey, Start
+from ._origins import Origins, Run
 from ._values import Known, Values
 
 T = TypeVar("T")
@@ -288,19 +289,14 @@ class Thread:
 
         If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint.
         """
-        start = self._origins.start(self._chat.id, run.key)
 
-        async def work(values: Values) -> CheckpointTuple | None:
+        async def read(values: Values) -> CheckpointTuple | None:
             found = id or self._latest.get(namespace, "")
             # Check that the checkpoint's entries are in memory. Skip the check if a subgraph has no known checkpoint,
             # and the outermost graph's step is recent enough that all its entries are loaded. Such a subgraph has not
             # begun yet, so reading older entries would find nothing.
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
-            if start and start.is_replay and not id:
-                self._origins.set_start(self._chat.id, run.key, Start(start.origin))
-            else:
-                self._remember_run(run, is_replay=self._find(namespace, id) is not None)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
                 return None
             self._remember((namespace, found))
@@ -322,6 +318,12 @@ class Thread:
                 config_of(thread_id, namespace, saved.parent) if saved.parent else None,
                 [(task, channel, values.decode(value)) for task, channel, value in pending],
             )
+
+        async def work(values: Values) -> CheckpointTuple | None:
+            found = await read(values)
+            # Record the origin last, because a read that meets a clear is repeated.
+            self._remember_run(run)
+            return found
 
         return await self._run(serde, work, refresh=refresh)
 
@@ -347,9 +349,16 @@ class Thread:
             writes: list[tuple[str, str, Node]] = []
             place = namespace, id or self._latest.get(namespace, "")
             self._require(*place)
-            for _, saved, unseeded in self._ancestors(place, channels):
+            ancestors = self._ancestors(place, channels)
+            for _, saved, unseeded in ancestors:
                 writes += reversed([write for write in saved.pending() if write[1] in unseeded])
                 seeds |= {name: node for name, node in saved.channels.items() if name in unseeded}
+            if own := self._find(*place):
+                oldest = ancestors[-1][1] if ancestors else own
+                written = own.checkpoint(values)["channel_versions"].keys() & channels
+                if oldest.parent and written - seeds.keys() - own.channels.keys():
+                    # A head may lack the history of a channel that its checkpoint does not name.
+                    self._require(namespace, oldest.parent)
             await values.load([*seeds.values(), *(value for _, _, value in writes)])
             replayed: list[PendingWrite] = [(task, name, values.decode(node)) for task, name, node in reversed(writes)]
             history = {name: DeltaChannelHistory(writes=[w for w in replayed if w[1] == name]) for name in channels}
@@ -385,14 +394,12 @@ class Thread:
         """
 
         async def work(_: Values) -> None:
-            origin = self._origin_of(*run.callers, run.key)
-            if self._has_other_origin(origin):
+            if self._is_old(run):
                 raise self._erased()
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
                 await self._entries.send()
-            if origin is None:
-                self._remember_run(run)
+            self._remember_run(run)
 
         await self._run(serde, work)
 
@@ -417,7 +424,7 @@ class Thread:
             follows = True
             # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
             if self._recall((namespace, checkpoint["id"])) in (None, REJECTED):
-                if self._is_old(run, (namespace, parent_id or "")):
+                if self._is_old(run):
                     raise self._erased()
                 if namespace and (root_id := root_of(metadata)):
                     self._check_not_erased(("", root_id))
@@ -439,8 +446,7 @@ class Thread:
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             self._remember((namespace, checkpoint["id"]))
-            if self._origins.start(self._chat.id, run.key):
-                self._remember_run(run)
+            self._remember_run(run)
             return self._is_paused((namespace, checkpoint["id"]))
 
         try:
@@ -463,7 +469,7 @@ class Thread:
         """Raises if a checkpoint continues a state from before a clear. Returns whether it keeps its parent."""
         if not self._is_lost(parent):
             return True
-        is_new_run = self._origin_of(run.key) and metadata.get("source") != "update"
+        is_new_run = run.key and self._origin_of(run)
         if is_new_run or begins_empty(checkpoint, metadata, follows_seed=self._recall((SEED, parent)) is not None):
             # The state is newer than the clear, and only the application's config is older.
             return False
@@ -523,6 +529,7 @@ class Thread:
                 return False
             await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
             own.is_stored = True
+            self._remember_run(run)
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
 
         # Send special writes, which have negative indexes, without queuing them in `_waiting` to share another
@@ -550,29 +557,32 @@ class Thread:
     def _is_late(self, writes: Writes) -> bool:
         """Whether a task's writes come from a run that began before the thread was cleared or deleted."""
         place = writes.detail.namespace, writes.detail.checkpoint_id
-        return self._is_old(writes.run, place) or self._is_lost(place)
+        return self._is_old(writes.run) or self._is_lost(place)
 
     def _is_lost(self, place: Place) -> bool:
         """Whether a checkpoint that this process has met is gone with its whole thread, and was not merely pruned."""
         return not self._find(*place) and self._has_other_origin(self._recall(place))
 
-    def _is_old(self, run: Run, follows: Place) -> bool:
+    def _is_old(self, run: Run) -> bool:
         """Whether the thread was cleared since the start of this run, or of one that has invoked it.
 
-        The checkpoint that a write `follows` does not show that. Once one is rejected, LangGraph saves no later one,
-        but still runs their tasks and subgraphs. An outermost graph continues if its checkpoint has been restored.
+        The checkpoint that a write follows may not show that. Once one is rejected, LangGraph saves no later one, but
+        still runs their tasks and subgraphs. And the new thread may have it too, if both are copies of a template.
         """
-        is_restored = not run.callers and self._find(*follows)
-        return not is_restored and self._has_other_origin(self._origin_of(*run.callers, run.key))
+        return self._has_other_origin(self._origin_of(run))
 
-    def _remember_run(self, run: Run, *, is_replay: bool = False) -> None:
-        origin = self._origin_of(*run.callers) or self._entries.origin
-        self._origins.set_start(self._chat.id, run.key, Start(origin, is_replay))
+    def _origin_of(self, run: Run) -> str | None:
+        """Returns the origin that this thread had for the outermost of the runs that have met it."""
+        origins = (self._origins.of_run(key).get(self._chat.id) for key in run.keys)
+        return next((origin for origin in origins if origin is not None), None)
 
-    def _origin_of(self, *runs: RunKey | None) -> str | None:
-        """Returns the origin that the first of these runs has found in this thread."""
-        starts = (self._origins.start(self._chat.id, run) for run in runs)
-        return next((start.origin for start in starts if start and start.origin is not None), None)
+    def _remember_run(self, run: Run) -> None:
+        """Records the first origin that a run meets, also for those of its callers that found this thread empty."""
+        origin = self._origin_of(run) or self._entries.origin
+        for key in run.keys:
+            records = self._origins.of_run(key)
+            if (key is run.key or self._chat.id in records) and records.get(self._chat.id) is None:
+                records[self._chat.id] = origin
 
     def _remember(self, key: Hashable) -> None:
         self._origins.checkpoints[self._chat.id, key] = self._entries.origin
@@ -626,12 +636,28 @@ class Thread:
         sources: dict[Place, set[str]] = {}
         for place in places:
             saved = self._saved[place]
-            channels = delta_channels(saved.checkpoint(values), saved.metadata(values)) - saved.channels.keys()
-            for ancestor, _, unseeded in self._ancestors(place, channels):
+            channels = delta_channels(saved.checkpoint(values), saved.metadata(values))
+            if channels is None:
+                channels = self._unnamed_deltas(values, place)
+            for ancestor, _, unseeded in self._ancestors(place, channels - saved.channels.keys()):
                 sources.setdefault(ancestor, set()).update(unseeded)
         for place in places:
             sources.pop(place, None)
         return sources
+
+    def _unnamed_deltas(self, values: Values, place: Place) -> set[str]:
+        """Returns the channels that have no value in a checkpoint, although they were not emptied."""
+        saved = self._saved[place]
+        versions = saved.checkpoint(values)["channel_versions"]
+        missing = {name for name in versions if name not in saved.channels and not is_internal(name)}
+        found: set[str] = set()
+        for _, ancestor, unseeded in self._ancestors(place, missing):
+            # Any other kind of channel has a value after a write, and gets a new version when it is emptied.
+            found |= unseeded & {channel for _, channel, _ in ancestor.pending()}
+            for name in unseeded & ancestor.channels.keys():
+                if ancestor.checkpoint(values)["channel_versions"].get(name) == versions[name]:
+                    found.add(name)
+        return found
 
     async def prune(self, serde: Serde, keeps: Keeps) -> None:
         async def work(values: Values) -> None:
