@@ -15,13 +15,14 @@ from typing import Annotated, TypedDict
 import agents_under_test as scripted
 import pytest
 import remembering_apps as apps
-from fastpaca import Refused, _server
+from fastpaca import Fastpaca, Refused, _server
 from fastpaca._adapters import guards
 from fastpaca._adapters.store import store_of
 from fastpaca._http import ATTEMPTS_MAX
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
 from fastpaca.langgraph._entries import ORIGIN_KEY
+from fastpaca.langgraph._origins import runs
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
@@ -628,18 +629,39 @@ def test_two_workers_begin_an_empty_thread_at_once(fastpaca, before):
         assert list(workers.map(run, "ab")) == ["a", "b"]
 
 
-def test_a_run_that_saves_at_its_end_stays_out_with_a_new_saver_for_each_call(fastpaca):
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+def test_one_saver_reads_and_another_writes(fastpaca, durability):
     class Routing(FastpacaSaver):
         def get_tuple(self, config):
             return FastpacaSaver(fastpaca).get_tuple(config)
 
-    def clear(state):
-        fastpaca.conversation("chat").clear()
+    def work(state):
+        if state["notes"][-1] == "Secret":
+            fastpaca.conversation("chat").clear()
+            saver.prune(["chat"])
 
-    graph = graph_of(clear, Routing(fastpaca))
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(work, saver := Routing(fastpaca))
+    for _ in range(2):
+        fastpaca.conversation("chat").clear()
+        assert graph.invoke({"notes": ["Hi"]}, config, durability=durability) == {"notes": ["Hi"]}
     with pytest.raises(Refused, match="erased"):
-        graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "chat"}}, durability="exit")
+        graph.invoke({"notes": ["Secret"]}, config, durability=durability)
     assert not stored(fastpaca)
+
+
+@pytest.mark.parametrize("durability", ["async", "exit"])
+def test_a_run_writes_its_thread_to_two_servers(fastpaca, durability):
+    class Mirroring(FastpacaSaver):
+        def put(self, *arguments):
+            mirror.put(*arguments)
+            return super().put(*arguments)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    with Fastpaca.embedded() as other:
+        mirror = FastpacaSaver(other)
+        graph_of(lambda state: {}, Mirroring(fastpaca)).invoke({"notes": ["Hi"]}, config, durability=durability)
+        assert saved_notes(mirror, config) == saved_notes(FastpacaSaver(fastpaca), config) == ["Hi"]
 
 
 def test_the_subgraphs_of_a_thread_without_an_origin_stay_out(fastpaca):
@@ -853,15 +875,15 @@ def test_a_history_with_a_copy_is_imported_into_a_cleared_chat(fastpaca):
 
 
 def test_failed_first_runs_do_not_accumulate(fastpaca):
-    graph = graph_of(lambda state: {}, saver := FastpacaSaver(FastpacaMiddleware(fastpaca)))
-    contexts = weakref.WeakSet()
+    graph = graph_of(lambda state: {}, FastpacaSaver(FastpacaMiddleware(fastpaca)))
+    contexts, earlier = weakref.WeakSet(), set(runs)
     for _ in range(20):
         contexts.add(context := Opaque())
         with pytest.raises(EmptyInputError):
             graph.invoke(None, {"configurable": {"thread_id": "chat"}}, context=context)
     del context
     gc.collect()
-    assert not contexts and not saver._origins._starts
+    assert not contexts and set(runs) <= earlier
 
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])

@@ -119,12 +119,12 @@ def is_of_run(config: RunnableConfig, caller: RunnableConfig | None) -> bool:
 
 
 def run_key(config: RunnableConfig) -> RunKey:
-    """The `RunControl` would be no key, because an application may pass the same one to many runs."""
+    """Identifies a run. Its `RunControl` does not, because an application may pass the same one to many runs."""
     runtime = runtime_of(config)
     # A subgraph's runtime describes the task that has invoked it.
     task = runtime.execution_info
     call = task and (task.task_id, task.node_attempt, config["configurable"].get("checkpoint_ns", ""))
-    return RunKey(runtime.stream_writer, call, saves_only_at_exit(config))
+    return RunKey(runtime.stream_writer, call)
 
 
 def caller_of(config: RunnableConfig) -> RunnableConfig | None:

@@ -32,7 +32,6 @@ class RunKey(NamedTuple):
     writer: Callable[..., object]
     # A subgraph may inherit its caller's writer. It differs by the calling task's ID and attempt, and by its namespace.
     call: tuple[str, int, str] | None
-    saves_at_exit: bool
 
 
 class Run(NamedTuple):
@@ -84,23 +83,20 @@ class Records:
                 self._items.popitem(last=False)
 
 
-# The origin of each conversation that a run has read, by the run's `writer` and `call`. It is `None` until the thread
-# has one. These records are kept while the run exists, however long that is.
-Starts = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]
-# All savers share the records of runs that save at their end, in case a wrapper chooses a saver for each call. Other
-# runs write concurrently, so a second saver could lag behind the record and mistake that for a clear.
-shared_starts = Starts()
+# The origin of each conversation that a run has read, which is `None` until the thread has one. The records are kept
+# while the run exists, however long that is. All savers share them, because a wrapper may choose one for each call.
+runs = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]()
 
 
 class Origins:
     """The records of one saver. The key of an origin is a conversation's ID and what a write carries."""
 
-    def __init__(self) -> None:
+    def __init__(self, urls: frozenset[str]) -> None:
         self.checkpoints = Records(CHECKPOINTS_MAX)
         self.originals = Records(ORIGINALS_MAX)
-        self._starts = Starts()
+        # A run may write the same thread to two servers, where it has different origins.
+        self._urls = urls
 
     def of_run(self, run: RunKey) -> dict[str, str | None]:
-        """Returns a run's records, which the caller may change."""
-        starts = shared_starts if run.saves_at_exit else self._starts
-        return starts.setdefault(run.writer, {}).setdefault(run.call, {})
+        """Returns a run's records by conversation. The caller may change them."""
+        return runs.setdefault(run.writer, {}).setdefault((self._urls, run.call), {})

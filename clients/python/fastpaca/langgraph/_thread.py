@@ -394,7 +394,7 @@ class Thread:
         """
 
         async def work(_: Values) -> None:
-            if self._is_old(run):
+            if await self._is_old(run):
                 raise self._erased()
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
@@ -424,7 +424,7 @@ class Thread:
             follows = True
             # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
             if self._recall((namespace, checkpoint["id"])) in (None, REJECTED):
-                if self._is_old(run):
+                if await self._is_old(run):
                     raise self._erased()
                 if namespace and (root_id := root_of(metadata)):
                     self._check_not_erased(("", root_id))
@@ -522,7 +522,7 @@ class Thread:
             if own.is_stored:
                 return False
             self._check_not_erased()
-            if self._is_late(own):
+            if await self._is_old(run) or self._is_lost(place):
                 if not run.key:
                     raise self._erased()
                 # The run's next checkpoint raises.
@@ -554,22 +554,26 @@ class Thread:
         message = f"the checkpoints of {self._chat.id!r} were erased or deleted during this run"
         return Refused(409, {"error": "erased", "message": message})
 
-    def _is_late(self, writes: Writes) -> bool:
-        """Whether a task's writes come from a run that began before the thread was cleared or deleted."""
+    def _seems_late(self, writes: Writes) -> bool:
+        """Whether the mirror shows that a task's writes come from before a clear."""
         place = writes.detail.namespace, writes.detail.checkpoint_id
-        return self._is_old(writes.run) or self._is_lost(place)
+        return self._has_other_origin(self._origin_of(writes.run)) or self._is_lost(place)
 
     def _is_lost(self, place: Place) -> bool:
         """Whether a checkpoint that this process has met is gone with its whole thread, and was not merely pruned."""
         return not self._find(*place) and self._has_other_origin(self._recall(place))
 
-    def _is_old(self, run: Run) -> bool:
+    async def _is_old(self, run: Run) -> bool:
         """Whether the thread was cleared since the start of this run, or of one that has invoked it.
 
         The checkpoint that a write follows may not show that. Once one is rejected, LangGraph saves no later one, but
         still runs their tasks and subgraphs. And the new thread may have it too, if both are copies of a template.
         """
-        return self._has_other_origin(self._origin_of(run))
+        origin = self._origin_of(run)
+        if self._has_other_origin(origin):
+            # Another saver may have recorded the origin, and be ahead of this mirror.
+            await self._read_new(refresh=True, whole=False)
+        return self._has_other_origin(origin)
 
     def _origin_of(self, run: Run) -> str | None:
         """Returns the origin that this thread had for the outermost of the runs that have met it."""
@@ -603,7 +607,7 @@ class Thread:
         taken: dict[Writes, Node] = {}
         for writes in list(waiting):
             with suppress(Exception):
-                if not (writes.is_stored or self._is_late(writes)):
+                if not (writes.is_stored or self._seems_late(writes)):
                     taken[writes] = writes.encode(values)
         await values.settle(begins_run=begins_run)
         entries = [Entry(new_key(), each) for each in (*taken.values(), node)]
