@@ -20,6 +20,7 @@ from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware
 from langchain_core.messages import AIMessage, AIMessageChunk, HumanMessage, RemoveMessage, convert_to_messages
 from langchain_shop import OutageError, Scripted, Shop, brief, calls, fail
+from langgraph.channels import EphemeralValue, UntrackedValue
 from langgraph.channels.delta import DeltaChannel
 from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.checkpoint.memory import InMemorySaver
@@ -483,7 +484,8 @@ def test_after_pruning_and_redacting_no_checkpoint_has_the_text(fastpaca, channe
 
 @pytest.mark.parametrize("snapshot_frequency", [1, 2, 1_000])
 @pytest.mark.parametrize("prunes", [False, True], ids=["head", "prune"])
-def test_a_delta_channel_survives_updates_of_another_channel(fastpaca, monkeypatch, snapshot_frequency, prunes):
+@pytest.mark.parametrize("node", ["reply", "__input__"])
+def test_a_delta_channel_survives_updates_of_another_channel(fastpaca, monkeypatch, snapshot_frequency, prunes, node):
     """LangGraph 1.2.0 does not name the `DeltaChannel`s in the checkpoint of an update."""
 
     class State(TypedDict):
@@ -497,11 +499,48 @@ def test_a_delta_channel_survives_updates_of_another_channel(fastpaca, monkeypat
     for turn in range(1, 5):
         graph.invoke({"text": "Input"}, config)
         for _ in range(2):
-            graph.update_state(config, {"text": os.urandom(100).hex()}, "reply")
+            graph.update_state(config, {"text": os.urandom(100).hex()}, node)
             if prunes:
                 graph.checkpointer.prune(["chat"])
-                assert b"Input" not in stored(fastpaca)
+                # An update of the input leaves `text` as it is.
+                assert (b"Input" in stored(fastpaca)) == (node == "__input__")
             assert len(builder.compile(FastpacaSaver(fastpaca)).get_state(config).values["messages"]) == turn
+
+
+def test_a_prune_after_an_update_keeps_no_transient_value(fastpaca):
+    class State(TypedDict):
+        text: str
+        draft: Annotated[str, EphemeralValue]
+        token: Annotated[str, UntrackedValue]
+
+    steps = [("write", lambda state: {"draft": f"Secret {state['text']}"}), ("send", lambda state: {})]
+    graph = StateGraph(State).add_sequence(steps).add_edge(START, "write").compile(FastpacaSaver(fastpaca))
+    config = {"configurable": {"thread_id": "chat"}}
+    graph.invoke({"text": "one"}, config)
+    graph.update_state(config, {"token": "Secret"}, "send")
+    graph.invoke({"text": "two"}, config)
+    before = next(state for state in graph.get_state_history(config) if state.next == ("write",))
+    graph.update_state(before.config, {"text": "edited"}, START)
+    graph.checkpointer.prune(["chat"])
+    assert b"Secret" not in stored(fastpaca)
+
+
+def test_a_delta_channel_that_begins_after_a_prune_is_read_from_the_head(fastpaca, monkeypatch):
+    class State(TypedDict):
+        text: str
+        messages: Annotated[list, DeltaChannel(add_all)]
+
+    monkeypatch.setattr(_entries, "TAIL_BYTES_MIN", 0)
+    builder = StateGraph(State).add_node("reply", lambda state: {}).add_edge(START, "reply")
+    graph = builder.compile(FastpacaSaver(fastpaca))
+    config = {"configurable": {"thread_id": "chat"}}
+    graph.invoke({"text": "Hi"}, config)
+    graph.checkpointer.prune(["chat"])
+    for turn in range(3):
+        graph.invoke({"messages": [HumanMessage("Hi", id=str(turn))]}, config)
+    new = FastpacaSaver(fastpaca)
+    assert len(builder.compile(new).get_state(config).values["messages"]) == 3
+    assert new._thread("chat")._entries.is_partial
 
 
 def test_the_saver_alone_merges_the_metadata_of_a_run(fastpaca):

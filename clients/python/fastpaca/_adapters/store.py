@@ -67,6 +67,7 @@ class Store:
         if strategy in ("skip_parts", "strip_tool_results"):
             raise ValueError(f"adapters keep the framework's messages whole, so they cannot use the policy {strategy}")
         self.client = client._inner if isinstance(client, Fastpaca) else client
+        self.urls = frozenset(self.client._http.urls)
         self.prefix = id_prefix(prefix)
         self.keeps_messages = keeps_messages
         self._options = options.copy()

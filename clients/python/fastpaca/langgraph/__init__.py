@@ -111,7 +111,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         # Also finds an evicted thread that is still in use. With two objects, one could lag behind `_origins`, and
         # would mistake that for a clear.
         self._in_use = WeakValueDictionary[str, Thread]()
-        self._origins = Origins(frozenset(self._store.client._http.urls))
+        self._origins = Origins(self._store.urls)
         self._lock = threading.Lock()
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:

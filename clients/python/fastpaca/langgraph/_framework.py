@@ -191,9 +191,9 @@ def delta_channels(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> set[s
     """Returns the names of a checkpoint's `DeltaChannel`s that must be rebuilt from earlier writes.
 
     Channels that were never written are omitted. Returns `None` if the checkpoint may have some that it does not name,
-    as after an `update_state` of early versions of LangGraph.
+    because an `update_state` of an early version of LangGraph may have made it.
     """
-    if "counters_since_delta_snapshot" not in metadata and metadata.get("source") in ("update", "fork"):
+    if "counters_since_delta_snapshot" not in metadata and metadata.get("source") != "loop":
         return None
     return set(metadata.get("counters_since_delta_snapshot", ())) & checkpoint["channel_versions"].keys()
 

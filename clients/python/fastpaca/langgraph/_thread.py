@@ -353,10 +353,10 @@ class Thread:
             for _, saved, unseeded in ancestors:
                 writes += reversed([write for write in saved.pending() if write[1] in unseeded])
                 seeds |= {name: node for name, node in saved.channels.items() if name in unseeded}
-            if own := self._find(*place):
-                oldest = ancestors[-1][1] if ancestors else own
-                written = own.checkpoint(values)["channel_versions"].keys() & channels
-                if oldest.parent and written - seeds.keys() - own.channels.keys():
+            oldest = ancestors[-1][1] if ancestors else self._find(*place)
+            if oldest and oldest.parent:
+                earlier = oldest.checkpoint(values)["channel_versions"].keys() - oldest.channels.keys()
+                if earlier.intersection(channels) - seeds.keys():
                     # A head may lack the history of a channel that its checkpoint does not name.
                     self._require(namespace, oldest.parent)
             await values.load([*seeds.values(), *(value for _, _, value in writes)])
@@ -418,7 +418,7 @@ class Thread:
 
         async def work(values: Values) -> bool:
             if parent_id or metadata.get("source") == "fork" or (namespace and root_of(metadata)):
-                self._check_not_erased()
+                await self._check_not_erased(run)
             if parent_id:
                 self._require(namespace, parent_id)
             follows = True
@@ -426,8 +426,8 @@ class Thread:
             if self._recall((namespace, checkpoint["id"])) in (None, REJECTED):
                 if await self._is_old(run):
                     raise self._erased()
-                if namespace and (root_id := root_of(metadata)):
-                    self._check_not_erased(("", root_id))
+                if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id)):
+                    raise self._erased()
                 if is_copy(metadata, new_versions):
                     self._check_original(namespace, metadata, run)
                 if parent_id:
@@ -444,9 +444,10 @@ class Thread:
             waiting = self._waiting if parent_id else []
             async with self._merging(conversation_metadata, begins_run):
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
+                # The merge may meet a clear, and the run's later writes must then be recognised.
+                self._remember((namespace, checkpoint["id"]))
+                self._remember_run(run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
-            self._remember((namespace, checkpoint["id"]))
-            self._remember_run(run)
             return self._is_paused((namespace, checkpoint["id"]))
 
         try:
@@ -521,7 +522,7 @@ class Thread:
         async def work(values: Values) -> bool:
             if own.is_stored:
                 return False
-            self._check_not_erased()
+            await self._check_not_erased(run)
             if await self._is_old(run) or self._is_lost(place):
                 if not run.key:
                     raise self._erased()
@@ -542,12 +543,9 @@ class Thread:
         finally:
             self._waiting.remove(own)
 
-    def _check_not_erased(self, start: Place | None = None) -> None:
-        """Raises if the thread's checkpoints were erased or deleted during the run, which continues from `start`.
-
-        The run still holds the whole state in memory, and would otherwise store the erased data again.
-        """
-        if (self._had_entries and not self._entries.nodes) or (start and self._is_lost(start)):
+    async def _check_not_erased(self, run: Run) -> None:
+        """Raises if the thread has become empty since it was read, so that a write would store erased data again."""
+        if self._had_entries and not self._entries.nodes and (not run.key or await self._is_old(run)):
             raise self._erased()
 
     def _erased(self) -> Refused:
@@ -650,18 +648,33 @@ class Thread:
         return sources
 
     def _unnamed_deltas(self, values: Values, place: Place) -> set[str]:
-        """Returns the channels that have no value in a checkpoint, although they were not emptied."""
+        """Infers the `DeltaChannel`s of a checkpoint from its ancestors, back to the first that names its own.
+
+        Any other channel has a value after a write, and gets a new version when it is emptied.
+        """
         saved = self._saved[place]
         versions = saved.checkpoint(values)["channel_versions"]
         missing = {name for name in versions if name not in saved.channels and not is_internal(name)}
         found: set[str] = set()
-        for _, ancestor, unseeded in self._ancestors(place, missing):
-            # Any other kind of channel has a value after a write, and gets a new version when it is emptied.
-            found |= unseeded & {channel for _, channel, _ in ancestor.pending()}
-            for name in unseeded & ancestor.channels.keys():
-                if ancestor.checkpoint(values)["channel_versions"].get(name) == versions[name]:
-                    found.add(name)
+        for (_, id), ancestor, unseeded in self._ancestors(place, missing):
+            earlier = ancestor.checkpoint(values)
+            kept = {name for name in ancestor.channels if earlier["channel_versions"].get(name) == versions.get(name)}
+            found |= unseeded & (kept | self._applied_writes(id, ancestor))
+            if ancestor.is_whole and (named := delta_channels(earlier, ancestor.metadata(values))) is not None:
+                return found | (unseeded & named)
         return found
+
+    def _applied_writes(self, id: str, saved: Saved) -> set[str]:
+        """Returns the channels that an update of this checkpoint has written, or that an earlier prune has kept."""
+        applied: set[str] = set()
+        of_tasks: set[str] = set()
+        for node in saved.writes.values():
+            channels = of_tasks if node.detail.task_path and saved.is_whole else applied
+            channels.update(channel for _, channel in node.detail.targets)
+        # An update applies the tasks' writes too if it ends their step, and so is the checkpoint's only child.
+        if of_tasks and sum(each.parent == id for each in self._saved.values()) == 1:
+            applied |= of_tasks & saved.channels.keys()
+        return applied
 
     async def prune(self, serde: Serde, keeps: Keeps) -> None:
         async def work(values: Values) -> None:
