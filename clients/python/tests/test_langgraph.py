@@ -507,6 +507,25 @@ def test_a_delta_channel_survives_updates_of_another_channel(fastpaca, monkeypat
             assert len(builder.compile(FastpacaSaver(fastpaca)).get_state(config).values["messages"]) == turn
 
 
+@pytest.mark.parametrize("earlier", ["list", "delta"])
+@pytest.mark.parametrize("steps", range(1, 7))
+@pytest.mark.parametrize("node", ["__copy__", "__end__"])
+def test_a_delta_channel_survives_an_update_that_writes_nothing(fastpaca, earlier, steps, node):
+    """The thread may have begun with a plain list. The steps pass the channel's first write and its first snapshot."""
+
+    def build(channel):
+        builder = StateGraph(TypedDict("State", {"messages": Annotated[list, CHANNELS[channel]()]}))
+        nodes = [(str(at), lambda state, at=at: {"messages": [AIMessage("Hi", id=str(at))]}) for at in range(7)]
+        return builder.add_sequence(nodes).add_edge(START, "0").compile(saver)
+
+    config, saver = {"configurable": {"thread_id": "chat"}}, FastpacaSaver(fastpaca)
+    build(earlier).invoke({"messages": []}, config, interrupt_before=[str(steps)])
+    (graph := build("delta")).update_state(config, None, node)
+    for _ in range(2):
+        saver.prune(["chat"])
+        assert len(graph.get_state(config).values["messages"]) == steps
+
+
 def test_a_prune_after_an_update_keeps_no_transient_value(fastpaca):
     class State(TypedDict):
         text: str
@@ -518,6 +537,8 @@ def test_a_prune_after_an_update_keeps_no_transient_value(fastpaca):
     config = {"configurable": {"thread_id": "chat"}}
     graph.invoke({"text": "one"}, config)
     graph.update_state(config, {"token": "Secret"}, "send")
+    graph.checkpointer.prune(["chat"])
+    assert b"Secret" not in stored(fastpaca)
     graph.invoke({"text": "two"}, config)
     before = next(state for state in graph.get_state_history(config) if state.next == ("write",))
     graph.update_state(before.config, {"text": "edited"}, START)

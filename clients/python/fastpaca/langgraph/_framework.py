@@ -193,9 +193,14 @@ def delta_channels(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> set[s
     Channels that were never written are omitted. Returns `None` if the checkpoint may have some that it does not name,
     because an `update_state` of an early version of LangGraph may have made it.
     """
-    if "counters_since_delta_snapshot" not in metadata and metadata.get("source") != "loop":
+    if not named_deltas(metadata) and metadata.get("source") != "loop":
         return None
-    return set(metadata.get("counters_since_delta_snapshot", ())) & checkpoint["channel_versions"].keys()
+    return named_deltas(metadata) & checkpoint["channel_versions"].keys()
+
+
+def named_deltas(metadata: Mapping[str, Any]) -> set[str]:
+    """Returns the graph's `DeltaChannel`s, except those of which this checkpoint has a snapshot."""
+    return set(metadata.get("counters_since_delta_snapshot", ()))
 
 
 def is_internal(channel: str) -> bool:

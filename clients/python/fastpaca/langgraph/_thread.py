@@ -51,6 +51,7 @@ from ._framework import (
     is_copy,
     is_internal,
     is_seed,
+    named_deltas,
     parents_of,
     root_of,
 )
@@ -149,6 +150,10 @@ class Saved:
                     writes[task, index] = (node.detail.task_path, task, index), channel, value
         # Sort the writes in the order in which LangGraph applies them: by task path, task ID and index of the write.
         return [(order[1], channel, value) for order, channel, value in sorted(writes.values(), key=lambda w: w[0])]
+
+    def updated(self) -> set[str]:
+        """Returns the channels that an `update_state` has written from this checkpoint. Its writes have no path."""
+        return {name for node in self.writes.values() if not node.detail.task_path for _, name in node.detail.targets}
 
     def pruned(self, channels: Collection[str]) -> dict[str, Node]:
         """Returns entries for a reduced copy of this checkpoint, with only the values and task writes of `channels`."""
@@ -648,33 +653,32 @@ class Thread:
         return sources
 
     def _unnamed_deltas(self, values: Values, place: Place) -> set[str]:
-        """Infers the `DeltaChannel`s of a checkpoint from its ancestors, back to the first that names its own.
-
-        Any other channel has a value after a write, and gets a new version when it is emptied.
-        """
+        """Returns the `DeltaChannel`s of a checkpoint that does not name them. In doubt, a channel is included."""
         saved = self._saved[place]
         versions = saved.checkpoint(values)["channel_versions"]
         missing = {name for name in versions if name not in saved.channels and not is_internal(name)}
-        found: set[str] = set()
-        for (_, id), ancestor, unseeded in self._ancestors(place, missing):
-            earlier = ancestor.checkpoint(values)
-            kept = {name for name in ancestor.channels if earlier["channel_versions"].get(name) == versions.get(name)}
-            found |= unseeded & (kept | self._applied_writes(id, ancestor))
-            if ancestor.is_whole and (named := delta_channels(earlier, ancestor.metadata(values))) is not None:
-                return found | (unseeded & named)
-        return found
-
-    def _applied_writes(self, id: str, saved: Saved) -> set[str]:
-        """Returns the channels that an update of this checkpoint has written, or that an earlier prune has kept."""
-        applied: set[str] = set()
-        of_tasks: set[str] = set()
-        for node in saved.writes.values():
-            channels = of_tasks if node.detail.task_path and saved.is_whole else applied
-            channels.update(channel for _, channel in node.detail.targets)
-        # An update applies the tasks' writes too if it ends their step, and so is the checkpoint's only child.
-        if of_tasks and sum(each.parent == id for each in self._saved.values()) == 1:
-            applied |= of_tasks & saved.channels.keys()
-        return applied
+        if not missing:
+            return set()
+        others = [each for (namespace, _), each in self._saved.items() if namespace == place[0] and each.is_whole]
+        found = {name for each in others for name in named_deltas(each.metadata(values))}
+        updated: set[str] = set()
+        for _, ancestor, unseeded in self._ancestors(place, missing):
+            written = {channel for _, channel, _ in ancestor.pending()}
+            if not ancestor.is_whole:
+                # An earlier prune has kept only what such channels need.
+                found |= written | ancestor.channels.keys()
+                continue
+            # A channel may have become a `DeltaChannel` since the last run. Any other kind gets a new version when it
+            # is emptied, and has a value after a write. An update applies its own writes, or else those of the tasks.
+            earlier = ancestor.checkpoint(values)["channel_versions"]
+            updated |= ancestor.updated() or written
+            for name in unseeded & ancestor.channels.keys():
+                if name in updated or earlier.get(name) == versions[name]:
+                    found.add(name)
+            if ancestor.metadata(values).get("source") == "loop":
+                return missing & found
+        # No run's checkpoint is left to name the channels.
+        return missing & (found | updated)
 
     async def prune(self, serde: Serde, keeps: Keeps) -> None:
         async def work(values: Values) -> None:
