@@ -546,6 +546,35 @@ def test_a_prune_after_an_update_keeps_no_transient_value(fastpaca):
     assert b"Secret" not in stored(fastpaca)
 
 
+def test_a_prune_after_an_update_of_a_paused_step_keeps_no_transient_value(fastpaca):
+    def ask(state):
+        until(lambda: b"Secret two" in stored(fastpaca))
+        interrupt("?")
+
+    builder = StateGraph(TypedDict("State", {"text": str, "draft": Annotated[str, EphemeralValue]}))
+    builder.add_sequence([(name, lambda state, name=name: {"draft": f"Secret {name}"}) for name in ("one", "two")])
+    graph = builder.add_node(ask).add_edge(START, "one").add_edge("one", "ask").compile(FastpacaSaver(fastpaca))
+    config = {"configurable": {"thread_id": "chat"}}
+    graph.invoke({"text": "Hi"}, config, durability="sync")
+    graph.update_state(config, {"text": "Edited"}, "ask")
+    graph.checkpointer.prune(["chat"])
+    assert b"Secret" not in stored(fastpaca)
+
+
+def test_a_prune_reveals_no_write_that_an_earlier_one_hides(fastpaca):
+    builder = StateGraph(TypedDict("State", {"text": str, "messages": Annotated[list, DeltaChannel(add_all)]}))
+    builder.add_node("reply", lambda state: {"messages": [AIMessage("Hi", id="1")]}).add_edge(START, "reply")
+    graph = builder.compile(FastpacaSaver(fastpaca))
+    config = {"configurable": {"thread_id": "chat"}}
+    graph.invoke({"text": "Hi"}, config)
+    start = graph.get_state(config).config
+    live = graph.update_state(start, {"text": "One"}, "reply")
+    graph.update_state(start, {"messages": [AIMessage("Abandoned", id="2")]}, "reply")
+    graph.update_state(live, {"text": "Two"}, "reply")
+    graph.checkpointer.prune(["chat"])
+    assert [message.text for message in graph.get_state(config).values["messages"]] == ["Hi"]
+
+
 def test_a_delta_channel_that_begins_after_a_prune_is_read_from_the_head(fastpaca, monkeypatch):
     class State(TypedDict):
         text: str

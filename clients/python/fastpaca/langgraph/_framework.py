@@ -7,12 +7,14 @@ import secrets
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
-from .._adapters.versions import assume, importing, verify
+from .._adapters.versions import assume, importing, installed, release, verify
 from ._origins import Identity, Run, RunKey
 
 __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry", "TranscriptRef", "TranscriptWrite"]
 
 PACKAGES = ("langgraph", "langgraph-checkpoint")
+# Whether `update_state` always names the `DeltaChannel`s in its checkpoint.
+UPDATES_NAME_DELTAS = release(installed("langgraph")) >= [1, 3]
 
 with importing(PACKAGES):
     from langchain_core.runnables import RunnableConfig

@@ -42,6 +42,7 @@ from ._entries import (
 )
 from ._framework import (
     INTERRUPT,
+    UPDATES_NAME_DELTAS,
     Transcript,
     TranscriptRef,
     TranscriptWrite,
@@ -161,9 +162,14 @@ class Saved:
         seeds = {name: node for name, node in self.channels.items() if name in channels}
         detail = self.node.detail._replace(channels=tuple(seeds))
         nodes = [Node(Kind.CHECKPOINT, detail, (self.node.children[0], PRUNED, *seeds.values()))]
+        used: set[tuple[str, int]] = set()
         for node in self.writes.values():
+            task = node.detail.task_id
             writes = zip(node.detail.targets, node.children, strict=True)
-            if kept := {(index, channel): value for (index, channel), value in writes if channel in channels}:
+            # As in `pending`, a task's first write at each index hides later ones, whatever their channel.
+            kept = {(at, name): value for (at, name), value in writes if name in channels and (task, at) not in used}
+            used.update((task, at) for at, _ in node.detail.targets)
+            if kept:
                 nodes.append(Node(Kind.WRITES, node.detail._replace(targets=tuple(kept)), tuple(kept.values())))
         return {new_key(): node for node in nodes}
 
@@ -669,9 +675,10 @@ class Thread:
                 found |= written | ancestor.channels.keys()
                 continue
             # A channel may have become a `DeltaChannel` since the last run. Any other kind gets a new version when it
-            # is emptied, and has a value after a write. An update applies its own writes, or else those of the tasks.
+            # is emptied, and has a value after a write.
             earlier = ancestor.checkpoint(values)["channel_versions"]
-            updated |= ancestor.updated() or written
+            # An update without writes of its own applies those of the tasks. LangGraph 1.3 may not store its own.
+            updated |= ancestor.updated() or (set() if UPDATES_NAME_DELTAS else written)
             for name in unseeded & ancestor.channels.keys():
                 if name in updated or earlier.get(name) == versions[name]:
                     found.add(name)
