@@ -137,20 +137,25 @@ class Saved:
                 channels[name] = values.encode(value, name)
         return channels
 
-    def pending(self) -> list[tuple[str, str, Node]]:
-        """Returns the task ID, channel and value of each write that tasks have made from this checkpoint.
+    def _effective(self) -> list[tuple[WritesDetail, int, str, Node]]:
+        """Returns the task, index, channel and value of each write that no other write hides.
 
         If a task has stored the same write twice, the first value is used. For special writes, such as errors and
         interrupts, the last value is used.
         """
-        writes: dict[tuple[str, int], tuple[tuple[str, str, int], str, Node]] = {}
+        writes: dict[tuple[str, int], tuple[WritesDetail, int, str, Node]] = {}
         for node in self.writes.values():
             task = node.detail.task_id
             for (index, channel), value in zip(node.detail.targets, node.children, strict=True):
                 if index < 0 or (task, index) not in writes:
-                    writes[task, index] = (node.detail.task_path, task, index), channel, value
+                    writes[task, index] = node.detail, index, channel, value
+        return list(writes.values())
+
+    def pending(self) -> list[tuple[str, str, Node]]:
+        """Returns the task ID, channel and value of each write that tasks have made from this checkpoint."""
         # Sort the writes in the order in which LangGraph applies them: by task path, task ID and index of the write.
-        return [(order[1], channel, value) for order, channel, value in sorted(writes.values(), key=lambda w: w[0])]
+        writes = sorted(self._effective(), key=lambda write: (write[0].task_path, write[0].task_id, write[1]))
+        return [(task.task_id, channel, value) for task, _, channel, value in writes]
 
     def updated(self) -> set[str]:
         """Returns the channels that an `update_state` has written from this checkpoint. Its writes have no path."""
@@ -162,15 +167,12 @@ class Saved:
         seeds = {name: node for name, node in self.channels.items() if name in channels}
         detail = self.node.detail._replace(channels=tuple(seeds))
         nodes = [Node(Kind.CHECKPOINT, detail, (self.node.children[0], PRUNED, *seeds.values()))]
-        used: set[tuple[str, int]] = set()
-        for node in self.writes.values():
-            task = node.detail.task_id
-            writes = zip(node.detail.targets, node.children, strict=True)
-            # As in `pending`, a task's first write at each index hides later ones, whatever their channel.
-            kept = {(at, name): value for (at, name), value in writes if name in channels and (task, at) not in used}
-            used.update((task, at) for at, _ in node.detail.targets)
-            if kept:
-                nodes.append(Node(Kind.WRITES, node.detail._replace(targets=tuple(kept)), tuple(kept.values())))
+        by_task: dict[WritesDetail, dict[tuple[int, str], Node]] = {}
+        for task, index, channel, value in self._effective():
+            if channel in channels:
+                by_task.setdefault(task, {})[index, channel] = value
+        for task, kept in by_task.items():
+            nodes.append(Node(Kind.WRITES, task._replace(targets=tuple(kept)), tuple(kept.values())))
         return {new_key(): node for node in nodes}
 
 
