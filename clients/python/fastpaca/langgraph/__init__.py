@@ -46,7 +46,8 @@ from .._runtime import Work
 from .._types import ConversationOptions
 from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
 from ._origins import Origins, Run
-from ._thread import Place, Thread, config_of
+from ._saved import Place
+from ._thread import Thread, config_of
 
 if TYPE_CHECKING:
     from ..langchain import FastpacaMiddleware

@@ -6,7 +6,7 @@ A process keeps its in-memory copy of the thread's entries, the mirror, between 
 from __future__ import annotations
 
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Hashable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar, cast
@@ -27,6 +27,7 @@ from .._adapters import Chat
 from .._http import ATTEMPTS_MAX, Refused, present
 from .._http.errors import ignoring
 from .._http.outage import Outage
+from ._deltas import ancestors_of, delta_sources
 from ._entries import (
     HEAD_KEY,
     ORIGIN_KEY,
@@ -42,32 +43,23 @@ from ._entries import (
 )
 from ._framework import (
     INTERRUPT,
-    UPDATES_NAME_DELTAS,
     Transcript,
     TranscriptRef,
-    TranscriptWrite,
     begins_empty,
     copy_key,
-    delta_channels,
     is_copy,
-    is_internal,
     is_seed,
-    named_deltas,
     parents_of,
     root_of,
 )
 from ._origins import Origins, Run
+from ._saved import Place, Saved, find, roots_of
 from ._values import Known, Values
 
 T = TypeVar("T")
 Serde = SerializerProtocol
-# A checkpoint's namespace and ID.
-Place = tuple[str, str]
 # A function that receives a checkpoint's `(namespace, ID)` and its metadata, and returns true if pruning must keep it.
 Keeps = Callable[[Place, Mapping[str, Any]], bool]
-# Replaces the metadata of a pruned checkpoint that is kept only because a later checkpoint needs its values to rebuild
-# a `DeltaChannel`.
-PRUNED = Node(Kind.DICT, ())
 # Stands for the origin of a checkpoint that was not stored because its thread had been cleared. No thread has it.
 REJECTED = "rejected"
 # Marks the record of a checkpoint that the application has built itself.
@@ -86,94 +78,6 @@ class Writes:
     def encode(self, values: Values) -> Node:
         channels = [channel for _, channel in self.detail.targets]
         return Node(Kind.WRITES, self.detail, tuple(map(values.encode, self.values, channels)))
-
-
-class Saved:
-    """A stored checkpoint and its tasks' writes. `node` is `None` if only the writes have arrived so far."""
-
-    def __init__(self) -> None:
-        self.key = ""
-        self.node: Node | None = None
-        self.writes: dict[str, Node] = {}
-        # Whether the checkpoint's messages are loaded, so that the next checkpoint can refer to them instead of storing
-        # them again.
-        self.is_loaded = False
-
-    @property
-    def parent(self) -> str | None:
-        return self.node.detail.parent_id if self.node else None
-
-    @property
-    def channels(self) -> dict[str, Node]:
-        return dict(zip(self.node.detail.channels, self.node.children[2:], strict=True)) if self.node else {}
-
-    @property
-    def is_whole(self) -> bool:
-        return self.node is not None and self.node.children[1] != PRUNED
-
-    def checkpoint(self, values: Values) -> Checkpoint:
-        """Decodes the checkpoint, without the values of its channels."""
-        return cast(Checkpoint, values.decode(self.node.children[0]) if self.node else {"channel_versions": {}})
-
-    def metadata(self, values: Values) -> dict[str, Any]:
-        return cast(dict[str, Any], values.decode(self.node.children[1]) if self.node else {})
-
-    async def channels_of(self, child: Checkpoint, new_versions: ChannelVersions, values: Values) -> dict[str, Node]:
-        """Encodes the channels of `child`, the next checkpoint. Unchanged channels reuse this checkpoint's nodes."""
-        inherited = self.channels
-        versions = self.checkpoint(values)["channel_versions"]
-        if not self.is_loaded:
-            await values.load(inherited.values(), only_messages=True)
-        channels = dict.fromkeys(child["channel_values"], Node(Kind.DATA))
-        # Encode `messages` first, because other channels may refer to its messages.
-        for name in sorted(channels, key=lambda name: name != "messages"):
-            value = child["channel_values"][name]
-            version = child["channel_versions"].get(name)
-            if name in inherited and name not in new_versions and version and version == versions.get(name):
-                channels[name] = inherited[name]
-            elif isinstance(value, TranscriptWrite | TranscriptRef):
-                channels[name] = values.encode_transcript(value, inherited.get(name))
-            else:
-                channels[name] = values.encode(value, name)
-        return channels
-
-    def _effective(self) -> list[tuple[WritesDetail, int, str, Node]]:
-        """Returns the task, index, channel and value of each write that no other write hides.
-
-        If a task has stored the same write twice, the first value is used. For special writes, such as errors and
-        interrupts, the last value is used.
-        """
-        writes: dict[tuple[str, int], tuple[WritesDetail, int, str, Node]] = {}
-        for node in self.writes.values():
-            task = node.detail.task_id
-            for (index, channel), value in zip(node.detail.targets, node.children, strict=True):
-                if index < 0 or (task, index) not in writes:
-                    writes[task, index] = node.detail, index, channel, value
-        return list(writes.values())
-
-    def pending(self) -> list[tuple[str, str, Node]]:
-        """Returns the task ID, channel and value of each write that tasks have made from this checkpoint."""
-        # Sort the writes in the order in which LangGraph applies them: by task path, task ID and index of the write.
-        writes = sorted(self._effective(), key=lambda write: (write[0].task_path, write[0].task_id, write[1]))
-        return [(task.task_id, channel, value) for task, _, channel, value in writes]
-
-    def updated(self) -> set[str]:
-        """Returns the channels that an `update_state` has written from this checkpoint. Its writes have no path."""
-        return {name for node in self.writes.values() if not node.detail.task_path for _, name in node.detail.targets}
-
-    def pruned(self, channels: Collection[str]) -> dict[str, Node]:
-        """Returns entries for a reduced copy of this checkpoint, with only the values and task writes of `channels`."""
-        assert self.node is not None
-        seeds = {name: node for name, node in self.channels.items() if name in channels}
-        detail = self.node.detail._replace(channels=tuple(seeds))
-        nodes = [Node(Kind.CHECKPOINT, detail, (self.node.children[0], PRUNED, *seeds.values()))]
-        by_task: dict[WritesDetail, dict[tuple[int, str], Node]] = {}
-        for task, index, channel, value in self._effective():
-            if channel in channels:
-                by_task.setdefault(task, {})[index, channel] = value
-        for task, kept in by_task.items():
-            nodes.append(Node(Kind.WRITES, task._replace(targets=tuple(kept)), tuple(kept.values())))
-        return {new_key(): node for node in nodes}
 
 
 class Thread:
@@ -276,8 +180,7 @@ class Thread:
             self._latest[namespace] = max(id, self._latest.get(namespace, ""))
 
     def _find(self, namespace: str, id: str | None) -> Saved | None:
-        saved = self._saved.get((namespace, id or ""))
-        return saved if saved and saved.node else None
+        return find(self._saved, namespace, id)
 
     def _is_paused(self, place: Place) -> bool:
         """Whether the graph is paused at this checkpoint: both the checkpoint and an interrupt for it are stored.
@@ -362,7 +265,7 @@ class Thread:
             writes: list[tuple[str, str, Node]] = []
             place = namespace, id or self._latest.get(namespace, "")
             self._require(*place)
-            ancestors = self._ancestors(place, channels)
+            ancestors = ancestors_of(self._saved, place, channels)
             for _, saved, unseeded in ancestors:
                 writes += reversed([write for write in saved.pending() if write[1] in unseeded])
                 seeds |= {name: node for name, node in saved.channels.items() if name in unseeded}
@@ -380,22 +283,6 @@ class Thread:
             return history
 
         return await self._run(serde, work, refresh=True)
-
-    def _ancestors(self, place: Place, channels: Collection[str]) -> list[tuple[Place, Saved, set[str]]]:
-        """Returns a checkpoint's ancestors, newest first, until a stored value is found for each of `channels`.
-
-        Each ancestor is returned with the channels for which no newer ancestor contains a value.
-        """
-        ancestors: list[tuple[Place, Saved, set[str]]] = []
-        unseeded = set(channels)
-        saved = self._find(*place)
-        while (
-            unseeded and saved and (parent := self._find(place[0], saved.parent)) and len(ancestors) < len(self._saved)
-        ):
-            ancestors.append(((place[0], str(saved.parent)), parent, unseeded))
-            unseeded = unseeded - parent.channels.keys()
-            saved = parent
-        return ancestors
 
     async def transcript(self, serde: Serde, ref: TranscriptRef) -> Transcript:
         return await self._run(serde, lambda values: values.transcript(ref))
@@ -633,7 +520,7 @@ class Thread:
     def _put_head(self, values: Values) -> None:
         latest = [place for place in self._saved if place[1] >= self._latest.get(place[0], "")]
         kept = [place for place in latest if self.is_current(place, self._saved[place].metadata(values))]
-        places = [*self._delta_sources(values, kept), *kept]
+        places = [*delta_sources(self._saved, values, kept), *kept]
         self._entries.put_head(roots_of([self._saved[place] for place in places]))
 
     def is_current(self, place: Place, metadata: Mapping[str, Any]) -> bool:
@@ -643,58 +530,12 @@ class Thread:
         steps = [place, *parents_of(place[0], metadata).items()]
         return all(id >= self._latest.get(namespace, "") for namespace, id in steps)
 
-    def _delta_sources(self, values: Values, places: Collection[Place]) -> dict[Place, set[str]]:
-        """Returns the other checkpoints that are needed to rebuild the `DeltaChannel`s of the checkpoints at `places`.
-
-        Each checkpoint maps to the names of the channels that need it.
-        """
-        sources: dict[Place, set[str]] = {}
-        for place in places:
-            saved = self._saved[place]
-            channels = delta_channels(saved.checkpoint(values), saved.metadata(values))
-            if channels is None:
-                channels = self._unnamed_deltas(values, place)
-            for ancestor, _, unseeded in self._ancestors(place, channels - saved.channels.keys()):
-                sources.setdefault(ancestor, set()).update(unseeded)
-        for place in places:
-            sources.pop(place, None)
-        return sources
-
-    def _unnamed_deltas(self, values: Values, place: Place) -> set[str]:
-        """Returns the `DeltaChannel`s of a checkpoint that does not name them. In doubt, a channel is included."""
-        saved = self._saved[place]
-        versions = saved.checkpoint(values)["channel_versions"]
-        missing = {name for name in versions if name not in saved.channels and not is_internal(name)}
-        if not missing:
-            return set()
-        others = [each for (namespace, _), each in self._saved.items() if namespace == place[0] and each.is_whole]
-        found = {name for each in others for name in named_deltas(each.metadata(values))}
-        updated: set[str] = set()
-        for _, ancestor, unseeded in self._ancestors(place, missing):
-            written = {channel for _, channel, _ in ancestor.pending()}
-            if not ancestor.is_whole:
-                # An earlier prune has kept only what such channels need.
-                found |= written | ancestor.channels.keys()
-                continue
-            # A channel may have become a `DeltaChannel` since the last run. Any other kind gets a new version when it
-            # is emptied, and has a value after a write.
-            earlier = ancestor.checkpoint(values)["channel_versions"]
-            # An update without writes of its own applies those of the tasks. LangGraph 1.3 may not store its own.
-            updated |= ancestor.updated() or (set() if UPDATES_NAME_DELTAS else written)
-            for name in unseeded & ancestor.channels.keys():
-                if name in updated or earlier.get(name) == versions[name]:
-                    found.add(name)
-            if ancestor.metadata(values).get("source") == "loop":
-                return missing & found
-        # No run's checkpoint is left to name the channels.
-        return missing & (found | updated)
-
     async def prune(self, serde: Serde, keeps: Keeps) -> None:
         async def work(values: Values) -> None:
             candidates = {place: saved for place, saved in self._saved.items() if saved.is_whole or not saved.node}
             kept = [place for place, saved in candidates.items() if keeps(place, saved.metadata(values))]
             roots = roots_of([self._saved[place] for place in kept])
-            for place, channels in self._delta_sources(values, kept).items():
+            for place, channels in delta_sources(self._saved, values, kept).items():
                 saved = self._saved[place]
                 roots |= saved.pruned(channels) if saved.is_whole else roots_of([saved])
             needed = self._entries.reachable(roots.values())
@@ -738,11 +579,6 @@ class Thread:
             self._forget()
 
         await self._run(serde, work, refresh=True)
-
-
-def roots_of(checkpoints: Collection[Saved]) -> dict[str, Node]:
-    writes = {key: node for saved in checkpoints for key, node in saved.writes.items()}
-    return writes | {saved.key: saved.node for saved in checkpoints if saved.node}
 
 
 def config_of(thread_id: Any, namespace: str, id: str) -> RunnableConfig:
