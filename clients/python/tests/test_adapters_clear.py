@@ -417,6 +417,17 @@ class Rereading(FastpacaSaver):
         return super().put(config, *arguments)
 
 
+class Routing(FastpacaSaver):
+    """Reads with another saver than it writes with."""
+
+    def __init__(self, client):
+        super().__init__(client)
+        self.client = client
+
+    def get_tuple(self, config):
+        return FastpacaSaver(self.client).get_tuple(config)
+
+
 SAVERS = {
     "alone": FastpacaSaver,
     "middleware": lambda fp: FastpacaSaver(FastpacaMiddleware(fp)),
@@ -546,6 +557,144 @@ def test_a_worker_clears_another_thread_before_each_write_to_it(fastpaca, durabi
     assert saved_notes(saver, {"configurable": {"thread_id": "scratch"}}) == ["b"]
 
 
+class ShieldsWrites(FastpacaSaver):
+    async def aput_writes(self, config, writes, task_id, task_path=""):
+        await asyncio.shield(super().aput_writes(config, writes, task_id, task_path))
+
+
+class ShieldsAll(ShieldsWrites):
+    async def aput(self, *arguments):
+        return await asyncio.shield(super().aput(*arguments))
+
+
+def in_worker_after_subgraph(work, saver, durability="async"):
+    """Calls `work` with a node's config for the thread "scratch". That config then looks like a subgraph's."""
+
+    def node(state, config):
+        graph_of(lambda state: {}, None).invoke(state)
+        contextvars.Context().run(work, copied(config, "scratch"))
+
+    config = {"configurable": {"thread_id": "chat"}}
+    list(graph_of(node, saver).stream({"notes": []}, config, durability=durability, subgraphs=True))
+
+
+@pytest.mark.parametrize("durability", ["async", "exit"])
+@pytest.mark.parametrize("first", ["get_state", "update_state", "invoke"])
+@pytest.mark.parametrize(
+    "kind", [None, FastpacaSaver, ShieldsWrites, ShieldsAll], ids=["sync", "async", "writes", "all"]
+)
+def test_a_workers_update_is_not_part_of_its_nodes_subgraph(fastpaca, durability, first, kind):
+    class Deltas(TypedDict):
+        # A `DeltaChannel` shows whether the update's writes are stored too.
+        notes: Annotated[list, DeltaChannel(lambda old, new: sum(new, old))]
+
+    def call(method, *arguments):
+        return asyncio.run(getattr(helper, f"a{method}")(*arguments)) if kind else getattr(helper, method)(*arguments)
+
+    def work(lent):
+        old = {"notes": ["Old"]}
+        call(first, *{"get_state": [lent], "update_state": [lent, old, "node"], "invoke": [old, lent]}[first])
+        fastpaca.conversation("scratch").clear()
+        helper.invoke({"notes": ["New"]}, scratch)
+        call("update_state", lent, {"notes": ["Edit"]}, "node")
+
+    scratch, saver = {"configurable": {"thread_id": "scratch"}}, (kind or FastpacaSaver)(fastpaca)
+    helper = StateGraph(Deltas).add_node("node", lambda state: {}).add_edge(START, "node").compile(saver)
+    helper.invoke({"notes": ["Old"]}, scratch)
+    in_worker_after_subgraph(work, saver, durability)
+    assert helper.get_state(scratch).values == {"notes": ["New", "Edit"]}
+
+
+def graph_with_edge(on_secret, saver):
+    """Returns a graph that calls `on_secret` when a run or an update adds that note."""
+
+    def route(state):
+        if state["notes"][-1] == "Secret":
+            on_secret()
+        return END
+
+    builder = StateGraph(Notes).add_node("node", lambda state: {}).add_edge(START, "node")
+    return builder.add_conditional_edges("node", route).compile(saver)
+
+
+@pytest.mark.parametrize("durability", ["async", "exit"])
+@pytest.mark.parametrize("method", ["invoke", "update_state"])
+@pytest.mark.parametrize("kind", [FastpacaSaver, ShieldsAll])
+def test_what_a_worker_has_begun_stays_out_after_its_next_update(fastpaca, durability, method, kind):
+    def interfere():
+        until(lambda: durability == "exit" or method != "invoke" or b"Secret" in stored(fastpaca, "scratch"))
+        fastpaca.conversation("scratch").clear()
+        contextvars.Context().run(helper.update_state, configs[0], {"notes": ["New"]}, "node")
+
+    def work(lent):
+        configs.append(lent)
+        secret = {"notes": ["Secret"]}
+        asyncio.run(helper.ainvoke(secret, lent) if method == "invoke" else helper.aupdate_state(lent, secret, "node"))
+
+    configs, scratch = [], {"configurable": {"thread_id": "scratch"}}
+    helper = graph_with_edge(interfere, saver := kind(fastpaca))
+    helper.invoke({"notes": ["Secret too"]}, scratch)
+    with pytest.raises(Refused, match="erased"):
+        in_worker_after_subgraph(work, saver, durability)
+    assert b"Secret" not in stored(fastpaca, "scratch") and saved_notes(saver, scratch) == ["New"]
+
+
+@pytest.mark.parametrize("kind", [FastpacaSaver, Routing, SAVERS["renaming"]], ids=["alone", "two savers", "renaming"])
+@pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
+@pytest.mark.parametrize("as_node", ["node", "__copy__"])
+def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, kind, from_template, as_node):
+    class Cleared(kind):
+        def get_tuple(self, config):
+            found = super().get_tuple(config)
+            fastpaca.conversation("chat").clear()
+            if from_template:
+                saver.copy_thread("template", "chat")
+            return found
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    saver.copy_thread("chat", "template")
+    history = [each.checkpoint["id"] for each in saver.list(config)]
+    given = on_thread(config, "alias") if kind is SAVERS["renaming"] else config
+    values = {"notes": ["Secret"]} if as_node == "node" else None
+    with pytest.raises(Refused, match="erased"):
+        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(given, values, as_node)
+    assert [each.checkpoint["id"] for each in saver.list(config)] == (history if from_template else [])
+    assert b"Secret" not in stored(fastpaca)
+
+
+def test_the_origin_of_an_update_reaches_no_other_config_and_no_copy(fastpaca):
+    class Mirroring(FastpacaSaver):
+        def put(self, config, *arguments):
+            super().put(on_thread(config, "mirror"), *arguments)
+            return super().put(config, *arguments)
+
+    config, seen = {"configurable": {"thread_id": "chat"}}, []
+    graph = graph_with_edge(lambda: seen.append(graph.get_state(config)), Mirroring(fastpaca))
+    graph.invoke({"notes": ["Hi"]}, config)
+    seen += [graph.update_state(config, {"notes": ["Secret"]}, "node"), *graph.get_state_history(config)]
+    assert "__fastpaca" not in str(seen)
+    assert saved_notes(graph.checkpointer, on_thread(config, "mirror")) == ["Hi", "Secret"]
+
+
+@pytest.mark.parametrize("method", ["invoke", "update_state", "put"])
+def test_an_updates_edge_clears_another_thread_before_each_write_to_it(fastpaca, method):
+    def work():
+        for note in "abc":
+            fastpaca.conversation("scratch").clear()
+            if method == "put":
+                import_notes(saver, scratch, [note])
+            elif method == "invoke":
+                graph.invoke({"notes": [note]}, scratch)
+            else:
+                graph.update_state(scratch, {"notes": [note]}, "node")
+
+    scratch = {"configurable": {"thread_id": "scratch"}}
+    graph = graph_with_edge(work, saver := FastpacaSaver(fastpaca))
+    graph.update_state({"configurable": {"thread_id": "chat"}}, {"notes": ["Secret"]}, "node")
+    assert saved_notes(saver, scratch) == ["c"]
+
+
 def test_a_run_begins_the_new_chat_if_the_clear_falls_inside_its_first_read(fastpaca, fastpaca_server, proxy):
     class Late(FastpacaSaver):
         def put(self, config, checkpoint, metadata, versions):
@@ -631,10 +780,6 @@ def test_two_workers_begin_an_empty_thread_at_once(fastpaca, before):
 
 @pytest.mark.parametrize("durability", ["sync", "async", "exit"])
 def test_one_saver_reads_and_another_writes(fastpaca, durability):
-    class Routing(FastpacaSaver):
-        def get_tuple(self, config):
-            return FastpacaSaver(fastpaca).get_tuple(config)
-
     def work(state):
         if state["notes"][-1] == "Secret":
             fastpaca.conversation("chat").clear()

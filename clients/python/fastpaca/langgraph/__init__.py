@@ -117,11 +117,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """Returns the checkpoint that `config` names, by default the thread's latest, or `None` if there is none."""
-        return self._store.run_blocking(self._get(config))
+        return self._store.run_blocking(self._get(config, is_update=_framework.is_read_of_update()))
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """The asynchronous version of `get_tuple`."""
-        return await self._store.run(self._get(config))
+        return await self._store.run(self._get(config, is_update=_framework.is_read_of_update()))
 
     def list(
         self,
@@ -341,20 +341,22 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, id = place_of(config)
         return await self._thread(thread_id).get(self.serde, thread_id, namespace, id, None, Run(), refresh=False)
 
-    async def _get(self, config: RunnableConfig) -> CheckpointTuple | None:
+    async def _get(self, config: RunnableConfig, *, is_update: bool) -> CheckpointTuple | None:
         exists = await self._check_owner(config)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         run = run_of(config)
         # Read a missing conversation too, so that the cached entries of one that has expired are discarded.
-        found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), run)
+        found = await thread.get(
+            self.serde, thread_id, namespace, id, root_checkpoint(config), run, is_update=is_update
+        )
         if not exists:
             found = None
         if not namespace and thread.outage.is_ending:
             # Clear the record of a server outage that an earlier run has left, so that failed requests are retried
             # again. Each run begins with the read above, and its success shows that the server is reachable.
             thread.outage.end()
-        if run.key and _framework.begins_thread(config):
+        if run.key and not is_update and _framework.begins_thread(config):
             await self._begin_run(config, run, is_first=not found)
         return found
 
@@ -425,10 +427,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
         thread = self._thread(thread_id)
+        run = self._writer_of(config)
+        if metadata.get("source") == "update" and not parent:
+            # This update has found no checkpoint, whatever other calls with the same task's config have found.
+            run = run._replace(key=None)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
-            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, run_of(config)):
+            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, run):
                 await self._report_pause(saved)
         return saved
 
@@ -442,8 +448,12 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread = self._thread(thread_id)
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
-            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, run_of(config)):
+            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, self._writer_of(config)):
                 await self._report_pause(config)
+
+    def _writer_of(self, config: RunnableConfig) -> Run:
+        field = self._origins.field(self._store.id_of(place_of(config)[0]))
+        return run_of(config)._replace(origin=config["configurable"].get(field))
 
     async def _report_pause(self, config: RunnableConfig) -> None:
         if self._store.keeps_messages and (paused := await self._get_cached(config)):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import secrets
+import traceback
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
@@ -118,6 +119,16 @@ def is_of_run(config: RunnableConfig, caller: RunnableConfig | None) -> bool:
     writer = getattr(runtime, "stream_writer", None)
     is_callers = caller is not None and writer is runtime_of(caller).stream_writer
     return getattr(writer, "__name__", "") == "stream_writer" and not is_callers
+
+
+def is_read_of_update() -> bool:
+    """Whether an `update_state` is calling, to read the checkpoint that it continues. No config shows that."""
+    for frame, _ in traceback.walk_stack(inspect.currentframe()):
+        is_langgraph = frame.f_globals.get("__name__") == "langgraph.pregel.main"
+        if is_langgraph and frame.f_code.co_name in ("perform_superstep", "aperform_superstep"):
+            # Later reads may be the application's, because an update runs conditional edges.
+            return "saved" not in frame.f_locals
+    return False
 
 
 def run_key(config: RunnableConfig) -> RunKey:

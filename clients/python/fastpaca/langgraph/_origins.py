@@ -8,6 +8,9 @@ whatever LangGraph carries from the one to the other:
     a run or an `update_state`         the ID of the checkpoint from which it continues
     a `__copy__`                       the `parents` of the original's metadata
 
+An `update_state` needs no record if a checkpoint was found. It writes with that checkpoint's config, to which the saver
+adds the origin itself. The records still apply behind a wrapper of the saver that hides the update.
+
 A write without a record is accepted. The records contain no state, and outlast the cached entries of their thread.
 """
 
@@ -37,10 +40,12 @@ class RunKey(NamedTuple):
 class Run(NamedTuple):
     """On whose behalf LangGraph reads or writes."""
 
-    # `None` for a call such as `get_state` or `update_state`.
+    # `None` for a call such as `get_state` or `update_state`, unless its config looks like a subgraph's.
     key: RunKey | None = None
     # The runs whose nodes have made this call, outermost first. They may be on other threads.
     callers: tuple[RunKey, ...] = ()
+    # The origin that an `update_state` carries from its read.
+    origin: str | None = None
 
     @property
     def keys(self) -> tuple[RunKey, ...]:
@@ -96,6 +101,11 @@ class Origins:
         self.originals = Records(ORIGINALS_MAX)
         # A run may write the same thread to two servers, where it has different origins.
         self._urls = urls
+
+    def field(self, conversation: str) -> str:
+        """Names the origin in a config. A wrapper may pass that config on for another conversation or server."""
+        # LangGraph copies no key with this prefix into a checkpoint's metadata.
+        return f"__fastpaca_origin_{hash((self._urls, conversation))}"
 
     def of_run(self, run: RunKey) -> dict[str, str | None]:
         """Returns a run's records by conversation. The caller may change them."""

@@ -200,10 +200,12 @@ class Thread:
         run: Run,
         *,
         refresh: bool = True,
+        is_update: bool = False,
     ) -> CheckpointTuple | None:
         """Returns the checkpoint `id`, or else the namespace's latest. Returns `None` if it is missing or was pruned.
 
-        If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint.
+        If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint. If it is an
+        `update_state`, the result's configs carry the thread's origin to its writes.
         """
 
         async def read(values: Values) -> CheckpointTuple | None:
@@ -227,11 +229,12 @@ class Thread:
                 self._remember((SEED, (namespace, found)))
             if refresh:
                 self._origins.originals[self._chat.id, copy_key(metadata) or (SEED, namespace)] = self._entries.origin
+            carried = {self._origins.field(self._chat.id): self._entries.origin} if is_update else {}
             return CheckpointTuple(
-                config_of(thread_id, namespace, found),
+                config_of(thread_id, namespace, found, **carried),
                 checkpoint,
                 cast(CheckpointMetadata, metadata),
-                config_of(thread_id, namespace, saved.parent) if saved.parent else None,
+                config_of(thread_id, namespace, saved.parent, **carried) if saved.parent else None,
                 [(task, channel, values.decode(value)) for task, channel, value in pending],
             )
 
@@ -475,7 +478,9 @@ class Thread:
 
     def _origin_of(self, run: Run) -> str | None:
         """Returns the origin that this thread had for the outermost of the runs that have met it."""
-        origins = (self._origins.of_run(key).get(self._chat.id) for key in run.keys)
+        origins = [self._origins.of_run(key).get(self._chat.id) for key in run.keys]
+        # An update's key is shared by all calls with the same task's config, so its own origin comes first.
+        origins.insert(len(run.callers), run.origin)
         return next((origin for origin in origins if origin is not None), None)
 
     def _remember_run(self, run: Run) -> None:
@@ -581,5 +586,5 @@ class Thread:
         await self._run(serde, work, refresh=True)
 
 
-def config_of(thread_id: Any, namespace: str, id: str) -> RunnableConfig:
-    return {"configurable": {"thread_id": thread_id, "checkpoint_ns": namespace, "checkpoint_id": id}}
+def config_of(thread_id: Any, namespace: str, id: str, **more: object) -> RunnableConfig:
+    return {"configurable": {"thread_id": thread_id, "checkpoint_ns": namespace, "checkpoint_id": id, **more}}
