@@ -33,7 +33,7 @@ from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import EmptyInputError
 from langgraph.graph import END, START, StateGraph
 from langgraph.runtime import RunControl
-from langgraph.types import Command, interrupt
+from langgraph.types import Command, StateUpdate, interrupt
 from support import UNAVAILABLE, assistant, at_request, until, user
 from test_langgraph import stored
 
@@ -578,16 +578,21 @@ def in_worker_after_subgraph(work, saver, durability="async"):
     list(graph_of(node, saver).stream({"notes": []}, config, durability=durability, subgraphs=True))
 
 
+def graph_of_deltas(saver):
+    """Returns a graph whose state shows whether an update's writes are stored, and not only its checkpoint."""
+
+    class Deltas(TypedDict):
+        notes: Annotated[list, DeltaChannel(lambda old, new: sum(new, old))]
+
+    return StateGraph(Deltas).add_node("node", lambda state: {}).add_edge(START, "node").compile(saver)
+
+
 @pytest.mark.parametrize("durability", ["async", "exit"])
 @pytest.mark.parametrize("first", ["get_state", "update_state", "invoke"])
 @pytest.mark.parametrize(
     "kind", [None, FastpacaSaver, ShieldsWrites, ShieldsAll], ids=["sync", "async", "writes", "all"]
 )
 def test_a_workers_update_is_not_part_of_its_nodes_subgraph(fastpaca, durability, first, kind):
-    class Deltas(TypedDict):
-        # A `DeltaChannel` shows whether the update's writes are stored too.
-        notes: Annotated[list, DeltaChannel(lambda old, new: sum(new, old))]
-
     def call(method, *arguments):
         return asyncio.run(getattr(helper, f"a{method}")(*arguments)) if kind else getattr(helper, method)(*arguments)
 
@@ -599,10 +604,28 @@ def test_a_workers_update_is_not_part_of_its_nodes_subgraph(fastpaca, durability
         call("update_state", lent, {"notes": ["Edit"]}, "node")
 
     scratch, saver = {"configurable": {"thread_id": "scratch"}}, (kind or FastpacaSaver)(fastpaca)
-    helper = StateGraph(Deltas).add_node("node", lambda state: {}).add_edge(START, "node").compile(saver)
-    helper.invoke({"notes": ["Old"]}, scratch)
+    (helper := graph_of_deltas(saver)).invoke({"notes": ["Old"]}, scratch)
     in_worker_after_subgraph(work, saver, durability)
     assert helper.get_state(scratch).values == {"notes": ["New", "Edit"]}
+
+
+def test_a_workers_update_is_stored_by_a_saver_that_last_saw_an_empty_thread(fastpaca):
+    class Pool(Routing):
+        def get_delta_channel_history(self, **arguments):
+            return other.checkpointer.get_delta_channel_history(**arguments)
+
+    def work(lent):
+        helper.get_state(lent)
+        fastpaca.conversation("scratch").clear()
+        assert not list(saver.list(scratch))
+        other.invoke({"notes": ["New"]}, scratch)
+        helper.update_state(lent, {"notes": ["Edit"]}, "node")
+
+    scratch, other = {"configurable": {"thread_id": "scratch"}}, graph_of_deltas(FastpacaSaver(fastpaca))
+    other.invoke({"notes": ["Old"]}, scratch)
+    helper = graph_of_deltas(saver := Pool(fastpaca))
+    in_worker_after_subgraph(work, saver)
+    assert other.get_state(scratch).values == {"notes": ["New", "Edit"]}
 
 
 def graph_with_edge(on_secret, saver):
@@ -661,6 +684,61 @@ def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, ki
         graph_of(lambda state: {}, Cleared(fastpaca)).update_state(given, values, as_node)
     assert [each.checkpoint["id"] for each in saver.list(config)] == (history if from_template else [])
     assert b"Secret" not in stored(fastpaca)
+
+
+@pytest.mark.parametrize("way", ["bulk", "copy", "asynchronous bulk"])
+def test_the_later_step_of_an_update_stays_out(fastpaca, way):
+    class Cleared(FastpacaSaver):
+        def put(self, *arguments):
+            saved = super().put(*arguments)
+            if next(puts) == 0:
+                fastpaca.conversation("chat").clear()
+            return saved
+
+        async def aput(self, *arguments):
+            return await asyncio.to_thread(self.put, *arguments)
+
+    config, puts = {"configurable": {"thread_id": "chat"}}, itertools.count()
+    graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    graph = graph_of(lambda state: {}, Cleared(fastpaca))
+    steps = [[StateUpdate({"notes": ["Secret"]}, "node")] for _ in range(2)]
+    update = {
+        "bulk": lambda: graph.bulk_update_state(config, steps),
+        "copy": lambda: graph.update_state(config, steps[0], "__copy__"),
+        "asynchronous bulk": lambda: asyncio.run(graph.abulk_update_state(config, steps)),
+    }[way]
+    with pytest.raises(Refused, match="erased"):
+        update()
+    assert not stored(fastpaca)
+
+
+@pytest.mark.parametrize("source", ["put", "cache"])
+@pytest.mark.parametrize("way", ["async", "exit", "node", "__input__"])
+@pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
+def test_an_origin_that_a_wrapper_hands_out_rejects_nothing(fastpaca, source, way, from_template):
+    class Keeping(FastpacaSaver):
+        def get_tuple(self, config):
+            if found := super().get_tuple(config):
+                kept["cache"] = found.config
+            return found
+
+        def put(self, config, *arguments):
+            kept["put"] = {"configurable": config["configurable"] | super().put(config, *arguments)["configurable"]}
+            return kept["put"]
+
+    config, kept = {"configurable": {"thread_id": "chat"}}, {}
+    graph = graph_of(lambda state: {}, saver := Keeping(fastpaca))
+    graph.invoke({"notes": ["Hi"]}, config)
+    graph.update_state(config, {"notes": []}, "node")
+    saver.copy_thread("chat", "template")
+    fastpaca.conversation("chat").clear()
+    if from_template:
+        saver.copy_thread("template", "chat")
+    if way in ("async", "exit"):
+        graph.invoke({"notes": ["New"]}, kept[source], durability=way)
+    else:
+        graph.invoke(None, graph.update_state(kept[source], {"notes": ["New"]}, way))
+    assert saved_notes(saver, config) == (["Hi", "New"] if from_template else ["New"])
 
 
 def test_the_origin_of_an_update_reaches_no_other_config_and_no_copy(fastpaca):

@@ -44,7 +44,7 @@ from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
-from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
+from ._framework import ERROR, Transcript, TranscriptRef, UpdateStep, encrypts, root_checkpoint, run_of
 from ._origins import Origins, Run
 from ._saved import Place
 from ._thread import Thread, config_of
@@ -117,11 +117,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """Returns the checkpoint that `config` names, by default the thread's latest, or `None` if there is none."""
-        return self._store.run_blocking(self._get(config, is_update=_framework.is_read_of_update()))
+        return self._store.run_blocking(self._get(config, _framework.update_step()))
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """The asynchronous version of `get_tuple`."""
-        return await self._store.run(self._get(config, is_update=_framework.is_read_of_update()))
+        return await self._store.run(self._get(config, _framework.update_step()))
 
     def list(
         self,
@@ -341,22 +341,20 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, id = place_of(config)
         return await self._thread(thread_id).get(self.serde, thread_id, namespace, id, None, Run(), refresh=False)
 
-    async def _get(self, config: RunnableConfig, *, is_update: bool) -> CheckpointTuple | None:
+    async def _get(self, config: RunnableConfig, update: UpdateStep | None) -> CheckpointTuple | None:
         exists = await self._check_owner(config)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         run = run_of(config)
         # Read a missing conversation too, so that the cached entries of one that has expired are discarded.
-        found = await thread.get(
-            self.serde, thread_id, namespace, id, root_checkpoint(config), run, is_update=is_update
-        )
+        found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), run, update=update)
         if not exists:
             found = None
         if not namespace and thread.outage.is_ending:
             # Clear the record of a server outage that an earlier run has left, so that failed requests are retried
             # again. Each run begins with the read above, and its success shows that the server is reachable.
             thread.outage.end()
-        if run.key and not is_update and _framework.begins_thread(config):
+        if run.key and not update and _framework.begins_thread(config):
             await self._begin_run(config, run, is_first=not found)
         return found
 
@@ -428,9 +426,6 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         merged = metadata_of(config)
         thread = self._thread(thread_id)
         run = self._writer_of(config)
-        if metadata.get("source") == "update" and not parent:
-            # This update has found no checkpoint, whatever other calls with the same task's config have found.
-            run = run._replace(key=None)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
@@ -452,7 +447,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
                 await self._report_pause(config)
 
     def _writer_of(self, config: RunnableConfig) -> Run:
-        field = self._origins.field(self._store.id_of(place_of(config)[0]))
+        thread_id, _, id = place_of(config)
+        field = self._origins.field(self._store.id_of(thread_id), id)
         return run_of(config)._replace(origin=config["configurable"].get(field))
 
     async def _report_pause(self, config: RunnableConfig) -> None:

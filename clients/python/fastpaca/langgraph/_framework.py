@@ -6,7 +6,7 @@ import inspect
 import secrets
 import traceback
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, Literal, TypedDict
 
 from .._adapters.versions import assume, importing, installed, release, verify
 from ._origins import Identity, Run, RunKey
@@ -16,6 +16,7 @@ __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry
 PACKAGES = ("langgraph", "langgraph-checkpoint")
 # Whether `update_state` always names the `DeltaChannel`s in its checkpoint.
 UPDATES_NAME_DELTAS = release(installed("langgraph")) >= [1, 3]
+UpdateStep = Literal["first", "later"]
 
 with importing(PACKAGES):
     from langchain_core.runnables import RunnableConfig
@@ -121,14 +122,20 @@ def is_of_run(config: RunnableConfig, caller: RunnableConfig | None) -> bool:
     return getattr(writer, "__name__", "") == "stream_writer" and not is_callers
 
 
-def is_read_of_update() -> bool:
-    """Whether an `update_state` is calling, to read the checkpoint that it continues. No config shows that."""
+def update_step() -> UpdateStep | None:
+    """Returns the step of an `update_state` that is reading its checkpoint, if any. Only the stack shows that."""
     for frame, _ in traceback.walk_stack(inspect.currentframe()):
-        is_langgraph = frame.f_globals.get("__name__") == "langgraph.pregel.main"
-        if is_langgraph and frame.f_code.co_name in ("perform_superstep", "aperform_superstep"):
-            # Later reads may be the application's, because an update runs conditional edges.
-            return "saved" not in frame.f_locals
-    return False
+        name = frame.f_code.co_name
+        if not name.endswith("perform_superstep") or frame.f_globals.get("__name__") != "langgraph.pregel.main":
+            continue
+        if "saved" in frame.f_locals or not (caller := frame.f_back):
+            # The step has its checkpoint, so this read may come from a conditional edge.
+            return None
+        # A bulk update has several steps. A `__copy__` with values calls its second step from its first.
+        updates = frame.f_locals.get("updates")
+        is_later = caller.f_code is frame.f_code or caller.f_locals.get("supersteps", [updates])[0] is not updates
+        return "later" if is_later else "first"
+    return None
 
 
 def run_key(config: RunnableConfig) -> RunKey:

@@ -8,8 +8,7 @@ whatever LangGraph carries from the one to the other:
     a run or an `update_state`         the ID of the checkpoint from which it continues
     a `__copy__`                       the `parents` of the original's metadata
 
-An `update_state` needs no record if a checkpoint was found. It writes with that checkpoint's config, to which the saver
-adds the origin itself. The records still apply behind a wrapper of the saver that hides the update.
+An `update_state` also writes with the config of the checkpoint that it has read, so the saver adds the origin there.
 
 A write without a record is accepted. The records contain no state, and outlast the cached entries of their thread.
 """
@@ -102,10 +101,10 @@ class Origins:
         # A run may write the same thread to two servers, where it has different origins.
         self._urls = urls
 
-    def field(self, conversation: str) -> str:
-        """Names the origin in a config. A wrapper may pass that config on for another conversation or server."""
+    def field(self, conversation: str, checkpoint_id: str | None) -> str:
+        """Names the origin in a config. A wrapper may pass that config on for another checkpoint or server."""
         # LangGraph copies no key with this prefix into a checkpoint's metadata.
-        return f"__fastpaca_origin_{hash((self._urls, conversation))}"
+        return f"__fastpaca_origin_{hash((self._urls, conversation, checkpoint_id))}"
 
     def of_run(self, run: RunKey) -> dict[str, str | None]:
         """Returns a run's records by conversation. The caller may change them."""

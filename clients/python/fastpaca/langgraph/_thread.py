@@ -45,6 +45,7 @@ from ._framework import (
     INTERRUPT,
     Transcript,
     TranscriptRef,
+    UpdateStep,
     begins_empty,
     copy_key,
     is_copy,
@@ -200,7 +201,7 @@ class Thread:
         run: Run,
         *,
         refresh: bool = True,
-        is_update: bool = False,
+        update: UpdateStep | None = None,
     ) -> CheckpointTuple | None:
         """Returns the checkpoint `id`, or else the namespace's latest. Returns `None` if it is missing or was pruned.
 
@@ -216,6 +217,9 @@ class Thread:
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
+                if update == "later" and self._is_lost((namespace, found)):
+                    # The update's previous step has stored this checkpoint.
+                    raise self._erased()
                 return None
             self._remember((namespace, found))
             channels = saved.channels
@@ -229,7 +233,9 @@ class Thread:
                 self._remember((SEED, (namespace, found)))
             if refresh:
                 self._origins.originals[self._chat.id, copy_key(metadata) or (SEED, namespace)] = self._entries.origin
-            carried = {self._origins.field(self._chat.id): self._entries.origin} if is_update else {}
+            # A `__copy__` follows the original's parent.
+            follows = (found, saved.parent) if update else ()
+            carried = {self._origins.field(self._chat.id, each): self._entries.origin for each in follows}
             return CheckpointTuple(
                 config_of(thread_id, namespace, found, **carried),
                 checkpoint,
@@ -318,6 +324,15 @@ class Thread:
         run: Run,
     ) -> bool:
         """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused."""
+        is_from_empty = begins_empty(
+            checkpoint, metadata, follows_seed=self._recall((SEED, (namespace, parent_id))) is not None
+        )
+        if is_from_empty:
+            # Nothing was read, so a carried origin is left over from another call.
+            run = run._replace(origin=None)
+        if metadata.get("source") == "update" and not parent_id:
+            # This update has found nothing, whatever other calls with the same task's config have found.
+            run = run._replace(key=None)
 
         async def work(values: Values) -> bool:
             if parent_id or metadata.get("source") == "fork" or (namespace and root_of(metadata)):
@@ -334,7 +349,7 @@ class Thread:
                 if is_copy(metadata, new_versions):
                     self._check_original(namespace, metadata, run)
                 if parent_id:
-                    follows = self._check_parent((namespace, parent_id), checkpoint, metadata, run)
+                    follows = self._check_parent((namespace, parent_id), run, is_from_empty=is_from_empty)
             if self._entries.is_head_due:
                 self._put_head(values)
             self._entries.metadata = present(**conversation_metadata)
@@ -369,12 +384,12 @@ class Thread:
         if self._has_other_origin(origin):
             raise self._erased()
 
-    def _check_parent(self, parent: Place, checkpoint: Checkpoint, metadata: Mapping[str, Any], run: Run) -> bool:
+    def _check_parent(self, parent: Place, run: Run, *, is_from_empty: bool) -> bool:
         """Raises if a checkpoint continues a state from before a clear. Returns whether it keeps its parent."""
         if not self._is_lost(parent):
             return True
         is_new_run = run.key and self._origin_of(run)
-        if is_new_run or begins_empty(checkpoint, metadata, follows_seed=self._recall((SEED, parent)) is not None):
+        if is_new_run or is_from_empty:
             # The state is newer than the clear, and only the application's config is older.
             return False
         raise self._erased()
@@ -470,17 +485,18 @@ class Thread:
         The checkpoint that a write follows may not show that. Once one is rejected, LangGraph saves no later one, but
         still runs their tasks and subgraphs. And the new thread may have it too, if both are copies of a template.
         """
-        origin = self._origin_of(run)
-        if self._has_other_origin(origin):
+        if self._has_other_origin(self._origin_of(run)):
             # Another saver may have recorded the origin, and be ahead of this mirror.
             await self._read_new(refresh=True, whole=False)
-        return self._has_other_origin(origin)
+        return self._has_other_origin(self._origin_of(run))
 
     def _origin_of(self, run: Run) -> str | None:
         """Returns the origin that this thread had for the outermost of the runs that have met it."""
         origins = [self._origins.of_run(key).get(self._chat.id) for key in run.keys]
-        # An update's key is shared by all calls with the same task's config, so its own origin comes first.
-        origins.insert(len(run.callers), run.origin)
+        # An update's key is shared by all calls with the same task's config, so a current origin overrides it. An old
+        # one does not, because the key may be that of a new run with a config that the application has kept.
+        if not run.key or run.origin == self._entries.origin:
+            origins.insert(len(run.callers), run.origin)
         return next((origin for origin in origins if origin is not None), None)
 
     def _remember_run(self, run: Run) -> None:
