@@ -687,8 +687,9 @@ def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, ki
 
 
 @pytest.mark.parametrize("way", ["bulk", "copy", "asynchronous bulk"])
-def test_the_later_step_of_an_update_stays_out(fastpaca, way):
-    class Cleared(FastpacaSaver):
+@pytest.mark.parametrize("kind", [FastpacaSaver, Routing])
+def test_the_later_step_of_an_update_stays_out(fastpaca, way, kind):
+    class Cleared(kind):
         def put(self, *arguments):
             saved = super().put(*arguments)
             if next(puts) == 0:
@@ -701,14 +702,26 @@ def test_the_later_step_of_an_update_stays_out(fastpaca, way):
     config, puts = {"configurable": {"thread_id": "chat"}}, itertools.count()
     graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
     graph = graph_of(lambda state: {}, Cleared(fastpaca))
-    steps = [[StateUpdate({"notes": ["Secret"]}, "node")] for _ in range(2)]
+    steps = [[StateUpdate({"notes": ["Secret"]}, "node")]] * 2
     update = {
-        "bulk": lambda: graph.bulk_update_state(config, steps),
+        "bulk": lambda: graph.bulk_update_state(config, dict(enumerate(steps)).values()),
         "copy": lambda: graph.update_state(config, steps[0], "__copy__"),
         "asynchronous bulk": lambda: asyncio.run(graph.abulk_update_state(config, steps)),
     }[way]
     with pytest.raises(Refused, match="erased"):
         update()
+    assert not stored(fastpaca)
+
+
+def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_read_it(fastpaca):
+    class Cleared(Routing):
+        def put(self, *arguments):
+            fastpaca.conversation("chat").clear()
+            return super().put(*arguments)
+
+    config = import_notes(FastpacaSaver(fastpaca), {"configurable": {"thread_id": "chat"}}, ["Secret"])
+    with pytest.raises(Refused, match="erased"):
+        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(config, None, END)
     assert not stored(fastpaca)
 
 

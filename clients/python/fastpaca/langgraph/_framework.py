@@ -23,7 +23,7 @@ with importing(PACKAGES):
     from langgraph._internal._config import ensure_config
     from langgraph._internal._constants import INPUT
     from langgraph.channels.delta import DeltaChannel
-    from langgraph.checkpoint.base import Checkpoint
+    from langgraph.checkpoint.base import Checkpoint, get_checkpoint_id
     from langgraph.checkpoint.memory import InMemorySaver
     from langgraph.checkpoint.serde import types
     from langgraph.checkpoint.serde.base import SerializerProtocol
@@ -131,10 +131,9 @@ def update_step() -> UpdateStep | None:
         if "saved" in frame.f_locals or not (caller := frame.f_back):
             # The step has its checkpoint, so this read may come from a conditional edge.
             return None
-        # A bulk update has several steps. A `__copy__` with values calls its second step from its first.
-        updates = frame.f_locals.get("updates")
-        is_later = caller.f_code is frame.f_code or caller.f_locals.get("supersteps", [updates])[0] is not updates
-        return "later" if is_later else "first"
+        # A bulk update and a `__copy__` with values have several steps. Only the first reads the caller's checkpoint.
+        own, given = frame.f_locals.get("input_config"), caller.f_locals.get("config")
+        return "later" if own and given and get_checkpoint_id(own) != get_checkpoint_id(given) else "first"
     return None
 
 

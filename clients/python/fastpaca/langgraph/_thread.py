@@ -217,8 +217,8 @@ class Thread:
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
-                if update == "later" and self._is_lost((namespace, found)):
-                    # The update's previous step has stored this checkpoint.
+                if update == "later":
+                    # The previous step has stored this checkpoint. Without it, this one would begin an empty state.
                     raise self._erased()
                 return None
             self._remember((namespace, found))
@@ -327,8 +327,8 @@ class Thread:
         is_from_empty = begins_empty(
             checkpoint, metadata, follows_seed=self._recall((SEED, (namespace, parent_id))) is not None
         )
-        if is_from_empty:
-            # Nothing was read, so a carried origin is left over from another call.
+        if is_from_empty and new_versions == checkpoint.get("channel_versions"):
+            # No value was inherited, so a carried origin may be left over from another call.
             run = run._replace(origin=None)
         if metadata.get("source") == "update" and not parent_id:
             # This update has found nothing, whatever other calls with the same task's config have found.
