@@ -687,9 +687,8 @@ def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, ki
 
 
 @pytest.mark.parametrize("way", ["bulk", "copy", "asynchronous bulk"])
-@pytest.mark.parametrize("kind", [FastpacaSaver, Routing])
-def test_the_later_step_of_an_update_stays_out(fastpaca, way, kind):
-    class Cleared(kind):
+def test_the_later_step_of_an_update_stays_out(fastpaca, way):
+    class Cleared(FastpacaSaver):
         def put(self, *arguments):
             saved = super().put(*arguments)
             if next(puts) == 0:
@@ -713,7 +712,19 @@ def test_the_later_step_of_an_update_stays_out(fastpaca, way, kind):
     assert not stored(fastpaca)
 
 
-def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_read_it(fastpaca):
+def test_a_wrapper_looks_for_each_step_of_an_update_in_another_store_first(fastpaca):
+    class Migrating(FastpacaSaver):
+        def get_tuple(self, config):
+            return new.get_tuple(config) or super().get_tuple(config)
+
+    config, new = {"configurable": {"thread_id": "chat"}}, FastpacaSaver(fastpaca, prefix="new-")
+    graph = graph_of(lambda state: {}, saver := Migrating(fastpaca))
+    graph.bulk_update_state(config, [[StateUpdate({"notes": [note]}, "node")] for note in "ab"])
+    assert saved_notes(saver, config) == ["a", "b"]
+
+
+@pytest.mark.parametrize("update", [(None, END), ({"notes": ["Edit"]}, "node")], ids=["no write", "write"])
+def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_read_it(fastpaca, update):
     class Cleared(Routing):
         def put(self, *arguments):
             fastpaca.conversation("chat").clear()
@@ -721,7 +732,7 @@ def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_rea
 
     config = import_notes(FastpacaSaver(fastpaca), {"configurable": {"thread_id": "chat"}}, ["Secret"])
     with pytest.raises(Refused, match="erased"):
-        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(config, None, END)
+        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(config, *update)
     assert not stored(fastpaca)
 
 

@@ -449,7 +449,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     def _writer_of(self, config: RunnableConfig) -> Run:
         thread_id, _, id = place_of(config)
         field = self._origins.field(self._store.id_of(thread_id), id)
-        return run_of(config)._replace(origin=config["configurable"].get(field))
+        origin, follows_seed = config["configurable"].get(field, (None, False))
+        return run_of(config)._replace(origin=origin, follows_seed=follows_seed)
 
     async def _report_pause(self, config: RunnableConfig) -> None:
         if self._store.keeps_messages and (paused := await self._get_cached(config)):

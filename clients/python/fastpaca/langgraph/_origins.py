@@ -43,8 +43,9 @@ class Run(NamedTuple):
     key: RunKey | None = None
     # The runs whose nodes have made this call, outermost first. They may be on other threads.
     callers: tuple[RunKey, ...] = ()
-    # The origin that an `update_state` carries from its read.
+    # What an `update_state` carries from its read: the origin, and whether the application has built the checkpoint.
     origin: str | None = None
+    follows_seed: bool = False
 
     @property
     def keys(self) -> tuple[RunKey, ...]:
@@ -102,7 +103,7 @@ class Origins:
         self._urls = urls
 
     def field(self, conversation: str, checkpoint_id: str | None) -> str:
-        """Names the origin in a config. A wrapper may pass that config on for another checkpoint or server."""
+        """Names what an update carries in a config. A wrapper may pass that on for another checkpoint or server."""
         # LangGraph copies no key with this prefix into a checkpoint's metadata.
         return f"__fastpaca_origin_{hash((self._urls, conversation, checkpoint_id))}"
 

@@ -217,8 +217,8 @@ class Thread:
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
-                if update == "later":
-                    # The previous step has stored this checkpoint. Without it, this one would begin an empty state.
+                if update == "later" and self._is_lost((namespace, found)):
+                    # The thread was cleared between two steps. A mere miss may be a wrapper's look into another store.
                     raise self._erased()
                 return None
             self._remember((namespace, found))
@@ -229,13 +229,13 @@ class Thread:
             checkpoint = saved.checkpoint(values)
             checkpoint["channel_values"] = {name: values.decode(node) for name, node in channels.items()}
             metadata = saved.metadata(values)
-            if is_seed(checkpoint, metadata):
+            if seed := is_seed(checkpoint, metadata):
                 self._remember((SEED, (namespace, found)))
             if refresh:
                 self._origins.originals[self._chat.id, copy_key(metadata) or (SEED, namespace)] = self._entries.origin
             # A `__copy__` follows the original's parent.
             follows = (found, saved.parent) if update else ()
-            carried = {self._origins.field(self._chat.id, each): self._entries.origin for each in follows}
+            carried = {self._origins.field(self._chat.id, each): (self._entries.origin, seed) for each in follows}
             return CheckpointTuple(
                 config_of(thread_id, namespace, found, **carried),
                 checkpoint,
@@ -324,11 +324,9 @@ class Thread:
         run: Run,
     ) -> bool:
         """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused."""
-        is_from_empty = begins_empty(
-            checkpoint, metadata, follows_seed=self._recall((SEED, (namespace, parent_id))) is not None
-        )
-        if is_from_empty and new_versions == checkpoint.get("channel_versions"):
-            # No value was inherited, so a carried origin may be left over from another call.
+        follows_seed = run.follows_seed or self._recall((SEED, (namespace, parent_id))) is not None
+        if is_from_empty := begins_empty(checkpoint, metadata, follows_seed=follows_seed):
+            # Nothing was read, so a carried origin is left over from another call.
             run = run._replace(origin=None)
         if metadata.get("source") == "update" and not parent_id:
             # This update has found nothing, whatever other calls with the same task's config have found.
