@@ -723,16 +723,19 @@ def test_a_wrapper_looks_for_each_step_of_an_update_in_another_store_first(fastp
     assert saved_notes(saver, config) == ["a", "b"]
 
 
-@pytest.mark.parametrize("update", [(None, END), ({"notes": ["Edit"]}, "node")], ids=["no write", "write"])
-def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_read_it(fastpaca, update):
+@pytest.mark.parametrize("as_node", [END, "node", "__input__", "__copy__"])
+@pytest.mark.parametrize("metadata", [{}, {"step": -1}, {"step": -2}], ids=["no step", "first", "before the first"])
+def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_read_it(fastpaca, as_node, metadata):
     class Cleared(Routing):
         def put(self, *arguments):
             fastpaca.conversation("chat").clear()
             return super().put(*arguments)
 
-    config = import_notes(FastpacaSaver(fastpaca), {"configurable": {"thread_id": "chat"}}, ["Secret"])
+    checkpoint = empty_checkpoint() | {"channel_values": {"notes": ["Secret"]}, "channel_versions": {"notes": 1}}
+    config = FastpacaSaver(fastpaca).put({"configurable": {"thread_id": "chat"}}, checkpoint, metadata, {"notes": 1})
+    values = None if as_node in (END, "__copy__") else {"notes": ["Edit"]}
     with pytest.raises(Refused, match="erased"):
-        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(config, *update)
+        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(config, values, as_node)
     assert not stored(fastpaca)
 
 
@@ -767,6 +770,11 @@ def test_an_origin_that_a_wrapper_hands_out_rejects_nothing(fastpaca, source, wa
 
 def test_the_origin_of_an_update_reaches_no_other_config_and_no_copy(fastpaca):
     class Mirroring(FastpacaSaver):
+        def get_tuple(self, config):
+            found = super().get_tuple(config)
+            assert not found or all(isinstance(value, str) for value in found.config["configurable"].values())
+            return found
+
         def put(self, config, *arguments):
             super().put(on_thread(config, "mirror"), *arguments)
             return super().put(config, *arguments)

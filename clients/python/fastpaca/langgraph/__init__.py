@@ -448,9 +448,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     def _writer_of(self, config: RunnableConfig) -> Run:
         thread_id, _, id = place_of(config)
-        field = self._origins.field(self._store.id_of(thread_id), id)
-        origin, follows_seed = config["configurable"].get(field, (None, False))
-        return run_of(config)._replace(origin=origin, follows_seed=follows_seed)
+        return self._origins.carried(self._store.id_of(thread_id), id, config["configurable"], run_of(config))
 
     async def _report_pause(self, config: RunnableConfig) -> None:
         if self._store.keeps_messages and (paused := await self._get_cached(config)):

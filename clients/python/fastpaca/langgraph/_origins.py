@@ -17,8 +17,8 @@ from __future__ import annotations
 
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Hashable
-from typing import NamedTuple
+from collections.abc import Callable, Hashable, Mapping
+from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 # About 20 MB, or the checkpoints of several thousand runs.
@@ -43,9 +43,9 @@ class Run(NamedTuple):
     key: RunKey | None = None
     # The runs whose nodes have made this call, outermost first. They may be on other threads.
     callers: tuple[RunKey, ...] = ()
-    # What an `update_state` carries from its read: the origin, and whether the application has built the checkpoint.
+    # What an `update_state` carries from its read: the origin, and whether its write may seem to begin a thread.
     origin: str | None = None
-    follows_seed: bool = False
+    looks_empty: bool = False
 
     @property
     def keys(self) -> tuple[RunKey, ...]:
@@ -102,10 +102,20 @@ class Origins:
         # A run may write the same thread to two servers, where it has different origins.
         self._urls = urls
 
-    def field(self, conversation: str, checkpoint_id: str | None) -> str:
-        """Names what an update carries in a config. A wrapper may pass that on for another checkpoint or server."""
-        # LangGraph copies no key with this prefix into a checkpoint's metadata.
-        return f"__fastpaca_origin_{hash((self._urls, conversation, checkpoint_id))}"
+    def to_carry(self, conversation: str, id: str | None, origin: str | None, *, looks_empty: bool) -> dict[str, str]:
+        """Returns what an update's config needs in order to follow the checkpoint `id`. Wrappers expect strings."""
+        return {self._field(conversation, id): f"{origin}:{looks_empty}"}
+
+    def carried(self, conversation: str, id: str | None, given: Mapping[str, Any], run: Run) -> Run:
+        """Adds to `run` what `to_carry` has put into a config, if anything."""
+        if not (text := given.get(self._field(conversation, id))):
+            return run
+        origin, _, looks_empty = text.partition(":")
+        return run._replace(origin=origin, looks_empty=looks_empty == "True")
+
+    def _field(self, conversation: str, id: str | None) -> str:
+        # A wrapper may pass the config on for another checkpoint or server. The prefix keeps the key out of metadata.
+        return f"__fastpaca_origin_{hash((self._urls, conversation, id))}"
 
     def of_run(self, run: RunKey) -> dict[str, str | None]:
         """Returns a run's records by conversation. The caller may change them."""

@@ -229,13 +229,19 @@ class Thread:
             checkpoint = saved.checkpoint(values)
             checkpoint["channel_values"] = {name: values.decode(node) for name, node in channels.items()}
             metadata = saved.metadata(values)
-            if seed := is_seed(checkpoint, metadata):
+            if is_seed(checkpoint, metadata):
                 self._remember((SEED, (namespace, found)))
             if refresh:
                 self._origins.originals[self._chat.id, copy_key(metadata) or (SEED, namespace)] = self._entries.origin
-            # A `__copy__` follows the original's parent.
-            follows = (found, saved.parent) if update else ()
-            carried = {self._origins.field(self._chat.id, each): (self._entries.origin, seed) for each in follows}
+            carried: dict[str, str] = {}
+            if update:
+                # LangGraph numbers an update's step from the checkpoint's, and a run on an empty thread from -2.
+                looks_empty = is_seed(checkpoint, metadata) or metadata.get("step") in (None, -2)
+                # A `__copy__` follows the original's parent.
+                for each in found, saved.parent:
+                    carried |= self._origins.to_carry(
+                        self._chat.id, each, self._entries.origin, looks_empty=looks_empty
+                    )
             return CheckpointTuple(
                 config_of(thread_id, namespace, found, **carried),
                 checkpoint,
@@ -324,8 +330,9 @@ class Thread:
         run: Run,
     ) -> bool:
         """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused."""
-        follows_seed = run.follows_seed or self._recall((SEED, (namespace, parent_id))) is not None
-        if is_from_empty := begins_empty(checkpoint, metadata, follows_seed=follows_seed):
+        follows_seed = self._recall((SEED, (namespace, parent_id))) is not None
+        is_from_empty = begins_empty(checkpoint, metadata, follows_seed=follows_seed)
+        if is_from_empty and not run.looks_empty:
             # Nothing was read, so a carried origin is left over from another call.
             run = run._replace(origin=None)
         if metadata.get("source") == "update" and not parent_id:
