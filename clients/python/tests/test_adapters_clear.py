@@ -712,6 +712,22 @@ def test_the_later_step_of_an_update_stays_out(fastpaca, way):
     assert not stored(fastpaca)
 
 
+@pytest.mark.parametrize("change", [lambda text: text.split(":")[-1], lambda text: f"acme:{text}", lambda text: None])
+def test_a_wrapper_changes_the_values_of_a_config_that_it_does_not_know(fastpaca, change):
+    class Changing(FastpacaSaver):
+        def get_tuple(self, config):
+            found = super().get_tuple(config)
+            given = found.config["configurable"] if found else {}
+            given |= {key: change(value) for key, value in given.items() if key.startswith("__")}
+            return found
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, Changing(fastpaca))
+    graph.invoke({"notes": ["Hi"]}, config)
+    graph.update_state(config, {"notes": ["Edit"]}, "node")
+    assert graph.get_state(config).values == {"notes": ["Hi", "Edit"]}
+
+
 def test_a_wrapper_looks_for_each_step_of_an_update_in_another_store_first(fastpaca):
     class Migrating(FastpacaSaver):
         def get_tuple(self, config):

@@ -15,6 +15,7 @@ A write without a record is accepted. The records contain no state, and outlast 
 
 from __future__ import annotations
 
+import re
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Mapping
@@ -107,11 +108,9 @@ class Origins:
         return {self._field(conversation, id): f"{origin}:{looks_empty}"}
 
     def carried(self, conversation: str, id: str | None, given: Mapping[str, Any], run: Run) -> Run:
-        """Adds to `run` what `to_carry` has put into a config, if anything."""
-        if not (text := given.get(self._field(conversation, id))):
-            return run
-        origin, _, looks_empty = text.partition(":")
-        return run._replace(origin=origin, looks_empty=looks_empty == "True")
+        """Adds to `run` what `to_carry` has put into a config, unless a wrapper has removed or changed it."""
+        match = re.fullmatch("([0-9a-f]*):(True|False)", str(given.get(self._field(conversation, id))))
+        return run._replace(origin=match[1], looks_empty=match[2] == "True") if match else run
 
     def _field(self, conversation: str, id: str | None) -> str:
         # A wrapper may pass the config on for another checkpoint or server. The prefix keeps the key out of metadata.
