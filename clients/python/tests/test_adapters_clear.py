@@ -5,6 +5,7 @@ import contextvars
 import gc
 import itertools
 import operator
+import pickle
 import subprocess
 import threading
 import weakref
@@ -428,6 +429,33 @@ class Routing(FastpacaSaver):
         return FastpacaSaver(self.client).get_tuple(config)
 
 
+def hiding(kind):
+    """Returns a kind of saver whose stack does not show its caller, because it works in other threads."""
+
+    class Hiding(kind):
+        def get_tuple(self, config):
+            with ThreadPoolExecutor(1) as worker:
+                return worker.submit(super().get_tuple, config).result()
+
+        async def aget_tuple(self, config):
+            return await asyncio.to_thread(self.get_tuple, config)
+
+    return Hiding
+
+
+class Pickling(hiding(FastpacaSaver)):
+    def get_tuple(self, config):
+        return pickle.loads(pickle.dumps(super().get_tuple(config)))
+
+
+class Replacing(hiding(FastpacaSaver)):
+    def get_tuple(self, config):
+        found = super().get_tuple(config)
+        return found and found._replace(config={"configurable": dict(found.config["configurable"])})
+
+
+POOLS = {"two savers": Routing, "two hidden savers": hiding(Routing)}
+UPDATERS = {"alone": FastpacaSaver, "hidden": hiding(FastpacaSaver), "pickled": Pickling, "changed": Replacing} | POOLS
 SAVERS = {
     "alone": FastpacaSaver,
     "middleware": lambda fp: FastpacaSaver(FastpacaMiddleware(fp)),
@@ -662,11 +690,12 @@ def test_what_a_worker_has_begun_stays_out_after_its_next_update(fastpaca, durab
     assert b"Secret" not in stored(fastpaca, "scratch") and saved_notes(saver, scratch) == ["New"]
 
 
-@pytest.mark.parametrize("kind", [FastpacaSaver, Routing, SAVERS["renaming"]], ids=["alone", "two savers", "renaming"])
+@pytest.mark.parametrize("kind", [*UPDATERS, "renaming"])
+@pytest.mark.parametrize("durability", ["async", "exit"], ids=["with a parent", "without a parent"])
 @pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
 @pytest.mark.parametrize("as_node", ["node", "__copy__"])
-def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, kind, from_template, as_node):
-    class Cleared(kind):
+def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, kind, durability, from_template, as_node):
+    class Cleared((UPDATERS | SAVERS)[kind]):
         def get_tuple(self, config):
             found = super().get_tuple(config)
             fastpaca.conversation("chat").clear()
@@ -675,10 +704,11 @@ def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, ki
             return found
 
     config = {"configurable": {"thread_id": "chat"}}
-    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    saver = FastpacaSaver(fastpaca)
+    graph_of(lambda state: {}, saver).invoke({"notes": ["Hi"]}, config, durability=durability)
     saver.copy_thread("chat", "template")
     history = [each.checkpoint["id"] for each in saver.list(config)]
-    given = on_thread(config, "alias") if kind is SAVERS["renaming"] else config
+    given = on_thread(config, "alias") if kind == "renaming" else config
     values = {"notes": ["Secret"]} if as_node == "node" else None
     with pytest.raises(Refused, match="erased"):
         graph_of(lambda state: {}, Cleared(fastpaca)).update_state(given, values, as_node)
@@ -686,9 +716,10 @@ def test_an_update_stays_out_although_its_checkpoint_shows_no_clear(fastpaca, ki
     assert b"Secret" not in stored(fastpaca)
 
 
-@pytest.mark.parametrize("way", ["bulk", "copy", "asynchronous bulk"])
-def test_the_later_step_of_an_update_stays_out(fastpaca, way):
-    class Cleared(FastpacaSaver):
+@pytest.mark.parametrize("kind", UPDATERS)
+@pytest.mark.parametrize("way", ["bulk", "copy", "asynchronous bulk", "asynchronous copy"])
+def test_the_later_step_of_an_update_stays_out(fastpaca, kind, way):
+    class Cleared(UPDATERS[kind]):
         def put(self, *arguments):
             saved = super().put(*arguments)
             if next(puts) == 0:
@@ -706,10 +737,96 @@ def test_the_later_step_of_an_update_stays_out(fastpaca, way):
         "bulk": lambda: graph.bulk_update_state(config, dict(enumerate(steps)).values()),
         "copy": lambda: graph.update_state(config, steps[0], "__copy__"),
         "asynchronous bulk": lambda: asyncio.run(graph.abulk_update_state(config, steps)),
+        "asynchronous copy": lambda: asyncio.run(graph.aupdate_state(config, steps[0], "__copy__")),
     }[way]
     with pytest.raises(Refused, match="erased"):
         update()
     assert not stored(fastpaca)
+
+
+@pytest.mark.parametrize("kind", UPDATERS)
+@pytest.mark.parametrize("source", ["update_state", "get_state"])
+@pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
+def test_an_update_after_a_clear_may_name_the_checkpoint_of_an_earlier_one(fastpaca, kind, source, from_template):
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, saver := UPDATERS[kind](fastpaca)).with_config(tags=["app"], recursion_limit=9)
+    kept = graph.update_state(config, {"notes": ["Hi"]}, "node")
+    if source == "get_state":
+        kept = graph.get_state(kept).config
+    assert kept["configurable"].keys() == {"thread_id", "checkpoint_ns", "checkpoint_id"}
+    saver.copy_thread("chat", "template")
+    fastpaca.conversation("chat").clear()
+    if from_template:
+        saver.copy_thread("template", "chat")
+    earlier = ["Hi"] if from_template else []
+    assert len(list(saver.list(config))) == len(earlier)
+    assert graph.get_state(kept).values.get("notes", []) == earlier
+    graph.bulk_update_state(kept, [[StateUpdate({"notes": [note]}, "node")] for note in "ab"])
+    assert saved_notes(saver, config) == [*earlier, "a", "b"]
+
+
+def test_an_application_restores_what_it_has_read_with_a_complete_config(fastpaca):
+    config = {"configurable": {"thread_id": "chat"}, "tags": [], "recursion_limit": 9}
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    latest = saver.get_tuple(config)
+    saver.delete_thread("chat")
+    saver.put(config | latest.parent_config, latest.checkpoint, latest.metadata, latest.checkpoint["channel_versions"])
+    saver.put_writes(config | latest.config, [("notes", ["Pending"])], "task")
+    assert saver.get_tuple(config).pending_writes == [("task", "notes", ["Pending"])]
+
+
+def test_another_saver_restores_a_history_with_an_update(fastpaca):
+    config, other = {"configurable": {"thread_id": "chat"}}, FastpacaSaver(fastpaca)
+    graph = graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca))
+    for note in "abc":
+        graph.update_state(config, {"notes": [note]}, "node")
+    history = list(saver.list(config))
+    saver.delete_thread("chat")
+    for each in history:
+        other.put_writes(each.config, [("notes", ["Before its checkpoint"])], "task")
+        other.put(each.parent_config or config, each.checkpoint, each.metadata, each.checkpoint["channel_versions"])
+    assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
+
+
+@pytest.mark.parametrize("way", ["sync", "exit", "update"])
+def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way):
+    class Retrying(FastpacaSaver):
+        def put(self, *arguments):
+            super().put(*arguments)
+            fastpaca.conversation("chat").clear()
+            contextvars.Context().run(other.invoke, {"notes": ["New"]}, config)
+            return super().put(*arguments)
+
+    config, edit = {"configurable": {"thread_id": "chat"}}, {"notes": ["Edit"]}
+    graph, other = (graph_of(lambda state: {}, kind(fastpaca)) for kind in (Retrying, FastpacaSaver))
+    other.invoke({"notes": ["Secret"]}, config)
+    with pytest.raises(Refused, match="erased"):
+        graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
+    assert b"Secret" not in stored(fastpaca)
+
+
+def test_the_writes_after_an_update_stay_out_although_another_saver_stores_them(fastpaca):
+    class Cleared(FastpacaSaver):
+        def put(self, *arguments):
+            saved = super().put(*arguments)
+            fastpaca.conversation("chat").clear()
+            return saved
+
+    config, saver = {"configurable": {"thread_id": "chat", "checkpoint_ns": ""}}, Cleared(fastpaca)
+    saved = graph_of(lambda state: {}, saver).update_state(config, {"notes": ["Secret"]}, "node")
+    with pytest.raises(Refused, match="erased"):
+        FastpacaSaver(fastpaca).put_writes(saved, [("notes", ["Secret"])], "task")
+    assert not stored(fastpaca)
+
+
+@pytest.mark.parametrize("kind", UPDATERS)
+def test_a_copy_is_not_mistaken_for_one_of_an_earlier_import(fastpaca, kind):
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, saver := UPDATERS[kind](fastpaca))
+    graph.update_state(import_notes(saver, config, ["Secret"]), {"notes": []}, "node")
+    fastpaca.conversation("chat").clear()
+    graph.invoke({"notes": ["New"]}, config, durability="exit")
+    assert graph.get_state(graph.update_state(config, None, "__copy__")).values == {"notes": ["New"]}
 
 
 @pytest.mark.parametrize("change", [lambda text: text.split(":")[-1], lambda text: f"acme:{text}", lambda text: None])
@@ -741,8 +858,9 @@ def test_a_wrapper_looks_for_each_step_of_an_update_in_another_store_first(fastp
 
 @pytest.mark.parametrize("as_node", [END, "node", "__input__", "__copy__"])
 @pytest.mark.parametrize("metadata", [{}, {"step": -1}, {"step": -2}], ids=["no step", "first", "before the first"])
-def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_read_it(fastpaca, as_node, metadata):
-    class Cleared(Routing):
+@pytest.mark.parametrize("kind", POOLS)
+def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_read_it(fastpaca, as_node, metadata, kind):
+    class Cleared(POOLS[kind]):
         def put(self, *arguments):
             fastpaca.conversation("chat").clear()
             return super().put(*arguments)
@@ -758,7 +876,8 @@ def test_an_update_of_an_imported_state_stays_out_although_another_saver_has_rea
 @pytest.mark.parametrize("source", ["put", "cache"])
 @pytest.mark.parametrize("way", ["async", "exit", "node", "__input__"])
 @pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
-def test_an_origin_that_a_wrapper_hands_out_rejects_nothing(fastpaca, source, way, from_template):
+@pytest.mark.parametrize("is_imported", [False, True], ids=["run", "import"])
+def test_an_origin_that_a_wrapper_hands_out_rejects_nothing(fastpaca, source, way, from_template, is_imported):
     class Keeping(FastpacaSaver):
         def get_tuple(self, config):
             if found := super().get_tuple(config):
@@ -771,7 +890,10 @@ def test_an_origin_that_a_wrapper_hands_out_rejects_nothing(fastpaca, source, wa
 
     config, kept = {"configurable": {"thread_id": "chat"}}, {}
     graph = graph_of(lambda state: {}, saver := Keeping(fastpaca))
-    graph.invoke({"notes": ["Hi"]}, config)
+    if is_imported:
+        import_notes(saver, config, ["Hi"], step=-2)
+    else:
+        graph.invoke({"notes": ["Hi"]}, config)
     graph.update_state(config, {"notes": []}, "node")
     saver.copy_thread("chat", "template")
     fastpaca.conversation("chat").clear()
@@ -1079,10 +1201,10 @@ def test_a_thread_in_use_survives_its_eviction(fastpaca, monkeypatch):
     assert saver._thread("chat") is in_use and idle() is None
 
 
-def import_notes(saver, config, notes):
+def import_notes(saver, config, notes, step=-1):
     """Stores a checkpoint that the application has built, and returns its config."""
     checkpoint = empty_checkpoint() | {"channel_values": {"notes": notes}, "channel_versions": {"notes": 1}}
-    return saver.put(config, checkpoint, {"source": "input", "step": -1}, {"notes": 1})
+    return saver.put(config, checkpoint, {"source": "input", "step": step}, {"notes": 1})
 
 
 @pytest.mark.parametrize("original", ["first", "latest", "only", "imported"])

@@ -44,10 +44,12 @@ from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
-from ._framework import ERROR, Transcript, TranscriptRef, UpdateStep, encrypts, root_checkpoint, run_of
+from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
 from ._origins import Origins, Run
 from ._saved import Place
-from ._thread import Thread, config_of
+from ._steps import Reader, reader_of
+from ._thread import Thread, config_of, erased
+from ._updates import cleared_before_this_step
 
 if TYPE_CHECKING:
     from ..langchain import FastpacaMiddleware
@@ -117,11 +119,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """Returns the checkpoint that `config` names, by default the thread's latest, or `None` if there is none."""
-        return self._store.run_blocking(self._get(config, _framework.update_step()))
+        return self._store.run_blocking(self._get(config, reader_of(config)))
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """The asynchronous version of `get_tuple`."""
-        return await self._store.run(self._get(config, _framework.update_step()))
+        return await self._store.run(self._get(config, reader_of(config)))
 
     def list(
         self,
@@ -316,6 +318,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         Versions are integers that begin at 1. But if `current` is a string, as in checkpoints from LangGraph's own
         savers, the result is a string too.
         """
+        # A wrapper's read in another thread cannot tell which step it serves. LangGraph makes this call in its own.
+        if current is None and (conversation := cleared_before_this_step()):
+            raise erased(conversation)
         if isinstance(current, str):
             return f"{int(current.partition('.')[0]) + 1:032}.0"
         return (current or 0) + 1
@@ -341,20 +346,22 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         thread_id, namespace, id = place_of(config)
         return await self._thread(thread_id).get(self.serde, thread_id, namespace, id, None, Run(), refresh=False)
 
-    async def _get(self, config: RunnableConfig, update: UpdateStep | None) -> CheckpointTuple | None:
+    async def _get(self, config: RunnableConfig, reader: Reader | None) -> CheckpointTuple | None:
         exists = await self._check_owner(config)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         run = run_of(config)
+        if run.key and reader == "unknown":
+            reader = None
         # Read a missing conversation too, so that the cached entries of one that has expired are discarded.
-        found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), run, update=update)
+        found = await thread.get(self.serde, thread_id, namespace, id, root_checkpoint(config), run, reader=reader)
         if not exists:
             found = None
         if not namespace and thread.outage.is_ending:
             # Clear the record of a server outage that an earlier run has left, so that failed requests are retried
             # again. Each run begins with the read above, and its success shows that the server is reachable.
             thread.outage.end()
-        if run.key and not update and _framework.begins_thread(config):
+        if run.key and not reader and _framework.begins_thread(config):
             await self._begin_run(config, run, is_first=not found)
         return found
 
@@ -425,12 +432,14 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
         thread = self._thread(thread_id)
-        run = self._writer_of(config)
+        run = thread.updates.carried(config, run_of(config))
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
             if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, run):
                 await self._report_pause(saved)
+        if not run.key:
+            thread.updates.remember_result(saved)
         return saved
 
     async def _put_writes(
@@ -441,14 +450,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         await self._check_owner(config, writes=True)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
+        run = thread.updates.carried(config, run_of(config))
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
-            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, self._writer_of(config)):
+            if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, run):
                 await self._report_pause(config)
-
-    def _writer_of(self, config: RunnableConfig) -> Run:
-        thread_id, _, id = place_of(config)
-        return self._origins.carried(self._store.id_of(thread_id), id, config["configurable"], run_of(config))
 
     async def _report_pause(self, config: RunnableConfig) -> None:
         if self._store.keeps_messages and (paused := await self._get_cached(config)):

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import inspect
 import secrets
-import traceback
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 from .._adapters.versions import assume, importing, installed, release, verify
 from ._origins import Identity, Run, RunKey
@@ -16,14 +15,13 @@ __all__ = ["ERROR", "INTERRUPT", "DeltaSnapshot", "Transcript", "TranscriptEntry
 PACKAGES = ("langgraph", "langgraph-checkpoint")
 # Whether `update_state` always names the `DeltaChannel`s in its checkpoint.
 UPDATES_NAME_DELTAS = release(installed("langgraph")) >= [1, 3]
-UpdateStep = Literal["first", "later"]
 
 with importing(PACKAGES):
     from langchain_core.runnables import RunnableConfig
     from langgraph._internal._config import ensure_config
     from langgraph._internal._constants import INPUT
     from langgraph.channels.delta import DeltaChannel
-    from langgraph.checkpoint.base import Checkpoint, get_checkpoint_id
+    from langgraph.checkpoint.base import Checkpoint
     from langgraph.checkpoint.memory import InMemorySaver
     from langgraph.checkpoint.serde import types
     from langgraph.checkpoint.serde.base import SerializerProtocol
@@ -122,21 +120,6 @@ def is_of_run(config: RunnableConfig, caller: RunnableConfig | None) -> bool:
     return getattr(writer, "__name__", "") == "stream_writer" and not is_callers
 
 
-def update_step() -> UpdateStep | None:
-    """Returns the step of an `update_state` that is reading its checkpoint, if any. Only the stack shows that."""
-    for frame, _ in traceback.walk_stack(inspect.currentframe()):
-        name = frame.f_code.co_name
-        if not name.endswith("perform_superstep") or frame.f_globals.get("__name__") != "langgraph.pregel.main":
-            continue
-        if "saved" in frame.f_locals or not (caller := frame.f_back):
-            # The step has its checkpoint, so this read may come from a conditional edge.
-            return None
-        # A bulk update and a `__copy__` with values have several steps. Only the first reads the caller's checkpoint.
-        own, given = frame.f_locals.get("input_config"), caller.f_locals.get("config")
-        return "later" if own and given and get_checkpoint_id(own) != get_checkpoint_id(given) else "first"
-    return None
-
-
 def run_key(config: RunnableConfig) -> RunKey:
     """Identifies a run. Its `RunControl` does not, because an application may pass the same one to many runs."""
     runtime = runtime_of(config)
@@ -193,6 +176,12 @@ def is_copy(metadata: Mapping[str, Any], new_versions: Mapping[str, Any]) -> boo
 def is_seed(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> bool:
     """Whether an update of this checkpoint would look like one of an empty state, because the application built it."""
     return metadata.get("step", -1) == -1 and INPUT not in checkpoint.get("versions_seen", {})
+
+
+def updates_look_empty(checkpoint: Checkpoint, metadata: Mapping[str, Any]) -> bool:
+    """Whether some kind of update makes a checkpoint of this one that seems to begin a thread."""
+    # LangGraph numbers an update's step from the checkpoint's, and a run on an empty thread from -2.
+    return is_seed(checkpoint, metadata) or metadata.get("step") in (None, -2)
 
 
 def begins_empty(checkpoint: Checkpoint, metadata: Mapping[str, Any], *, follows_seed: bool) -> bool:

@@ -8,18 +8,17 @@ whatever LangGraph carries from the one to the other:
     a run or an `update_state`         the ID of the checkpoint from which it continues
     a `__copy__`                       the `parents` of the original's metadata
 
-An `update_state` also writes with the config of the checkpoint that it has read, so the saver adds the origin there.
+An `update_state` also carries the origin itself: see `_updates`.
 
 A write without a record is accepted. The records contain no state, and outlast the cached entries of their thread.
 """
 
 from __future__ import annotations
 
-import re
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Hashable, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Callable, Hashable
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 # About 20 MB, or the checkpoints of several thousand runs.
@@ -100,22 +99,10 @@ class Origins:
     def __init__(self, urls: frozenset[str]) -> None:
         self.checkpoints = Records(CHECKPOINTS_MAX)
         self.originals = Records(ORIGINALS_MAX)
-        # A run may write the same thread to two servers, where it has different origins.
-        self._urls = urls
-
-    def to_carry(self, conversation: str, id: str | None, origin: str | None, *, looks_empty: bool) -> dict[str, str]:
-        """Returns what an update's config needs in order to follow the checkpoint `id`. Wrappers expect strings."""
-        return {self._field(conversation, id): f"{origin}:{looks_empty}"}
-
-    def carried(self, conversation: str, id: str | None, given: Mapping[str, Any], run: Run) -> Run:
-        """Adds to `run` what `to_carry` has put into a config, unless a wrapper has removed or changed it."""
-        match = re.fullmatch("([0-9a-f]*):(True|False)", str(given.get(self._field(conversation, id))))
-        return run._replace(origin=match[1], looks_empty=match[2] == "True") if match else run
-
-    def _field(self, conversation: str, id: str | None) -> str:
-        # A wrapper may pass the config on for another checkpoint or server. The prefix keeps the key out of metadata.
-        return f"__fastpaca_origin_{hash((self._urls, conversation, id))}"
+        # A run may write the same thread to two servers, where it has different origins. The cluster's ID would not
+        # tell them apart, because a copy of a cluster keeps it.
+        self.urls = urls
 
     def of_run(self, run: RunKey) -> dict[str, str | None]:
         """Returns a run's records by conversation. The caller may change them."""
-        return runs.setdefault(run.writer, {}).setdefault((self._urls, run.call), {})
+        return runs.setdefault(run.writer, {}).setdefault((self.urls, run.call), {})

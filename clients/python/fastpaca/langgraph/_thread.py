@@ -45,7 +45,6 @@ from ._framework import (
     INTERRUPT,
     Transcript,
     TranscriptRef,
-    UpdateStep,
     begins_empty,
     copy_key,
     is_copy,
@@ -55,6 +54,8 @@ from ._framework import (
 )
 from ._origins import Origins, Run
 from ._saved import Place, Saved, find, roots_of
+from ._steps import Reader
+from ._updates import Updates
 from ._values import Known, Values
 
 T = TypeVar("T")
@@ -89,6 +90,7 @@ class Thread:
 
     def __init__(self, chat: Chat, refers: bool, outage: Outage, origins: Origins) -> None:
         self.outage = outage
+        self.updates = Updates(origins.urls, chat.id)
         self._chat = chat
         self._origins = origins
         self._refers = refers
@@ -201,12 +203,12 @@ class Thread:
         run: Run,
         *,
         refresh: bool = True,
-        update: UpdateStep | None = None,
+        reader: Reader | None = None,
     ) -> CheckpointTuple | None:
         """Returns the checkpoint `id`, or else the namespace's latest. Returns `None` if it is missing or was pruned.
 
-        If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint. If it is an
-        `update_state`, the result's configs carry the thread's origin to its writes.
+        If the caller is a running subgraph, `root` is the ID of the outermost graph's checkpoint. If it may be an
+        `update_state`, the result carries the thread's origin to its writes.
         """
 
         async def read(values: Values) -> CheckpointTuple | None:
@@ -217,9 +219,8 @@ class Thread:
             if found or root is None or root < self._floor.get("", ""):
                 self._require(namespace, found)
             if (saved := self._find(namespace, found)) is None or not saved.is_whole:
-                if update == "later" and self._is_lost((namespace, found)):
-                    # The thread was cleared between two steps. A mere miss may be a wrapper's look into another store.
-                    raise self._erased()
+                if reader and id:
+                    self._check_miss((namespace, id), reader)
                 return None
             self._remember((namespace, found))
             channels = saved.channels
@@ -233,20 +234,11 @@ class Thread:
                 self._remember((SEED, (namespace, found)))
             if refresh:
                 self._origins.originals[self._chat.id, copy_key(metadata) or (SEED, namespace)] = self._entries.origin
-            carried: dict[str, str] = {}
-            if update:
-                # LangGraph numbers an update's step from the checkpoint's, and a run on an empty thread from -2.
-                looks_empty = is_seed(checkpoint, metadata) or metadata.get("step") in (None, -2)
-                # A `__copy__` follows the original's parent.
-                for each in found, saved.parent:
-                    carried |= self._origins.to_carry(
-                        self._chat.id, each, self._entries.origin, looks_empty=looks_empty
-                    )
             return CheckpointTuple(
-                config_of(thread_id, namespace, found, **carried),
+                config_of(thread_id, namespace, found),
                 checkpoint,
                 cast(CheckpointMetadata, metadata),
-                config_of(thread_id, namespace, saved.parent, **carried) if saved.parent else None,
+                config_of(thread_id, namespace, saved.parent) if saved.parent else None,
                 [(task, channel, values.decode(value)) for task, channel, value in pending],
             )
 
@@ -254,9 +246,16 @@ class Thread:
             found = await read(values)
             # Record the origin last, because a read that meets a clear is repeated.
             self._remember_run(run)
-            return found
+            return self.updates.carrying(found, self._entries.origin, reader) if found and reader else found
 
         return await self._run(serde, work, refresh=refresh)
+
+    def _check_miss(self, place: Place, reader: Reader) -> None:
+        """Raises if the thread was cleared between two steps. A mere miss may be a look into another store."""
+        is_cleared = self._is_lost(place) or self._is_lost_step(place)
+        self.updates.remember_miss(place[1], reader, is_cleared=is_cleared)
+        if is_cleared and reader == "later step":
+            raise erased(self._chat.id)
 
     async def select(self, serde: Serde, wanted: Callable[[Place], bool], filter: Mapping[str, Any]) -> list[Place]:
         """Returns the namespace and ID of each matching checkpoint, newest first.
@@ -310,7 +309,7 @@ class Thread:
 
         async def work(_: Values) -> None:
             if await self._is_old(run):
-                raise self._erased()
+                raise erased(self._chat.id)
             if not self._entries.nodes:
                 self._entries.metadata = present(**metadata)
                 await self._entries.send()
@@ -345,12 +344,13 @@ class Thread:
             if parent_id:
                 self._require(namespace, parent_id)
             follows = True
-            # LangGraph saves each checkpoint once. So a known one comes from the application, which is restoring it.
-            if self._recall((namespace, checkpoint["id"])) in (None, REJECTED):
-                if await self._is_old(run):
-                    raise self._erased()
+            # The application may restore a known checkpoint. A run or update repeats one only if a wrapper retries.
+            is_new = self._recall((namespace, checkpoint["id"])) in (None, REJECTED)
+            if (is_new or run.key or run.origin is not None) and await self._is_old(run):
+                raise erased(self._chat.id)
+            if is_new:
                 if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id)):
-                    raise self._erased()
+                    raise erased(self._chat.id)
                 if is_copy(metadata, new_versions):
                     self._check_original(namespace, metadata, run)
                 if parent_id:
@@ -369,6 +369,8 @@ class Thread:
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
                 # The merge may meet a clear, and the run's later writes must then be recognised.
                 self._remember((namespace, checkpoint["id"]))
+                if not run.key:
+                    self.updates.remember_step(checkpoint["id"], self._entries.origin)
                 self._remember_run(run)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             return self._is_paused((namespace, checkpoint["id"]))
@@ -382,12 +384,14 @@ class Thread:
 
     def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Run) -> None:
         """Raises if a copy was made of a checkpoint from before a clear. A copy does not name its original."""
+        if run.origin and run.origin == self._entries.origin:
+            return
         origin = self._origins.originals[self._chat.id, copy_key(metadata)]
         if origin is None and not run.key:
             # The original may have had no `parents`.
             origin = self._origins.originals[self._chat.id, (SEED, namespace)]
         if self._has_other_origin(origin):
-            raise self._erased()
+            raise erased(self._chat.id)
 
     def _check_parent(self, parent: Place, run: Run, *, is_from_empty: bool) -> bool:
         """Raises if a checkpoint continues a state from before a clear. Returns whether it keeps its parent."""
@@ -397,7 +401,7 @@ class Thread:
         if is_new_run or is_from_empty:
             # The state is newer than the clear, and only the application's config is older.
             return False
-        raise self._erased()
+        raise erased(self._chat.id)
 
     @asynccontextmanager
     async def _merging(self, metadata: Mapping[str, Any], begins_run: bool) -> AsyncIterator[None]:
@@ -446,9 +450,9 @@ class Thread:
             if own.is_stored:
                 return False
             await self._check_not_erased(run)
-            if await self._is_old(run) or self._is_lost(place):
+            if await self._is_old(run) or self._is_lost(place) or await self._follows_lost_step(place):
                 if not run.key:
-                    raise self._erased()
+                    raise erased(self._chat.id)
                 # The run's next checkpoint raises.
                 return False
             await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
@@ -469,20 +473,28 @@ class Thread:
     async def _check_not_erased(self, run: Run) -> None:
         """Raises if the thread has become empty since it was read, so that a write would store erased data again."""
         if self._had_entries and not self._entries.nodes and (not run.key or await self._is_old(run)):
-            raise self._erased()
-
-    def _erased(self) -> Refused:
-        message = f"the checkpoints of {self._chat.id!r} were erased or deleted during this run"
-        return Refused(409, {"error": "erased", "message": message})
+            raise erased(self._chat.id)
 
     def _seems_late(self, writes: Writes) -> bool:
-        """Whether the mirror shows that a task's writes come from before a clear."""
+        """Whether the mirror suggests that a task's writes come from before a clear."""
         place = writes.detail.namespace, writes.detail.checkpoint_id
-        return self._has_other_origin(self._origin_of(writes.run)) or self._is_lost(place)
+        is_old = self._has_other_origin(self._origin_of(writes.run))
+        return is_old or self._is_lost(place) or self._is_lost_step(place)
 
     def _is_lost(self, place: Place) -> bool:
         """Whether a checkpoint that this process has met is gone with its whole thread, and was not merely pruned."""
         return not self._find(*place) and self._has_other_origin(self._recall(place))
+
+    def _is_lost_step(self, place: Place) -> bool:
+        """Like `_is_lost`, for a checkpoint that an update may have stored through another saver."""
+        return not self._find(*place) and self._has_other_origin(self.updates.origin_of_step(place[1]))
+
+    async def _follows_lost_step(self, place: Place) -> bool:
+        """Whether a write has the config that a `put` has returned before a clear, as an update's `Send`s do."""
+        if not (self.updates.is_result(place[1]) and self._is_lost_step(place)):
+            return False
+        await self._read_new(refresh=True, whole=False)
+        return self._is_lost_step(place)
 
     async def _is_old(self, run: Run) -> bool:
         """Whether the thread was cleared since the start of this run, or of one that has invoked it.
@@ -607,5 +619,11 @@ class Thread:
         await self._run(serde, work, refresh=True)
 
 
-def config_of(thread_id: Any, namespace: str, id: str, **more: object) -> RunnableConfig:
-    return {"configurable": {"thread_id": thread_id, "checkpoint_ns": namespace, "checkpoint_id": id, **more}}
+def erased(conversation: str) -> Refused:
+    message = f"the checkpoints of {conversation!r} were erased or deleted during this run"
+    return Refused(409, {"error": "erased", "message": message})
+
+
+def config_of(thread_id: Any, namespace: str, id: str) -> RunnableConfig:
+    # Copy the ID, because `Updates` recognises a config by the identity of that string.
+    return {"configurable": {"thread_id": thread_id, "checkpoint_ns": namespace, "checkpoint_id": "".join(id)}}

@@ -1,0 +1,118 @@
+"""Carries a thread's origin from the read of an `update_state` to its writes, which belong to no run.
+
+An update writes with the config of the checkpoint that it has read, so the saver adds the origin there as an extra key.
+No other reader gets the key, because an application may keep a config and use it after a clear.
+
+The next step of a bulk update reads again, and has only the ID of the checkpoint that its previous step has stored. So
+the saver records the origin under that ID.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Mapping
+from types import FrameType
+from typing import Any
+
+from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.base import CheckpointTuple, get_checkpoint_id
+
+from ._framework import updates_look_empty
+from ._origins import Identity, Records, Run
+from ._steps import Reader, current_step, is_step
+
+# About 3 MB. An update makes two records, and needs them only until it ends.
+RECORDS_MAX = 8_192
+# All savers share the records, because a wrapper may choose one for each call.
+records = Records(RECORDS_MAX)
+
+
+class Carrier(CheckpointTuple):
+    """The result for an unknown reader. Its configs have the extra keys only when an update takes them from it."""
+
+    extra: Mapping[str, str] = {}
+
+    @property
+    def config(self) -> RunnableConfig:
+        return with_keys(self[0], self.extra) if is_called_by_step(inspect.currentframe()) else self[0]
+
+    @property
+    def parent_config(self) -> RunnableConfig | None:
+        return with_keys(self[3], self.extra) if self[3] and is_called_by_step(inspect.currentframe()) else self[3]
+
+    def _replace(self, **changes: Any) -> Carrier:
+        changed = super()._replace(**changes)
+        changed.extra = self.extra
+        return changed
+
+
+def is_called_by_step(frame: FrameType | None) -> bool:
+    return frame is not None and is_step(frame.f_back)
+
+
+def with_keys(config: RunnableConfig, extra: Mapping[str, str]) -> RunnableConfig:
+    return {**config, "configurable": {**config["configurable"], **extra}}
+
+
+class Updates:
+    """Carries the origin for one conversation's updates."""
+
+    def __init__(self, urls: frozenset[str], conversation: str) -> None:
+        self._conversation = conversation
+        self._scope = urls, conversation
+
+    def carrying(self, found: CheckpointTuple, origin: str | None, reader: Reader) -> CheckpointTuple:
+        """Returns `found` with the thread's origin. Wrappers expect the values of a config to be strings."""
+        note = f"{origin}:{updates_look_empty(found.checkpoint, found.metadata)}:{reader}"
+        # A `__copy__` follows the original's parent.
+        parent = found.parent_config
+        extra = {self._field(get_checkpoint_id(each) if each else None): note for each in (found.config, parent)}
+        if reader != "unknown":
+            # A wrapper may build its own tuple from the configs.
+            parent = with_keys(parent, extra) if parent else None
+            return found._replace(config=with_keys(found.config, extra), parent_config=parent)
+        carrier = Carrier(*found)
+        carrier.extra = extra
+        return carrier
+
+    def carried(self, config: RunnableConfig, run: Run) -> Run:
+        """Adds to `run` the origin in a write's config, unless a wrapper has removed or changed it."""
+        id = get_checkpoint_id(config)
+        note = str(config["configurable"].get(self._field(id)))
+        if not (match := re.fullmatch("([0-9a-f]*):(True|False):(.*)", note)):
+            return run
+        # A wrapper may have kept an earlier update's config. Or it reads again, in another thread, before a write.
+        missed_by = records[self._scope, "miss", Identity(id)]
+        has_missed = missed_by is not None and (missed_by != "unknown" or match[3] == "unknown")
+        return run._replace(origin=match[1], looks_empty=match[2] == "True" and not has_missed)
+
+    def remember_miss(self, id: str, reader: Reader, *, is_cleared: bool) -> None:
+        """Records that a read has not found the checkpoint `id`, and whether that is because of a clear."""
+        records[self._scope, "miss", Identity(id)] = reader
+        if is_cleared:
+            records["cleared", id] = self._conversation
+
+    def remember_step(self, id: str, origin: str | None) -> None:
+        """Records the origin under which an update may have stored a checkpoint."""
+        records[self._scope, "step", id] = origin
+
+    def origin_of_step(self, id: str) -> str | None:
+        return records[self._scope, "step", id]
+
+    def remember_result(self, config: RunnableConfig) -> None:
+        records[self._scope, "result", Identity(get_checkpoint_id(config))] = "returned"
+
+    def is_result(self, id: str) -> bool:
+        """Whether a `put` has returned this very string. An application that restores a thread has read its IDs."""
+        return records[self._scope, "result", Identity(id)] is not None
+
+    def _field(self, id: str | None) -> str:
+        # A wrapper may pass the config on for another checkpoint or server. The prefix keeps the key out of metadata.
+        return f"__fastpaca_origin_{hash((self._scope, id))}"
+
+
+def cleared_before_this_step() -> str | None:
+    """Returns the conversation whose clear has left the caller's step of an update without its checkpoint, if any."""
+    step = current_step()
+    return records["cleared", step.previous] if step and step.has_read and not step.has_found else None
