@@ -443,7 +443,7 @@ def hiding(kind):
     return Hiding
 
 
-class Pickling(hiding(FastpacaSaver)):
+class Pickling(FastpacaSaver):
     def get_tuple(self, config):
         return pickle.loads(pickle.dumps(super().get_tuple(config)))
 
@@ -803,6 +803,29 @@ def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way):
     with pytest.raises(Refused, match="erased"):
         graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
     assert b"Secret" not in stored(fastpaca)
+
+
+@pytest.mark.parametrize("way", ["exit", "update"])
+def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, way):
+    class Shallow(FastpacaSaver):
+        def put(self, *arguments):
+            super().put(*arguments)
+            self.delete_thread("chat")
+            return super().put(*arguments)
+
+    config, edit = {"configurable": {"thread_id": "chat"}}, {"notes": ["Edit"]}
+    graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    graph = graph_of(lambda state: {}, saver := Shallow(fastpaca))
+    graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
+    assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [["Hi", "Edit"]]
+
+
+def test_a_checkpoint_is_serialised_as_langgraphs_own_tuple(fastpaca):
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    plain, found = saver.get_tuple(config), saver.get_tuple(config | {"tags": [], "recursion_limit": 9})
+    assert type(restored := pickle.loads(pickle.dumps(found))) is type(plain) and restored == plain
+    assert (repr(found), saver.serde.dumps_typed(found)) == (repr(plain), saver.serde.dumps_typed(plain))
 
 
 def test_the_writes_after_an_update_stay_out_although_another_saver_stores_them(fastpaca):

@@ -47,9 +47,9 @@ from .._types import ConversationOptions
 from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
 from ._origins import Origins, Run
 from ._saved import Place
-from ._steps import Reader, reader_of
-from ._thread import Thread, config_of, erased
-from ._updates import cleared_before_this_step
+from ._steps import Reader, has_defaults, reader_of
+from ._thread import Thread, config_of
+from ._updates import check_empty_step
 
 if TYPE_CHECKING:
     from ..langchain import FastpacaMiddleware
@@ -318,9 +318,9 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         Versions are integers that begin at 1. But if `current` is a string, as in checkpoints from LangGraph's own
         savers, the result is a string too.
         """
-        # A wrapper's read in another thread cannot tell which step it serves. LangGraph makes this call in its own.
-        if current is None and (conversation := cleared_before_this_step()):
-            raise erased(conversation)
+        if current is None:
+            # Whatever a wrapper does, this call comes from LangGraph's own thread and task.
+            check_empty_step()
         if isinstance(current, str):
             return f"{int(current.partition('.')[0]) + 1:032}.0"
         return (current or 0) + 1
@@ -438,7 +438,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         with writing(thread, has_results=metadata.get("source") != "input"):
             if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, run):
                 await self._report_pause(saved)
-        if not run.key:
+        if not run.key and has_defaults(config):
             thread.updates.remember_result(saved)
         return saved
 

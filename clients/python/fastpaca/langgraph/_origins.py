@@ -7,6 +7,7 @@ whatever LangGraph carries from the one to the other:
     a run, its tasks and subgraphs     the `Run`
     a run or an `update_state`         the ID of the checkpoint from which it continues
     a `__copy__`                       the `parents` of the original's metadata
+    a wrapper's retry                  the very string that is the ID of its checkpoint
 
 An `update_state` also carries the origin itself: see `_updates`.
 
@@ -21,10 +22,12 @@ from collections.abc import Callable, Hashable
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
+from .._http import Refused
+
 # About 20 MB, or the checkpoints of several thousand runs.
 CHECKPOINTS_MAX = 50_000
-# A copy is saved right after its original is read.
-ORIGINALS_MAX = 2_048
+# A copy is saved right after its original is read, and a retry follows right after its first attempt.
+RECENT_MAX = 2_048
 
 
 class RunKey(NamedTuple):
@@ -91,6 +94,8 @@ class Records:
 # The origin of each conversation that a run has read, which is `None` until the thread has one. The records are kept
 # while the run exists, however long that is. All savers share them, because a wrapper may choose one for each call.
 runs = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]()
+# The conversation of each origin whose checkpoints a saver has deleted, as opposed to a clear.
+deleted = Records(RECENT_MAX)
 
 
 class Origins:
@@ -98,7 +103,8 @@ class Origins:
 
     def __init__(self, urls: frozenset[str]) -> None:
         self.checkpoints = Records(CHECKPOINTS_MAX)
-        self.originals = Records(ORIGINALS_MAX)
+        self.originals = Records(RECENT_MAX)
+        self.puts = Records(RECENT_MAX)
         # A run may write the same thread to two servers, where it has different origins. The cluster's ID would not
         # tell them apart, because a copy of a cluster keeps it.
         self.urls = urls
@@ -106,3 +112,8 @@ class Origins:
     def of_run(self, run: RunKey) -> dict[str, str | None]:
         """Returns a run's records by conversation. The caller may change them."""
         return runs.setdefault(run.writer, {}).setdefault((self.urls, run.call), {})
+
+
+def erased(conversation: str) -> Refused:
+    message = f"the checkpoints of {conversation!r} were erased or deleted during this run"
+    return Refused(409, {"error": "erased", "message": message})

@@ -20,8 +20,9 @@ Reader = Literal["first step", "later step", "unknown"]
 class Step(NamedTuple):
     """A bulk update and a `__copy__` with values have several steps. Each reads one checkpoint and stores another."""
 
-    # The ID of the checkpoint that the previous step has stored. The first step has none.
-    previous: str | None
+    # The ID of the checkpoint to read. For a later step, that is the one which the previous step has stored.
+    wanted: str | None
+    is_later: bool
     has_read: bool
     has_found: bool
 
@@ -32,10 +33,10 @@ def current_step() -> Step | None:
         if is_step(frame) and (caller := frame.f_back):
             names = frame.f_locals
             own, given = names.get("input_config"), caller.f_locals.get("config")
+            wanted = get_checkpoint_id(own) if own else None
             # Only the first step reads the checkpoint that its caller names.
-            is_later = own and given and get_checkpoint_id(own) != get_checkpoint_id(given)
-            previous = get_checkpoint_id(own) if own and is_later else None
-            return Step(previous, "saved" in names, names.get("saved") is not None)
+            is_later = bool(own and given and wanted != get_checkpoint_id(given))
+            return Step(wanted, is_later, "saved" in names, names.get("saved") is not None)
     return None
 
 
@@ -48,9 +49,13 @@ def is_step(frame: FrameType | None) -> bool:
 def reader_of(config: RunnableConfig) -> Reader | None:
     """Returns what is reading a checkpoint in this call of the saver, or `None` if that is no update."""
     if not (step := current_step()):
-        # An update completes its config with LangGraph's defaults.
-        return "unknown" if "recursion_limit" in config and "tags" in config else None
+        return "unknown" if has_defaults(config) else None
     if step.has_read:
         # The read may come from a conditional edge.
         return None
-    return "later step" if step.previous else "first step"
+    return "later step" if step.is_later else "first step"
+
+
+def has_defaults(config: RunnableConfig) -> bool:
+    """Whether a config has been completed with LangGraph's defaults, as that of an update has."""
+    return "recursion_limit" in config and "tags" in config

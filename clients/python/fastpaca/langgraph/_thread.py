@@ -52,7 +52,7 @@ from ._framework import (
     parents_of,
     root_of,
 )
-from ._origins import Origins, Run
+from ._origins import Identity, Origins, Run, deleted, erased
 from ._saved import Place, Saved, find, roots_of
 from ._steps import Reader
 from ._updates import Updates
@@ -252,10 +252,10 @@ class Thread:
 
     def _check_miss(self, place: Place, reader: Reader) -> None:
         """Raises if the thread was cleared between two steps. A mere miss may be a look into another store."""
-        is_cleared = self._is_lost(place) or self._is_lost_step(place)
-        self.updates.remember_miss(place[1], reader, is_cleared=is_cleared)
-        if is_cleared and reader == "later step":
-            raise erased(self._chat.id)
+        if self._is_lost(place) or self._is_lost_step(place):
+            if reader == "later step":
+                raise erased(self._chat.id)
+            self.updates.remember_cleared(place[1])
 
     async def select(self, serde: Serde, wanted: Callable[[Place], bool], filter: Mapping[str, Any]) -> list[Place]:
         """Returns the namespace and ID of each matching checkpoint, newest first.
@@ -344,9 +344,9 @@ class Thread:
             if parent_id:
                 self._require(namespace, parent_id)
             follows = True
-            # The application may restore a known checkpoint. A run or update repeats one only if a wrapper retries.
+            # LangGraph saves each checkpoint once. So a known one is the application's restore, or a wrapper's retry.
             is_new = self._recall((namespace, checkpoint["id"])) in (None, REJECTED)
-            if (is_new or run.key or run.origin is not None) and await self._is_old(run):
+            if (is_new or self._is_retry(checkpoint["id"], run)) and await self._is_old(run):
                 raise erased(self._chat.id)
             if is_new:
                 if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id)):
@@ -369,6 +369,7 @@ class Thread:
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
                 # The merge may meet a clear, and the run's later writes must then be recognised.
                 self._remember((namespace, checkpoint["id"]))
+                self._origins.puts[self._chat.id, Identity(checkpoint["id"])] = self._entries.origin
                 if not run.key:
                     self.updates.remember_step(checkpoint["id"], self._entries.origin)
                 self._remember_run(run)
@@ -381,6 +382,11 @@ class Thread:
             if rejection.code == "erased":
                 await self._discard(serde, (namespace, checkpoint["id"]))
             raise
+
+    def _is_retry(self, id: str, run: Run) -> bool:
+        """Whether a run or an update repeats a `put`. A wrapper that keeps no history does so after `delete_thread`."""
+        origin = self._origins.puts[self._chat.id, Identity(id)]
+        return bool(run.key or run.origin is not None) and origin is not None and not deleted[origin]
 
     def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Run) -> None:
         """Raises if a copy was made of a checkpoint from before a clear. A copy does not name its original."""
@@ -586,6 +592,8 @@ class Thread:
                 self._entries.put(self._entries.detached(needed).values())
                 self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
                 await self._entries.send(remove)
+                if not roots:
+                    deleted[self._entries.origin] = self._chat.id
                 self._forget()
                 self._had_entries &= bool(roots)
 
@@ -617,11 +625,6 @@ class Thread:
             self._forget()
 
         await self._run(serde, work, refresh=True)
-
-
-def erased(conversation: str) -> Refused:
-    message = f"the checkpoints of {conversation!r} were erased or deleted during this run"
-    return Refused(409, {"error": "erased", "message": message})
 
 
 def config_of(thread_id: Any, namespace: str, id: str) -> RunnableConfig:

@@ -19,7 +19,7 @@ from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import CheckpointTuple, get_checkpoint_id
 
 from ._framework import updates_look_empty
-from ._origins import Identity, Records, Run
+from ._origins import Identity, Records, Run, erased
 from ._steps import Reader, current_step, is_step
 
 # About 3 MB. An update makes two records, and needs them only until it ends.
@@ -46,6 +46,14 @@ class Carrier(CheckpointTuple):
         changed.extra = self.extra
         return changed
 
+    # Serialisers must not store the name of this class, which other workers may not have or allow.
+    @property  # type: ignore[misc]
+    def __class__(self) -> type[CheckpointTuple]:  # type: ignore[override]
+        return CheckpointTuple
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return CheckpointTuple, tuple(self)
+
 
 def is_called_by_step(frame: FrameType | None) -> bool:
     return frame is not None and is_step(frame.f_back)
@@ -64,7 +72,7 @@ class Updates:
 
     def carrying(self, found: CheckpointTuple, origin: str | None, reader: Reader) -> CheckpointTuple:
         """Returns `found` with the thread's origin. Wrappers expect the values of a config to be strings."""
-        note = f"{origin}:{updates_look_empty(found.checkpoint, found.metadata)}:{reader}"
+        note = f"{origin}:{updates_look_empty(found.checkpoint, found.metadata)}"
         # A `__copy__` follows the original's parent.
         parent = found.parent_config
         extra = {self._field(get_checkpoint_id(each) if each else None): note for each in (found.config, parent)}
@@ -79,19 +87,14 @@ class Updates:
     def carried(self, config: RunnableConfig, run: Run) -> Run:
         """Adds to `run` the origin in a write's config, unless a wrapper has removed or changed it."""
         id = get_checkpoint_id(config)
-        note = str(config["configurable"].get(self._field(id)))
-        if not (match := re.fullmatch("([0-9a-f]*):(True|False):(.*)", note)):
+        if not (match := re.fullmatch("([0-9a-f]*):(True|False)", str(config["configurable"].get(self._field(id))))):
             return run
-        # A wrapper may have kept an earlier update's config. Or it reads again, in another thread, before a write.
-        missed_by = records[self._scope, "miss", Identity(id)]
-        has_missed = missed_by is not None and (missed_by != "unknown" or match[3] == "unknown")
-        return run._replace(origin=match[1], looks_empty=match[2] == "True" and not has_missed)
+        # If this update has found nothing, a wrapper has kept the config of an earlier one.
+        return run._replace(origin=match[1], looks_empty=match[2] == "True" and not records["miss", Identity(id)])
 
-    def remember_miss(self, id: str, reader: Reader, *, is_cleared: bool) -> None:
-        """Records that a read has not found the checkpoint `id`, and whether that is because of a clear."""
-        records[self._scope, "miss", Identity(id)] = reader
-        if is_cleared:
-            records["cleared", id] = self._conversation
+    def remember_cleared(self, id: str) -> None:
+        """Records that a read has missed this checkpoint because of a clear."""
+        records["cleared", id] = self._conversation
 
     def remember_step(self, id: str, origin: str | None) -> None:
         """Records the origin under which an update may have stored a checkpoint."""
@@ -104,7 +107,7 @@ class Updates:
         records[self._scope, "result", Identity(get_checkpoint_id(config))] = "returned"
 
     def is_result(self, id: str) -> bool:
-        """Whether a `put` has returned this very string. An application that restores a thread has read its IDs."""
+        """Whether an update's `put` has returned this very string. A restore of the thread has other strings."""
         return records[self._scope, "result", Identity(id)] is not None
 
     def _field(self, id: str | None) -> str:
@@ -112,7 +115,12 @@ class Updates:
         return f"__fastpaca_origin_{hash((self._scope, id))}"
 
 
-def cleared_before_this_step() -> str | None:
-    """Returns the conversation whose clear has left the caller's step of an update without its checkpoint, if any."""
-    step = current_step()
-    return records["cleared", step.previous] if step and step.has_read and not step.has_found else None
+def check_empty_step() -> None:
+    """If the caller is the step of an update that has found nothing, records that, or raises if a clear is the cause.
+
+    The saver's read could do neither: it may have been in another thread, or one of a wrapper's several reads.
+    """
+    if (step := current_step()) and step.wanted and step.has_read and not step.has_found:
+        if step.is_later and (conversation := records["cleared", step.wanted]):
+            raise erased(conversation)
+        records["miss", Identity(step.wanted)] = "missed"
