@@ -19,11 +19,12 @@ from __future__ import annotations
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 from .._http import Refused
 
+T = TypeVar("T")
 # About 20 MB, or the checkpoints of several thousand runs.
 CHECKPOINTS_MAX = 50_000
 # A copy is saved right after its original is read, and a retry follows right after its first attempt.
@@ -70,19 +71,19 @@ class Identity:
         return isinstance(other, Identity) and other._value is self._value
 
 
-class Records:
+class Records(Generic[T]):
     """A thread-safe dictionary that keeps only its latest `limit` items. A missing item is `None`."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._items = OrderedDict[Hashable, str]()
+        self._items = OrderedDict[Hashable, T]()
         self._lock = threading.Lock()
 
-    def __getitem__(self, key: Hashable) -> str | None:
+    def __getitem__(self, key: Hashable) -> T | None:
         with self._lock:
             return self._items.get(key)
 
-    def __setitem__(self, key: Hashable, value: str | None) -> None:
+    def __setitem__(self, key: Hashable, value: T | None) -> None:
         with self._lock:
             self._items.pop(key, None)
             if value is not None:
@@ -95,16 +96,16 @@ class Records:
 # while the run exists, however long that is. All savers share them, because a wrapper may choose one for each call.
 runs = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]()
 # The conversation of each origin whose checkpoints a saver has deleted, as opposed to a clear.
-deleted = Records(RECENT_MAX)
+deleted = Records[str](RECENT_MAX)
 
 
 class Origins:
     """The records of one saver. The key of an origin is a conversation's ID and what a write carries."""
 
     def __init__(self, urls: frozenset[str]) -> None:
-        self.checkpoints = Records(CHECKPOINTS_MAX)
-        self.originals = Records(RECENT_MAX)
-        self.puts = Records(RECENT_MAX)
+        self.checkpoints = Records[str](CHECKPOINTS_MAX)
+        self.originals = Records[str](RECENT_MAX)
+        self.puts = Records[str](RECENT_MAX)
         # A run may write the same thread to two servers, where it has different origins. The cluster's ID would not
         # tell them apart, because a copy of a cluster keeps it.
         self.urls = urls

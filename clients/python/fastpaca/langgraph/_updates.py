@@ -22,29 +22,29 @@ from ._framework import updates_look_empty
 from ._origins import Identity, Records, Run, erased
 from ._steps import Reader, current_step, is_step
 
-# About 3 MB. An update makes two records, and needs them only until it ends.
+# A few MB. An update makes about two records, and needs them only until it ends.
 RECORDS_MAX = 8_192
 # All savers share the records, because a wrapper may choose one for each call.
-records = Records(RECORDS_MAX)
+records = Records[str](RECORDS_MAX)
+# The keys of each `Carrier`, by the string that its checkpoint has as an ID. Each read decodes a new one.
+extra_keys = Records[Mapping[str, str]](RECORDS_MAX)
 
 
 class Carrier(CheckpointTuple):
     """The result for an unknown reader. Its configs have the extra keys only when an update takes them from it."""
 
-    extra: Mapping[str, str] = {}
+    __slots__ = ()
 
     @property
     def config(self) -> RunnableConfig:
-        return with_keys(self[0], self.extra) if is_called_by_step(inspect.currentframe()) else self[0]
+        return with_keys(self[0], self._keys_for(inspect.currentframe()))
 
     @property
     def parent_config(self) -> RunnableConfig | None:
-        return with_keys(self[3], self.extra) if self[3] and is_called_by_step(inspect.currentframe()) else self[3]
+        return self[3] and with_keys(self[3], self._keys_for(inspect.currentframe()))
 
-    def _replace(self, **changes: Any) -> Carrier:
-        changed = super()._replace(**changes)
-        changed.extra = self.extra
-        return changed
+    def _keys_for(self, getter: FrameType | None) -> Mapping[str, str] | None:
+        return extra_keys[Identity(self.checkpoint["id"])] if getter and is_step(getter.f_back) else None
 
     # Serialisers must not store the name of this class, which other workers may not have or allow.
     @property  # type: ignore[misc]
@@ -55,12 +55,8 @@ class Carrier(CheckpointTuple):
         return CheckpointTuple, tuple(self)
 
 
-def is_called_by_step(frame: FrameType | None) -> bool:
-    return frame is not None and is_step(frame.f_back)
-
-
-def with_keys(config: RunnableConfig, extra: Mapping[str, str]) -> RunnableConfig:
-    return {**config, "configurable": {**config["configurable"], **extra}}
+def with_keys(config: RunnableConfig, extra: Mapping[str, str] | None) -> RunnableConfig:
+    return {**config, "configurable": {**config["configurable"], **extra}} if extra else config
 
 
 class Updates:
@@ -80,9 +76,8 @@ class Updates:
             # A wrapper may build its own tuple from the configs.
             parent = with_keys(parent, extra) if parent else None
             return found._replace(config=with_keys(found.config, extra), parent_config=parent)
-        carrier = Carrier(*found)
-        carrier.extra = extra
-        return carrier
+        extra_keys[Identity(found.checkpoint["id"])] = extra
+        return Carrier(*found)
 
     def carried(self, config: RunnableConfig, run: Run) -> Run:
         """Adds to `run` the origin in a write's config, unless a wrapper has removed or changed it."""
