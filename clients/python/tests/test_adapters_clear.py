@@ -451,7 +451,7 @@ class Pickling(FastpacaSaver):
 class Replacing(hiding(FastpacaSaver)):
     def get_tuple(self, config):
         found = super().get_tuple(config)
-        return found and found._replace(config={"configurable": dict(found.config["configurable"])})
+        return found and found._replace(checkpoint=pickle.loads(pickle.dumps(found.checkpoint)))
 
 
 POOLS = {"two savers": Routing, "two hidden savers": hiding(Routing)}
@@ -817,6 +817,19 @@ def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, way):
     graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
     graph = graph_of(lambda state: {}, saver := Shallow(fastpaca))
     graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
+    assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [["Hi", "Edit"]]
+
+
+def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_each_call(fastpaca):
+    class Shallow(hiding(Routing)):
+        def put(self, *arguments):
+            FastpacaSaver(fastpaca).put(*arguments)
+            FastpacaSaver(fastpaca).delete_thread("chat")
+            return FastpacaSaver(fastpaca).put(*arguments)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    graph_of(lambda state: {}, Shallow(fastpaca)).update_state(config, {"notes": ["Edit"]}, "node")
     assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [["Hi", "Edit"]]
 
 

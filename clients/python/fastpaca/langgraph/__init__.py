@@ -438,8 +438,8 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         with writing(thread, has_results=metadata.get("source") != "input"):
             if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, run):
                 await self._report_pause(saved)
-        if not run.key and has_defaults(config):
-            thread.updates.remember_result(saved)
+        if not run.key and (run.origin is not None or has_defaults(config)):
+            thread.updates.remember_put(config, saved)
         return saved
 
     async def _put_writes(

@@ -19,14 +19,14 @@ from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import CheckpointTuple, get_checkpoint_id
 
 from ._framework import updates_look_empty
-from ._origins import Identity, Records, Run, erased
+from ._origins import Identity, Records, Run, deleted, erased
 from ._steps import Reader, current_step, is_step
 
-# A few MB. An update makes about two records, and needs them only until it ends.
+# A few MB. An update makes about three records, and needs them only until it ends.
 RECORDS_MAX = 8_192
 # All savers share the records, because a wrapper may choose one for each call.
 records = Records[str](RECORDS_MAX)
-# The keys of each `Carrier`, by the string that its checkpoint has as an ID. Each read decodes a new one.
+# The keys of each `Carrier`, by the string that is its ID. Each read has a new one.
 extra_keys = Records[Mapping[str, str]](RECORDS_MAX)
 
 
@@ -44,7 +44,10 @@ class Carrier(CheckpointTuple):
         return self[3] and with_keys(self[3], self._keys_for(inspect.currentframe()))
 
     def _keys_for(self, getter: FrameType | None) -> Mapping[str, str] | None:
-        return extra_keys[Identity(self.checkpoint["id"])] if getter and is_step(getter.f_back) else None
+        if not (getter and is_step(getter.f_back)):
+            return None
+        # A wrapper may have replaced either field.
+        return extra_keys[Identity(self.checkpoint["id"])] or extra_keys[Identity(get_checkpoint_id(self[0]))]
 
     # Serialisers must not store the name of this class, which other workers may not have or allow.
     @property  # type: ignore[misc]
@@ -68,7 +71,7 @@ class Updates:
 
     def carrying(self, found: CheckpointTuple, origin: str | None, reader: Reader) -> CheckpointTuple:
         """Returns `found` with the thread's origin. Wrappers expect the values of a config to be strings."""
-        note = f"{origin}:{updates_look_empty(found.checkpoint, found.metadata)}"
+        note = f"{origin}:{updates_look_empty(found.checkpoint, found.metadata)}:{reader}"
         # A `__copy__` follows the original's parent.
         parent = found.parent_config
         extra = {self._field(get_checkpoint_id(each) if each else None): note for each in (found.config, parent)}
@@ -76,13 +79,18 @@ class Updates:
             # A wrapper may build its own tuple from the configs.
             parent = with_keys(parent, extra) if parent else None
             return found._replace(config=with_keys(found.config, extra), parent_config=parent)
-        extra_keys[Identity(found.checkpoint["id"])] = extra
+        id = found.checkpoint["id"] = found.config["configurable"]["checkpoint_id"]
+        extra_keys[Identity(id)] = extra
         return Carrier(*found)
 
     def carried(self, config: RunnableConfig, run: Run) -> Run:
         """Adds to `run` the origin in a write's config, unless a wrapper has removed or changed it."""
         id = get_checkpoint_id(config)
-        if not (match := re.fullmatch("([0-9a-f]*):(True|False)", str(config["configurable"].get(self._field(id))))):
+        note = str(config["configurable"].get(self._field(id)))
+        if not (match := re.fullmatch("([0-9a-f]*):(True|False):(.*)", note)):
+            return run
+        if match[3] == "unknown" and deleted[match[1]] and records[self._scope, "parent", Identity(id)]:
+            # A wrapper that keeps no history repeats a `put` after `delete_thread`, perhaps through another saver.
             return run
         # If this update has found nothing, a wrapper has kept the config of an earlier one.
         return run._replace(origin=match[1], looks_empty=match[2] == "True" and not records["miss", Identity(id)])
@@ -98,8 +106,9 @@ class Updates:
     def origin_of_step(self, id: str) -> str | None:
         return records[self._scope, "step", id]
 
-    def remember_result(self, config: RunnableConfig) -> None:
-        records[self._scope, "result", Identity(get_checkpoint_id(config))] = "returned"
+    def remember_put(self, given: RunnableConfig, returned: RunnableConfig) -> None:
+        for role, config in ("parent", given), ("result", returned):
+            records[self._scope, role, Identity(get_checkpoint_id(config))] = role
 
     def is_result(self, id: str) -> bool:
         """Whether an update's `put` has returned this very string. A restore of the thread has other strings."""
