@@ -820,7 +820,8 @@ def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, way):
     assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [["Hi", "Edit"]]
 
 
-def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_each_call(fastpaca):
+@pytest.mark.parametrize("as_node", ["node", "__copy__"])
+def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_each_call(fastpaca, as_node):
     class Shallow(hiding(Routing)):
         def put(self, *arguments):
             FastpacaSaver(fastpaca).put(*arguments)
@@ -828,9 +829,25 @@ def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_
             return FastpacaSaver(fastpaca).put(*arguments)
 
     config = {"configurable": {"thread_id": "chat"}}
-    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
-    graph_of(lambda state: {}, Shallow(fastpaca)).update_state(config, {"notes": ["Edit"]}, "node")
-    assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [["Hi", "Edit"]]
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config, durability="exit")
+    values, notes = ({"notes": ["Edit"]}, ["Hi", "Edit"]) if as_node == "node" else (None, ["Hi"])
+    graph_of(lambda state: {}, Shallow(fastpaca)).update_state(config, values, as_node)
+    assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [notes]
+
+
+@pytest.mark.parametrize("kind", UPDATERS)
+def test_the_copy_of_a_first_update_stays_out_of_a_thread_that_was_deleted_and_cleared(fastpaca, kind):
+    class Cleared(UPDATERS[kind]):
+        def put(self, *arguments):
+            saver.delete_thread("chat")
+            fastpaca.conversation("chat").clear()
+            return super().put(*arguments)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).update_state(config, {"notes": ["Secret"]}, "node")
+    with pytest.raises(Refused, match="erased"):
+        graph_of(lambda state: {}, Cleared(fastpaca)).update_state(config, None, "__copy__")
+    assert not stored(fastpaca)
 
 
 def test_a_checkpoint_is_serialised_as_langgraphs_own_tuple(fastpaca):

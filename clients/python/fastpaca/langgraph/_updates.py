@@ -86,10 +86,10 @@ class Updates:
     def carried(self, config: RunnableConfig, run: Run) -> Run:
         """Adds to `run` the origin in a write's config, unless a wrapper has removed or changed it."""
         id = get_checkpoint_id(config)
-        note = str(config["configurable"].get(self._field(id)))
+        note = self._note_in(config)
         if not (match := re.fullmatch("([0-9a-f]*):(True|False):(.*)", note)):
             return run
-        if match[3] == "unknown" and deleted[match[1]] and records[self._scope, "parent", Identity(id)]:
+        if match[3] == "unknown" and deleted[match[1]] and records["stored", Identity(note)]:
             # A wrapper that keeps no history repeats a `put` after `delete_thread`, perhaps through another saver.
             return run
         # If this update has found nothing, a wrapper has kept the config of an earlier one.
@@ -107,12 +107,16 @@ class Updates:
         return records[self._scope, "step", id]
 
     def remember_put(self, given: RunnableConfig, returned: RunnableConfig) -> None:
-        for role, config in ("parent", given), ("result", returned):
-            records[self._scope, role, Identity(get_checkpoint_id(config))] = role
+        # Each read makes a new note, so its identity stands for one step of one update.
+        records["stored", Identity(self._note_in(given))] = "stored"
+        records[self._scope, "result", Identity(get_checkpoint_id(returned))] = "returned"
 
     def is_result(self, id: str) -> bool:
         """Whether an update's `put` has returned this very string. A restore of the thread has other strings."""
         return records[self._scope, "result", Identity(id)] is not None
+
+    def _note_in(self, config: RunnableConfig) -> str:
+        return str(config["configurable"].get(self._field(get_checkpoint_id(config))))
 
     def _field(self, id: str | None) -> str:
         # A wrapper may pass the config on for another checkpoint or server. The prefix keeps the key out of metadata.
