@@ -789,10 +789,13 @@ def test_another_saver_restores_a_history_with_an_update(fastpaca):
 
 
 @pytest.mark.parametrize("way", ["sync", "exit", "update"])
-def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way):
+@pytest.mark.parametrize("deletes", [False, True], ids=["cleared", "deleted and cleared"])
+def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way, deletes):
     class Retrying(FastpacaSaver):
         def put(self, *arguments):
             super().put(*arguments)
+            if deletes:
+                self.delete_thread("chat")
             fastpaca.conversation("chat").clear()
             contextvars.Context().run(other.invoke, {"notes": ["New"]}, config)
             return super().put(*arguments)
@@ -821,18 +824,47 @@ def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, way):
 
 
 @pytest.mark.parametrize("as_node", ["node", "__copy__"])
-def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_each_call(fastpaca, as_node):
+@pytest.mark.parametrize("repeats", [False, True], ids=["before its put", "after its put"])
+def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_each_call(fastpaca, as_node, repeats):
     class Shallow(hiding(Routing)):
         def put(self, *arguments):
-            FastpacaSaver(fastpaca).put(*arguments)
+            if repeats:
+                FastpacaSaver(fastpaca).put(*arguments)
             FastpacaSaver(fastpaca).delete_thread("chat")
-            return FastpacaSaver(fastpaca).put(*arguments)
+            return FastpacaSaver(fastpaca).put(*pickle.loads(pickle.dumps(arguments)))
 
     config = {"configurable": {"thread_id": "chat"}}
     graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config, durability="exit")
     values, notes = ({"notes": ["Edit"]}, ["Hi", "Edit"]) if as_node == "node" else (None, ["Hi"])
     graph_of(lambda state: {}, Shallow(fastpaca)).update_state(config, values, as_node)
     assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [notes]
+
+
+def test_a_clear_before_any_request_of_a_hidden_wrapper_that_keeps_no_history(fastpaca, fastpaca_server, proxy):
+    class Shallow(hiding(FastpacaSaver)):
+        def put(self, *arguments):
+            super().put(*arguments)
+            self.delete_thread("chat")
+            return super().put(*arguments)
+
+    def clear_once(request):
+        if next(requests) == moment:
+            fastpaca_server.conversation("chat").clear()
+
+    config = {"configurable": {"thread_id": "chat"}}
+    fastpaca.url = proxy.url
+    for moment in itertools.count():
+        fastpaca_server.conversation("chat").clear()
+        graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, config)
+        requests = itertools.count()
+        proxy.fault = clear_once
+        with suppress(Refused):
+            graph_of(lambda state: {}, Shallow(fastpaca)).update_state(config, {"notes": ["Edit"]}, "node")
+        proxy.fault = lambda request: None
+        if next(requests) <= moment:
+            break
+        assert b"Secret" not in stored(fastpaca), moment
+    assert saved_notes(FastpacaSaver(fastpaca), config) == ["Secret", "Edit"]
 
 
 @pytest.mark.parametrize("kind", UPDATERS)

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from .._conversation import AsyncConversation
 from .._data.cache import Entry, Origin, ReadFor, derived
 from .._http import Refused, links, path
-from .._http.generation import in_generation, version_after
+from .._http.generation import check_generation, in_generation, version_after
 from .._model_call.budget import split
 from .._model_call.recovery import Recovery, announce_probe, first_query
 from .._recall import this_chat
@@ -116,6 +116,10 @@ class Chat(AsyncConversation[Any]):
     async def in_generation(self, since: int | None, write: Callable[[int | None], Awaitable[Written]]) -> Written:
         """Calls `write` with an `if_version` until it passes. Raises `erased` after a clear since that version."""
         return await in_generation(self._http, self.id, since, write)
+
+    async def check_generation(self, since: int) -> None:
+        """Raises `erased` if the conversation was cleared after the version `since`."""
+        await check_generation(self._http, self.id, since)
 
     async def version_after(self, rejection: Refused, version: int) -> int:
         """Returns the version at which to repeat a write after a conflict. Raises any other rejection, or `erased`."""

@@ -439,7 +439,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, run):
                 await self._report_pause(saved)
         if not run.key and (run.origin is not None or has_defaults(config)):
-            thread.updates.remember_put(config, saved)
+            thread.updates.remember_result(saved)
         return saved
 
     async def _put_writes(

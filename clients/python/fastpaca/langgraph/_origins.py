@@ -50,6 +50,8 @@ class Run(NamedTuple):
     # What an `update_state` carries from its read: the origin, and whether its write may seem to begin a thread.
     origin: str | None = None
     looks_empty: bool = False
+    # Whether a wrapper of the saver has made that read in another thread or task.
+    is_wrapped: bool = False
 
     @property
     def keys(self) -> tuple[RunKey, ...]:
@@ -95,8 +97,8 @@ class Records(Generic[T]):
 # The origin of each conversation that a run has read, which is `None` until the thread has one. The records are kept
 # while the run exists, however long that is. All savers share them, because a wrapper may choose one for each call.
 runs = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]()
-# The conversation of each origin whose checkpoints a saver has deleted, as opposed to a clear.
-deleted = Records[str](RECENT_MAX)
+# The version at which a saver has deleted all checkpoints, by conversation and origin.
+deleted = Records[int](RECENT_MAX)
 
 
 class Origins:

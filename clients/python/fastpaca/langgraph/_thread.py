@@ -144,6 +144,7 @@ class Thread:
             message = f"the checkpoints of {self._chat.id!r} keep changing: try again when its runs have ended"
             raise Refused(409, {"error": "stale_checkpoints", "message": message})
         finally:
+            self._entries.since = None
             self._lock.release()
             self._unlocked.notify()
 
@@ -339,22 +340,23 @@ class Thread:
             run = run._replace(key=None)
 
         async def work(values: Values) -> bool:
+            writer = await self._unless_trimmed(run)
             if parent_id or metadata.get("source") == "fork" or (namespace and root_of(metadata)):
-                await self._check_not_erased(run)
+                await self._check_not_erased(writer)
             if parent_id:
                 self._require(namespace, parent_id)
             follows = True
             # LangGraph saves each checkpoint once. So a known one is the application's restore, or a wrapper's retry.
             is_new = self._recall((namespace, checkpoint["id"])) in (None, REJECTED)
-            if (is_new or self._is_retry(checkpoint["id"], run)) and await self._is_old(run):
+            if (is_new or await self._is_retry(checkpoint["id"], writer)) and await self._is_old(writer):
                 raise erased(self._chat.id)
             if is_new:
                 if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id)):
                     raise erased(self._chat.id)
                 if is_copy(metadata, new_versions):
-                    self._check_original(namespace, metadata, run)
+                    self._check_original(namespace, metadata, writer)
                 if parent_id:
-                    follows = self._check_parent((namespace, parent_id), run, is_from_empty=is_from_empty)
+                    follows = self._check_parent((namespace, parent_id), writer, is_from_empty=is_from_empty)
             if self._entries.is_head_due:
                 self._put_head(values)
             self._entries.metadata = present(**conversation_metadata)
@@ -372,7 +374,7 @@ class Thread:
                 self._origins.puts[self._chat.id, Identity(checkpoint["id"])] = self._entries.origin
                 if not run.key:
                     self.updates.remember_step(checkpoint["id"], self._entries.origin)
-                self._remember_run(run)
+                self._remember_run(writer)
             self._saved[namespace, checkpoint["id"]].is_loaded = True
             return self._is_paused((namespace, checkpoint["id"]))
 
@@ -383,10 +385,26 @@ class Thread:
                 await self._discard(serde, (namespace, checkpoint["id"]))
             raise
 
-    def _is_retry(self, id: str, run: Run) -> bool:
-        """Whether a run or an update repeats a `put`. A wrapper that keeps no history does so after `delete_thread`."""
+    async def _is_retry(self, id: str, run: Run) -> bool:
+        """Whether a run or an update repeats a `put`, other than to restore it after `delete_thread`."""
         origin = self._origins.puts[self._chat.id, Identity(id)]
-        return bool(run.key or run.origin is not None) and origin is not None and not deleted[origin]
+        return bool(run.key or run.origin is not None) and origin is not None and not await self._is_deleted(origin)
+
+    async def _unless_trimmed(self, run: Run) -> Run:
+        """Drops a wrapped update's origin after `delete_thread`, with which the wrapper may trim the history."""
+        return run._replace(origin=None) if run.is_wrapped and await self._is_deleted(run.origin) else run
+
+    async def _is_deleted(self, origin: str | None) -> bool:
+        """Whether this process has deleted the checkpoints of an origin, and no clear has followed.
+
+        If so, a later clear rejects the current operation's writes.
+        """
+        if (version := deleted[self._chat.id, origin]) is not None:
+            with ignoring("erased"):
+                await self._chat.check_generation(version)
+                self._entries.since = version
+                return True
+        return False
 
     def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Run) -> None:
         """Raises if a copy was made of a checkpoint from before a clear. A copy does not name its original."""
@@ -419,12 +437,16 @@ class Thread:
         if metadata and not self._refers and (begins_run or metadata != self._metadata):
             self._metadata = {}
             # Read the version before the checkpoint is stored, which shows that the thread had not been cleared yet.
-            with ignoring("not_found"):
-                version = (await self._chat.get())["version"]
+            version = await self._version()
         yield
         if version is not None:
             await self._chat.merge_metadata(metadata, version)
             self._metadata = dict(metadata)
+
+    async def _version(self) -> int | None:
+        with ignoring("not_found"):
+            return int((await self._chat.get())["version"])
+        return None
 
     async def _discard(self, serde: Serde, rejected: Place) -> None:
         """Keeps the tasks and subgraphs of a rejected checkpoint out of the thread.
@@ -455,15 +477,16 @@ class Thread:
         async def work(values: Values) -> bool:
             if own.is_stored:
                 return False
-            await self._check_not_erased(run)
-            if await self._is_old(run) or self._is_lost(place) or await self._follows_lost_step(place):
+            writer = await self._unless_trimmed(run)
+            await self._check_not_erased(writer)
+            if await self._is_old(writer) or self._is_lost(place) or await self._follows_lost_step(place):
                 if not run.key:
                     raise erased(self._chat.id)
                 # The run's next checkpoint raises.
                 return False
             await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
             own.is_stored = True
-            self._remember_run(run)
+            self._remember_run(writer)
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
 
         # Send special writes, which have negative indexes, without queuing them in `_waiting` to share another
@@ -591,9 +614,11 @@ class Thread:
             if set(remove) - {HEAD_KEY, ORIGIN_KEY}:
                 self._entries.put(self._entries.detached(needed).values())
                 self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
+                # Read the version before the removal, which shows that the thread had not been cleared yet.
+                version = None if roots else await self._version()
                 await self._entries.send(remove)
                 if not roots:
-                    deleted[self._entries.origin] = self._chat.id
+                    deleted[self._chat.id, self._entries.origin] = version
                 self._forget()
                 self._had_entries &= bool(roots)
 

@@ -19,10 +19,10 @@ from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import CheckpointTuple, get_checkpoint_id
 
 from ._framework import updates_look_empty
-from ._origins import Identity, Records, Run, deleted, erased
+from ._origins import Identity, Records, Run, erased
 from ._steps import Reader, current_step, is_step
 
-# A few MB. An update makes about three records, and needs them only until it ends.
+# A few MB. An update makes about two records, and needs them only until it ends.
 RECORDS_MAX = 8_192
 # All savers share the records, because a wrapper may choose one for each call.
 records = Records[str](RECORDS_MAX)
@@ -86,14 +86,12 @@ class Updates:
     def carried(self, config: RunnableConfig, run: Run) -> Run:
         """Adds to `run` the origin in a write's config, unless a wrapper has removed or changed it."""
         id = get_checkpoint_id(config)
-        note = self._note_in(config)
+        note = str(config["configurable"].get(self._field(id)))
         if not (match := re.fullmatch("([0-9a-f]*):(True|False):(.*)", note)):
             return run
-        if match[3] == "unknown" and deleted[match[1]] and records["stored", Identity(note)]:
-            # A wrapper that keeps no history repeats a `put` after `delete_thread`, perhaps through another saver.
-            return run
         # If this update has found nothing, a wrapper has kept the config of an earlier one.
-        return run._replace(origin=match[1], looks_empty=match[2] == "True" and not records["miss", Identity(id)])
+        looks_empty = match[2] == "True" and not records["miss", Identity(id)]
+        return run._replace(origin=match[1], looks_empty=looks_empty, is_wrapped=match[3] == "unknown")
 
     def remember_cleared(self, id: str) -> None:
         """Records that a read has missed this checkpoint because of a clear."""
@@ -106,17 +104,12 @@ class Updates:
     def origin_of_step(self, id: str) -> str | None:
         return records[self._scope, "step", id]
 
-    def remember_put(self, given: RunnableConfig, returned: RunnableConfig) -> None:
-        # Each read makes a new note, so its identity stands for one step of one update.
-        records["stored", Identity(self._note_in(given))] = "stored"
-        records[self._scope, "result", Identity(get_checkpoint_id(returned))] = "returned"
+    def remember_result(self, config: RunnableConfig) -> None:
+        records[self._scope, "result", Identity(get_checkpoint_id(config))] = "returned"
 
     def is_result(self, id: str) -> bool:
         """Whether an update's `put` has returned this very string. A restore of the thread has other strings."""
         return records[self._scope, "result", Identity(id)] is not None
-
-    def _note_in(self, config: RunnableConfig) -> str:
-        return str(config["configurable"].get(self._field(get_checkpoint_id(config))))
 
     def _field(self, id: str | None) -> str:
         # A wrapper may pass the config on for another checkpoint or server. The prefix keeps the key out of metadata.
