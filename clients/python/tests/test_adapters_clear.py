@@ -35,7 +35,7 @@ from langgraph.errors import EmptyInputError
 from langgraph.graph import END, START, StateGraph
 from langgraph.runtime import RunControl
 from langgraph.types import Command, StateUpdate, interrupt
-from support import UNAVAILABLE, assistant, at_request, until, user
+from support import UNAVAILABLE, assistant, at_request, once, until, user
 from test_langgraph import stored
 
 ANA = {"user": "ana"}
@@ -809,13 +809,19 @@ def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way, delet
 
 
 @pytest.mark.parametrize("way", ["exit", "update"])
-def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, way):
+@pytest.mark.parametrize("trouble", ["none", "a lost response", "a busy writer"])
+def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, fastpaca_server, proxy, way, trouble):
     class Shallow(FastpacaSaver):
         def put(self, *arguments):
             super().put(*arguments)
+            proxy.fault = {"a lost response": once("POST", 0), "a busy writer": append}.get(trouble, proxy.fault)
             self.delete_thread("chat")
             return super().put(*arguments)
 
+    def append(request):
+        fastpaca_server.conversation("chat").append(user("Meanwhile"))
+
+    fastpaca.url = proxy.url
     config, edit = {"configurable": {"thread_id": "chat"}}, {"notes": ["Edit"]}
     graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
     graph = graph_of(lambda state: {}, saver := Shallow(fastpaca))

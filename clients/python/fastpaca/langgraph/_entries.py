@@ -18,7 +18,7 @@ from __future__ import annotations
 import base64
 import secrets
 import zlib
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple
 
@@ -210,8 +210,6 @@ class Entries:
         self.is_partial = False
         # Additional metadata for the conversation, which is used only if writing entries creates the conversation.
         self.metadata: Json = {}
-        # A version after which a clear makes writes raise `erased`. The cursor of an empty thread shows no clear.
-        self.since: int | None = None
         self._cursor: str | None = None
         self._head_bytes = self._tail_bytes = 0
 
@@ -339,12 +337,8 @@ class Entries:
         settings = self.chat.settings
         create = {**settings, **present(metadata={**(settings.get("metadata") or {}), **self.metadata} or None)}
         body = present(cursor=self._cursor, add=add, remove=remove, create=create if may_create else None)
-
-        def write(version: int | None) -> Awaitable[Json]:
-            return self.chat.write("checkpoints", body | present(if_version=version))
-
         try:
-            self._cursor = (await self.chat.in_generation(self.since, write))["cursor"]
+            self._cursor = (await self.chat.write("checkpoints", body))["cursor"]
         except Refused as rejection:
             if rejection.code == "stale_checkpoints" or (rejection.code == "not_found" and not may_create):
                 raise Stale from rejection

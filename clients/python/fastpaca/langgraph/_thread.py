@@ -144,7 +144,6 @@ class Thread:
             message = f"the checkpoints of {self._chat.id!r} keep changing: try again when its runs have ended"
             raise Refused(409, {"error": "stale_checkpoints", "message": message})
         finally:
-            self._entries.since = None
             self._lock.release()
             self._unlocked.notify()
 
@@ -395,14 +394,14 @@ class Thread:
         return run._replace(origin=None) if run.is_wrapped and await self._is_deleted(run.origin) else run
 
     async def _is_deleted(self, origin: str | None) -> bool:
-        """Whether this process has deleted the checkpoints of an origin, and no clear has followed.
-
-        If so, a later clear rejects the current operation's writes.
-        """
+        """Whether this process has deleted the checkpoints of an origin, and no clear has followed."""
         if (version := deleted[self._chat.id, origin]) is not None:
             with ignoring("erased"):
                 await self._chat.check_generation(version)
-                self._entries.since = version
+                if not self._entries.nodes:
+                    # The cursor of an empty thread would let the caller's write through after a clear. So begin it.
+                    await self._entries.send()
+                    await self._chat.check_generation(version)
                 return True
         return False
 
@@ -597,7 +596,11 @@ class Thread:
         steps = [place, *parents_of(place[0], metadata).items()]
         return all(id >= self._latest.get(namespace, "") for namespace, id in steps)
 
-    async def prune(self, serde: Serde, keeps: Keeps) -> None:
+    async def delete(self, serde: Serde) -> None:
+        # Read the version before the origin, so that it cannot belong to a later generation.
+        await self.prune(serde, lambda *_: False, deletes_at=await self._version())
+
+    async def prune(self, serde: Serde, keeps: Keeps, *, deletes_at: int | None = None) -> None:
         async def work(values: Values) -> None:
             candidates = {place: saved for place, saved in self._saved.items() if saved.is_whole or not saved.node}
             kept = [place for place, saved in candidates.items() if keeps(place, saved.metadata(values))]
@@ -614,11 +617,10 @@ class Thread:
             if set(remove) - {HEAD_KEY, ORIGIN_KEY}:
                 self._entries.put(self._entries.detached(needed).values())
                 self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
-                # Read the version before the removal, which shows that the thread had not been cleared yet.
-                version = None if roots else await self._version()
+                if deletes_at is not None:
+                    # Record it first, because the response to the removal may be lost.
+                    deleted[self._chat.id, self._entries.origin] = deletes_at
                 await self._entries.send(remove)
-                if not roots:
-                    deleted[self._chat.id, self._entries.origin] = version
                 self._forget()
                 self._had_entries &= bool(roots)
 
