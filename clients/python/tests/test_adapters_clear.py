@@ -846,6 +846,32 @@ def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_
     assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [notes]
 
 
+def test_a_wrapper_restores_what_it_has_deleted_by_run(fastpaca):
+    class Shallow(FastpacaSaver):
+        def put(self, *arguments):
+            super().put(*arguments)
+            self.delete_for_runs(["run"])
+            return super().put(*arguments)
+
+    config = {"configurable": {"thread_id": "chat"}, "metadata": {"run_id": "run"}}
+    graph_of(lambda state: {}, saver := Shallow(fastpaca)).invoke({"notes": ["Hi"]}, config, durability="exit")
+    assert saved_notes(saver, config) == ["Hi"]
+
+
+def test_a_hidden_update_does_not_undo_the_deletion_of_another_saver(fastpaca):
+    class Deleted(hiding(Routing)):
+        def put(self, *arguments):
+            self.put_writes(arguments[0], [("notes", ["Pending"])], "task")
+            saver.delete_thread("chat")
+            return super().put(*arguments)
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)).invoke({"notes": ["Secret"]}, config)
+    with pytest.raises(Refused, match="erased"):
+        graph_of(lambda state: {}, Deleted(fastpaca)).update_state(config, {"notes": ["Edit"]}, "node")
+    assert not stored(fastpaca)
+
+
 def test_a_clear_before_any_request_of_a_hidden_wrapper_that_keeps_no_history(fastpaca, fastpaca_server, proxy):
     class Shallow(hiding(FastpacaSaver)):
         def put(self, *arguments):

@@ -479,10 +479,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             raise TypeError("`thread_ids` is a list of IDs")
         for thread_id in thread_ids:
             thread = self._thread(thread_id)
-            if strategy == "delete":
-                await thread.delete(self.serde)
-            else:
-                await thread.prune(self.serde, thread.is_current)
+            await thread.prune(self.serde, thread.is_current if strategy == "keep_latest" else lambda *_: False)
 
     async def _delete(self, thread_id: str) -> None:
         # Rewind the messages before deleting the checkpoints. The server rejects the rewind while a reply is open, and

@@ -97,7 +97,7 @@ class Records(Generic[T]):
 # The origin of each conversation that a run has read, which is `None` until the thread has one. The records are kept
 # while the run exists, however long that is. All savers share them, because a wrapper may choose one for each call.
 runs = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]()
-# The conversation's version before a saver deleted all its checkpoints, by conversation and origin.
+# The version at which a saver has deleted all checkpoints, by conversation and origin.
 deleted = Records[int](RECENT_MAX)
 
 

@@ -105,6 +105,8 @@ class Thread:
         self._metadata: Mapping[str, Any] = {}
         # The task writes that are waiting for another operation to finish. They are sent together in the next request.
         self._waiting: list[Writes] = []
+        # If the current operation restores what was deleted, the conversation's version at the deletion.
+        self._deleted_at: int | None = None
         self._forget()
 
     def _forget(self) -> None:
@@ -133,6 +135,7 @@ class Thread:
             await self._unlocked.until(lambda: not self._lock.locked())
         try:
             for _ in range(ATTEMPTS_MAX):
+                self._deleted_at = None
                 try:
                     await self._read_new(refresh, whole)
                     return await work(Values(self._entries, self._known, serde, self._refers))
@@ -359,6 +362,7 @@ class Thread:
             if self._entries.is_head_due:
                 self._put_head(values)
             self._entries.metadata = present(**conversation_metadata)
+            await self._begin_after_deletion()
             parent = self._find(namespace, parent_id) or Saved()
             channels = await parent.channels_of(checkpoint, new_versions, values)
             rest = {name: value for name, value in checkpoint.items() if name != "channel_values"}
@@ -398,12 +402,15 @@ class Thread:
         if (version := deleted[self._chat.id, origin]) is not None:
             with ignoring("erased"):
                 await self._chat.check_generation(version)
-                if not self._entries.nodes:
-                    # The cursor of an empty thread would let the caller's write through after a clear. So begin it.
-                    await self._entries.send()
-                    await self._chat.check_generation(version)
+                self._deleted_at = version
                 return True
         return False
+
+    async def _begin_after_deletion(self) -> None:
+        """Begins a deleted thread before a restore. The cursor of an empty one would let that through after a clear."""
+        if self._deleted_at is not None and not self._entries.nodes:
+            await self._entries.send()
+            await self._chat.check_generation(self._deleted_at)
 
     def _check_original(self, namespace: str, metadata: Mapping[str, Any], run: Run) -> None:
         """Raises if a copy was made of a checkpoint from before a clear. A copy does not name its original."""
@@ -483,6 +490,7 @@ class Thread:
                     raise erased(self._chat.id)
                 # The run's next checkpoint raises.
                 return False
+            await self._begin_after_deletion()
             await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
             own.is_stored = True
             self._remember_run(writer)
@@ -596,11 +604,7 @@ class Thread:
         steps = [place, *parents_of(place[0], metadata).items()]
         return all(id >= self._latest.get(namespace, "") for namespace, id in steps)
 
-    async def delete(self, serde: Serde) -> None:
-        # Read the version before the origin, so that it cannot belong to a later generation.
-        await self.prune(serde, lambda *_: False, deletes_at=await self._version())
-
-    async def prune(self, serde: Serde, keeps: Keeps, *, deletes_at: int | None = None) -> None:
+    async def prune(self, serde: Serde, keeps: Keeps) -> None:
         async def work(values: Values) -> None:
             candidates = {place: saved for place, saved in self._saved.items() if saved.is_whole or not saved.node}
             kept = [place for place, saved in candidates.items() if keeps(place, saved.metadata(values))]
@@ -617,14 +621,19 @@ class Thread:
             if set(remove) - {HEAD_KEY, ORIGIN_KEY}:
                 self._entries.put(self._entries.detached(needed).values())
                 self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
-                if deletes_at is not None:
-                    # Record it first, because the response to the removal may be lost.
-                    deleted[self._chat.id, self._entries.origin] = deletes_at
+                if not roots:
+                    await self._remember_deletion()
                 await self._entries.send(remove)
                 self._forget()
                 self._had_entries &= bool(roots)
 
         await self._run(serde, work, refresh=True, whole=True)
+
+    async def _remember_deletion(self) -> None:
+        """Records a version at which the thread had its origin. The response to the removal itself may be lost."""
+        version = await self._version()
+        await self._entries.check_cursor()
+        deleted[self._chat.id, self._entries.origin] = version
 
     async def export(self, serde: Serde) -> list[Entry]:
         """Returns the thread's entries for copying to another conversation.
