@@ -846,6 +846,19 @@ def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_
     assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [notes]
 
 
+def test_a_thread_is_deleted_while_another_saver_writes_to_it(fastpaca, fastpaca_server, proxy):
+    def write(request):
+        if request.startswith("GET"):
+            graph.update_state(config, {"notes": ["Meanwhile"]}, "node")
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca_server))
+    fastpaca.url, proxy.fault = proxy.url, write
+    FastpacaSaver(fastpaca).delete_thread("chat")
+    assert not stored(fastpaca_server)
+
+
 def test_a_wrapper_restores_what_it_has_deleted_by_run(fastpaca):
     class Shallow(FastpacaSaver):
         def put(self, *arguments):

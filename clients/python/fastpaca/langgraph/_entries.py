@@ -290,10 +290,6 @@ class Entries:
             raise Stale
         return {entry["key"]: unpack(entry["data"]) for entry in page["entries"]}
 
-    async def check_cursor(self) -> None:
-        """Raises `Stale` if entries were removed since the last read."""
-        await self._page()
-
     async def _page(self, keys: str | None = None) -> Json:
         page: Json = {"reset": True, "entries": [], "cursor": None, "has_more": False}
         with ignoring("not_found"):

@@ -605,7 +605,7 @@ class Thread:
         return all(id >= self._latest.get(namespace, "") for namespace, id in steps)
 
     async def prune(self, serde: Serde, keeps: Keeps) -> None:
-        async def work(values: Values) -> None:
+        async def work(values: Values, version: int | None = None) -> None:
             candidates = {place: saved for place, saved in self._saved.items() if saved.is_whole or not saved.node}
             kept = [place for place, saved in candidates.items() if keeps(place, saved.metadata(values))]
             roots = roots_of([self._saved[place] for place in kept])
@@ -618,22 +618,23 @@ class Thread:
             # Prune only if there is more to remove than the head and the origin, because any removal invalidates every
             # client's cached entries. When other entries are removed, the head is removed too, because it contains
             # copies of them.
-            if set(remove) - {HEAD_KEY, ORIGIN_KEY}:
-                self._entries.put(self._entries.detached(needed).values())
-                self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
-                if not roots:
-                    await self._remember_deletion()
-                await self._entries.send(remove)
-                self._forget()
-                self._had_entries &= bool(roots)
+            if not set(remove) - {HEAD_KEY, ORIGIN_KEY}:
+                return
+            if not roots and version is None:
+                # Read the entries again after the version, which shows that the thread had its origin at that version.
+                version = await self._version()
+                await self._read_new(refresh=True, whole=True)
+                return await work(values, version)
+            if not roots:
+                # Record the deletion first, because the response to it may be lost.
+                deleted[self._chat.id, self._entries.origin] = version
+            self._entries.put(self._entries.detached(needed).values())
+            self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
+            await self._entries.send(remove)
+            self._forget()
+            self._had_entries &= bool(roots)
 
         await self._run(serde, work, refresh=True, whole=True)
-
-    async def _remember_deletion(self) -> None:
-        """Records a version at which the thread had its origin. The response to the removal itself may be lost."""
-        version = await self._version()
-        await self._entries.check_cursor()
-        deleted[self._chat.id, self._entries.origin] = version
 
     async def export(self, serde: Serde) -> list[Entry]:
         """Returns the thread's entries for copying to another conversation.
