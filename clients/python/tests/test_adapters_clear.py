@@ -846,12 +846,14 @@ def test_a_hidden_wrapper_keeps_only_the_latest_checkpoint_with_a_new_saver_for_
     assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [notes]
 
 
-def test_a_thread_is_deleted_while_another_saver_writes_to_it(fastpaca, fastpaca_server, proxy):
+@pytest.mark.parametrize("prunes", [False, True], ids=["before each read", "and prunes at every third request"])
+def test_a_thread_is_deleted_while_another_saver_writes_to_it(fastpaca, fastpaca_server, proxy, prunes):
     def write(request):
-        if request.startswith("GET"):
+        if next(requests) % 3 == 0 if prunes else request.startswith("GET"):
             graph.update_state(config, {"notes": ["Meanwhile"]}, "node")
+            graph.checkpointer.prune(["chat"] if prunes else [])
 
-    config = {"configurable": {"thread_id": "chat"}}
+    config, requests = {"configurable": {"thread_id": "chat"}}, itertools.count(1)
     graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
     graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca_server))
     fastpaca.url, proxy.fault = proxy.url, write

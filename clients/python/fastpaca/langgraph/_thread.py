@@ -605,7 +605,10 @@ class Thread:
         return all(id >= self._latest.get(namespace, "") for namespace, id in steps)
 
     async def prune(self, serde: Serde, keeps: Keeps) -> None:
-        async def work(values: Values, version: int | None = None) -> None:
+        # The version for each origin is read only once, so that a retry is as quick as possible beside other writers.
+        versions: dict[str | None, int | None] = {}
+
+        async def work(values: Values) -> None:
             candidates = {place: saved for place, saved in self._saved.items() if saved.is_whole or not saved.node}
             kept = [place for place, saved in candidates.items() if keeps(place, saved.metadata(values))]
             roots = roots_of([self._saved[place] for place in kept])
@@ -620,14 +623,14 @@ class Thread:
             # copies of them.
             if not set(remove) - {HEAD_KEY, ORIGIN_KEY}:
                 return
-            if not roots and version is None:
+            if not roots and self._entries.origin not in versions:
                 # Read the entries again after the version, which shows that the thread had its origin at that version.
-                version = await self._version()
+                versions[self._entries.origin] = await self._version()
                 await self._read_new(refresh=True, whole=True)
-                return await work(values, version)
+                return await work(values)
             if not roots:
                 # Record the deletion first, because the response to it may be lost.
-                deleted[self._chat.id, self._entries.origin] = version
+                deleted[self._chat.id, self._entries.origin] = versions[self._entries.origin]
             self._entries.put(self._entries.detached(needed).values())
             self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
             await self._entries.send(remove)
