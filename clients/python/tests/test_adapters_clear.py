@@ -17,7 +17,7 @@ import agents_under_test as scripted
 import pytest
 import remembering_apps as apps
 from fastpaca import Fastpaca, Refused, _server
-from fastpaca._adapters import guards
+from fastpaca._adapters import Chat, guards
 from fastpaca._adapters.store import store_of
 from fastpaca._http import ATTEMPTS_MAX
 from fastpaca.langchain import FastpacaMiddleware
@@ -796,6 +796,36 @@ def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way, delet
             super().put(*arguments)
             if deletes:
                 self.delete_thread("chat")
+            fastpaca.conversation("chat").clear()
+            contextvars.Context().run(other.invoke, {"notes": ["New"]}, config)
+            return super().put(*arguments)
+
+    config, edit = {"configurable": {"thread_id": "chat"}}, {"notes": ["Edit"]}
+    graph, other = (graph_of(lambda state: {}, kind(fastpaca)) for kind in (Retrying, FastpacaSaver))
+    other.invoke({"notes": ["Secret"]}, config)
+    with pytest.raises(Refused, match="erased"):
+        graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
+    assert b"Secret" not in stored(fastpaca)
+
+
+@pytest.mark.parametrize("way", ["sync", "exit", "update"])
+@pytest.mark.parametrize("failure", ["a lost response", "another saver"])
+def test_a_retried_checkpoint_stays_out_although_the_saver_has_read_it(fastpaca, monkeypatch, way, failure):
+    write = Chat.write
+
+    async def time_out(*arguments):
+        await write(*arguments)
+        raise TimeoutError
+
+    class Retrying(FastpacaSaver):
+        def put(self, *arguments):
+            if failure == "another saver":
+                FastpacaSaver(fastpaca).put(*arguments)
+            else:
+                with monkeypatch.context() as patch, pytest.raises(TimeoutError):
+                    patch.setattr(Chat, "write", time_out)
+                    super().put(*arguments)
+            assert self.get_tuple(config).checkpoint["id"] == arguments[1]["id"]
             fastpaca.conversation("chat").clear()
             contextvars.Context().run(other.invoke, {"notes": ["New"]}, config)
             return super().put(*arguments)

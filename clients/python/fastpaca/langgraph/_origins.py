@@ -99,6 +99,8 @@ class Records(Generic[T]):
 runs = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]()
 # The version at which a saver has deleted all checkpoints, by conversation and origin.
 deleted = Records[int](RECENT_MAX)
+# The origin under which a saver has tried to store a checkpoint, by URLs, conversation and the string that is its ID.
+puts = Records[str](RECENT_MAX)
 
 
 class Origins:
@@ -107,7 +109,6 @@ class Origins:
     def __init__(self, urls: frozenset[str]) -> None:
         self.checkpoints = Records[str](CHECKPOINTS_MAX)
         self.originals = Records[str](RECENT_MAX)
-        self.puts = Records[str](RECENT_MAX)
         # A run may write the same thread to two servers, where it has different origins. The cluster's ID would not
         # tell them apart, because a copy of a cluster keeps it.
         self.urls = urls

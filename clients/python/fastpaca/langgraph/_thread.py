@@ -52,7 +52,7 @@ from ._framework import (
     parents_of,
     root_of,
 )
-from ._origins import Identity, Origins, Run, deleted, erased
+from ._origins import Identity, Origins, Run, deleted, erased, puts
 from ._saved import Place, Saved, find, roots_of
 from ._steps import Reader
 from ._updates import Updates
@@ -340,6 +340,7 @@ class Thread:
         if metadata.get("source") == "update" and not parent_id:
             # This update has found nothing, whatever other calls with the same task's config have found.
             run = run._replace(key=None)
+        attempt = self._origins.urls, self._chat.id, Identity(checkpoint["id"])
 
         async def work(values: Values) -> bool:
             writer = await self._unless_trimmed(run)
@@ -350,7 +351,7 @@ class Thread:
             follows = True
             # LangGraph saves each checkpoint once. So a known one is the application's restore, or a wrapper's retry.
             is_new = self._recall((namespace, checkpoint["id"])) in (None, REJECTED)
-            if (is_new or await self._is_retry(checkpoint["id"], writer)) and await self._is_old(writer):
+            if (is_new or await self._is_retry(puts[attempt], writer)) and await self._is_old(writer):
                 raise erased(self._chat.id)
             if is_new:
                 if namespace and (root_id := root_of(metadata)) and self._is_lost(("", root_id)):
@@ -370,11 +371,13 @@ class Thread:
             detail = CheckpointDetail(namespace, checkpoint["id"], parent_id if follows else None, tuple(channels))
             begins_run = metadata.get("source") == "input"
             waiting = self._waiting if parent_id else []
+            # The response may be lost. An empty thread gets its origin only with this request.
+            puts[attempt] = self._entries.origin
             async with self._merging(conversation_metadata, begins_run):
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
                 # The merge may meet a clear, and the run's later writes must then be recognised.
                 self._remember((namespace, checkpoint["id"]))
-                self._origins.puts[self._chat.id, Identity(checkpoint["id"])] = self._entries.origin
+                puts[attempt] = self._entries.origin
                 if not run.key:
                     self.updates.remember_step(checkpoint["id"], self._entries.origin)
                 self._remember_run(writer)
@@ -388,9 +391,8 @@ class Thread:
                 await self._discard(serde, (namespace, checkpoint["id"]))
             raise
 
-    async def _is_retry(self, id: str, run: Run) -> bool:
-        """Whether a run or an update repeats a `put`, other than to restore it after `delete_thread`."""
-        origin = self._origins.puts[self._chat.id, Identity(id)]
+    async def _is_retry(self, origin: str | None, run: Run) -> bool:
+        """Whether a run or an update repeats a `put` that had this origin, other than after `delete_thread`."""
         return bool(run.key or run.origin is not None) and origin is not None and not await self._is_deleted(origin)
 
     async def _unless_trimmed(self, run: Run) -> Run:
