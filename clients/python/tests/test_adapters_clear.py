@@ -744,6 +744,46 @@ def test_the_later_step_of_an_update_stays_out(fastpaca, kind, way):
     assert not stored(fastpaca)
 
 
+def steps_of(*notes):
+    """Returns the steps of a bulk update. `END` stands for a step without values."""
+    return [[StateUpdate(None, END) if note == END else StateUpdate({"notes": [note]}, "node")] for note in notes]
+
+
+@pytest.mark.parametrize("kind", UPDATERS)
+@pytest.mark.parametrize(
+    ("new", "later"), [(["New"], [END]), ([], [END, "Secret"]), ([], [END, END, "Secret"])], ids=["begun", "one", "two"]
+)
+def test_a_later_step_without_values_neither_empties_the_new_chat_nor_lets_the_next_in(fastpaca, kind, new, later):
+    class Cleared(UPDATERS[kind]):
+        def put(self, *arguments):
+            saved = super().put(*arguments)
+            if next(puts) == 0:
+                fastpaca.conversation("chat").clear()
+                if new:
+                    contextvars.Context().run(other.invoke, {"notes": new}, config)
+            return saved
+
+    config, puts = {"configurable": {"thread_id": "chat"}}, itertools.count()
+    graph, other = (graph_of(lambda state: {}, each(fastpaca)) for each in (Cleared, FastpacaSaver))
+    other.invoke({"notes": ["Secret"]}, config)
+    with pytest.raises(Refused, match="erased"):
+        graph.bulk_update_state(config, steps_of("Secret", *later))
+    assert other.get_state(config).values.get("notes", []) == new and b"Secret" not in stored(fastpaca)
+
+
+@pytest.mark.parametrize("kind", UPDATERS)
+@pytest.mark.parametrize("calls", [[[END, "a"]], [[END, END, "a"]], [[END], [END, "a"]]], ids=["one", "two", "apart"])
+def test_an_update_after_a_clear_may_begin_without_values(fastpaca, kind, calls):
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, saver := UPDATERS[kind](fastpaca))
+    kept = graph.update_state(config, {"notes": ["Hi"]}, "node")
+    fastpaca.conversation("chat").clear()
+    assert not list(saver.list(config))
+    for notes in calls:
+        kept = graph.bulk_update_state(kept, steps_of(*notes))
+    assert saved_notes(saver, config) == ["a"]
+
+
 @pytest.mark.parametrize("kind", UPDATERS)
 @pytest.mark.parametrize("source", ["update_state", "get_state"])
 @pytest.mark.parametrize("from_template", [False, True], ids=["empty", "template"])
@@ -761,7 +801,7 @@ def test_an_update_after_a_clear_may_name_the_checkpoint_of_an_earlier_one(fastp
     earlier = ["Hi"] if from_template else []
     assert len(list(saver.list(config))) == len(earlier)
     assert graph.get_state(kept).values.get("notes", []) == earlier
-    graph.bulk_update_state(kept, [[StateUpdate({"notes": [note]}, "node")] for note in "ab"])
+    graph.bulk_update_state(kept, steps_of("a", "b"))
     assert saved_notes(saver, config) == [*earlier, "a", "b"]
 
 

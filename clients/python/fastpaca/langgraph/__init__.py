@@ -49,7 +49,7 @@ from ._origins import Origins, Run
 from ._saved import Place
 from ._steps import Reader, has_defaults, reader_of
 from ._thread import Thread, config_of
-from ._updates import check_empty_step
+from ._updates import check_step_after_miss
 
 if TYPE_CHECKING:
     from ..langchain import FastpacaMiddleware
@@ -320,7 +320,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         """
         if current is None:
             # Whatever a wrapper does, this call comes from LangGraph's own thread and task.
-            check_empty_step()
+            check_step_after_miss()
         if isinstance(current, str):
             return f"{int(current.partition('.')[0]) + 1:032}.0"
         return (current or 0) + 1

@@ -22,6 +22,8 @@ class Step(NamedTuple):
 
     # The ID of the checkpoint to read. For a later step, that is the one which the previous step has stored.
     wanted: str | None
+    # The ID that the update's caller has named.
+    named: str | None
     is_later: bool
     has_read: bool
     has_found: bool
@@ -33,10 +35,10 @@ def current_step() -> Step | None:
         if is_step(frame) and (caller := frame.f_back):
             names = frame.f_locals
             own, given = names.get("input_config"), caller.f_locals.get("config")
-            wanted = get_checkpoint_id(own) if own else None
+            wanted, named = (get_checkpoint_id(each) if each else None for each in (own, given))
             # Only the first step reads the checkpoint that its caller names.
-            is_later = bool(own and given and wanted != get_checkpoint_id(given))
-            return Step(wanted, is_later, "saved" in names, names.get("saved") is not None)
+            is_later = bool(own and given and wanted != named)
+            return Step(wanted, named, is_later, "saved" in names, names.get("saved") is not None)
     return None
 
 

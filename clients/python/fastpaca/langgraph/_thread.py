@@ -258,7 +258,7 @@ class Thread:
         if self._is_lost(place) or self._is_lost_step(place):
             if reader == "later step":
                 raise erased(self._chat.id)
-            self.updates.remember_cleared(place[1])
+            self.updates.remember_cleared(place[1], reader)
 
     async def select(self, serde: Serde, wanted: Callable[[Place], bool], filter: Mapping[str, Any]) -> list[Place]:
         """Returns the namespace and ID of each matching checkpoint, newest first.
@@ -360,6 +360,8 @@ class Thread:
                     self._check_original(namespace, metadata, writer)
                 if parent_id:
                     follows = self._check_parent((namespace, parent_id), writer, is_from_empty=is_from_empty)
+                if parent_id and not (run.key or checkpoint.get("channel_versions")):
+                    await self._check_empty_step((namespace, parent_id), checkpoint["id"])
             if self._entries.is_head_due:
                 self._put_head(values)
             self._entries.metadata = present(**conversation_metadata)
@@ -434,6 +436,16 @@ class Thread:
             # The state is newer than the clear, and only the application's config is older.
             return False
         raise erased(self._chat.id)
+
+    async def _check_empty_step(self, parent: Place, id: str) -> None:
+        """Raises if a step without values, such as `END`, follows a cleared checkpoint and would empty the new chat.
+
+        Behind a wrapper, nothing shows whether its update began before the clear, because it asks for no version. On an
+        empty thread it does no harm, so the decision waits for the next step.
+        """
+        if self.updates.is_cleared(parent[1]) and await self._follows_lost_step(parent) and self._latest:
+            raise erased(self._chat.id)
+        self.updates.remember_empty_step(parent[1], id)
 
     @asynccontextmanager
     async def _merging(self, metadata: Mapping[str, Any], begins_run: bool) -> AsyncIterator[None]:

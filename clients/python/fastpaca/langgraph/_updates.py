@@ -13,7 +13,7 @@ import inspect
 import re
 from collections.abc import Mapping
 from types import FrameType
-from typing import Any
+from typing import Any, NamedTuple
 
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import CheckpointTuple, get_checkpoint_id
@@ -22,12 +22,22 @@ from ._framework import updates_look_empty
 from ._origins import Identity, Records, Run, erased
 from ._steps import Reader, current_step, is_step
 
+
+class EmptyStep(NamedTuple):
+    """The checkpoint that a step without values has stored after a clear. Its update may have begun before that."""
+
+    conversation: str
+    # The IDs of the checkpoint that was cleared, and of any empty steps in between.
+    ancestors: tuple[str, ...]
+
+
 # A few MB. An update makes about two records, and needs them only until it ends.
 RECORDS_MAX = 8_192
 # All savers share the records, because a wrapper may choose one for each call.
 records = Records[str](RECORDS_MAX)
 # The keys of each `Carrier`, by the string that is its ID. Each read has a new one.
 extra_keys = Records[Mapping[str, str]](RECORDS_MAX)
+empty_steps = Records[EmptyStep](RECORDS_MAX)
 
 
 class Carrier(CheckpointTuple):
@@ -46,6 +56,7 @@ class Carrier(CheckpointTuple):
     def _keys_for(self, getter: FrameType | None) -> Mapping[str, str] | None:
         if not (getter and is_step(getter.f_back)):
             return None
+        check_step_after_empty(empty_steps[self.checkpoint["id"]])
         # A wrapper may have replaced either field.
         return extra_keys[Identity(self.checkpoint["id"])] or extra_keys[Identity(get_checkpoint_id(self[0]))]
 
@@ -93,9 +104,19 @@ class Updates:
         looks_empty = match[2] == "True" and not records["miss", Identity(id)]
         return run._replace(origin=match[1], looks_empty=looks_empty, is_wrapped=match[3] == "unknown")
 
-    def remember_cleared(self, id: str) -> None:
-        """Records that a read has missed this checkpoint because of a clear."""
-        records["cleared", id] = self._conversation
+    def remember_cleared(self, id: str, reader: Reader) -> None:
+        """Records that a read has missed this checkpoint because of a clear, unless it is known to begin an update."""
+        records["cleared", id] = self._conversation if reader == "unknown" else None
+
+    def is_cleared(self, id: str) -> bool:
+        return records["cleared", id] is not None
+
+    def remember_empty_step(self, parent_id: str, id: str) -> None:
+        """Records the checkpoint of a step without values, if it follows one that was cleared."""
+        if parent := empty_steps[parent_id]:
+            empty_steps[id] = parent._replace(ancestors=(*parent.ancestors, parent_id))
+        elif self.is_cleared(parent_id):
+            empty_steps[id] = EmptyStep(self._conversation, (parent_id,))
 
     def remember_step(self, id: str, origin: str | None) -> None:
         """Records the origin under which an update may have stored a checkpoint."""
@@ -116,7 +137,13 @@ class Updates:
         return f"__fastpaca_origin_{hash((self._scope, id))}"
 
 
-def check_empty_step() -> None:
+def check_step_after_empty(empty: EmptyStep | None) -> None:
+    """Raises if the caller's update began before the clear that `empty` follows. Otherwise it names an ancestor."""
+    if empty and (step := current_step()) and step.is_later and step.named not in empty.ancestors:
+        raise erased(empty.conversation)
+
+
+def check_step_after_miss() -> None:
     """If the caller is the step of an update that has found nothing, records that, or raises if a clear is the cause.
 
     The saver's read could do neither: it may have been in another thread, or one of a wrapper's several reads.
