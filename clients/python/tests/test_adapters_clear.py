@@ -931,6 +931,20 @@ def test_a_thread_is_deleted_while_another_saver_writes_to_it(fastpaca, fastpaca
     assert not stored(fastpaca_server)
 
 
+def test_a_deletion_has_all_its_attempts_beside_a_saver_that_prunes(fastpaca, fastpaca_server, proxy):
+    def prune(request):
+        if not request.startswith("POST") or next(removals) < ATTEMPTS_MAX:
+            graph.update_state(config, {"notes": ["Meanwhile"]}, "node")
+            graph.checkpointer.prune(["chat"])
+
+    config, removals = {"configurable": {"thread_id": "chat"}}, itertools.count(1)
+    graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca_server))
+    graph.invoke({"notes": ["Hi"]}, config)
+    fastpaca.url, proxy.fault = proxy.url, prune
+    FastpacaSaver(fastpaca).delete_thread("chat")
+    assert not stored(fastpaca_server)
+
+
 def test_a_wrapper_restores_what_it_has_deleted_by_run(fastpaca):
     class Shallow(FastpacaSaver):
         def put(self, *arguments):

@@ -640,8 +640,13 @@ class Thread:
             if not roots and self._entries.origin not in versions:
                 # Read the entries again after the version, which shows that the thread had its origin at that version.
                 versions[self._entries.origin] = await self._version()
-                await self._read_new(refresh=True, whole=True)
-                return await work(values)
+                try:
+                    await self._read_new(refresh=True, whole=True)
+                except Stale:
+                    # Start again here, so as not to use up an attempt at the removal.
+                    self._forget()
+                    await self._read_new(refresh=True, whole=True)
+                return await work(Values(self._entries, self._known, serde, self._refers))
             if not roots:
                 # Record the deletion first, because the response to it may be lost.
                 deleted[self._chat.id, self._entries.origin] = versions[self._entries.origin]
