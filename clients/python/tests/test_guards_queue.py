@@ -133,6 +133,20 @@ async def test_a_reply_that_is_cancelled_before_its_claim_never_begins(fastpaca,
     assert replying.cancelled() and texts(chat) == ["Hello."]
 
 
+@pytest.mark.parametrize(("kind", "guard"), BLOCKING[:2])
+async def test_a_late_worker_learns_that_a_guard_has_removed_the_message(fastpaca, chat, world, kind, guard):
+    app = kind(world, guard, fastpaca)
+    chat.append(user("secret1"))
+    with pytest.raises(app.ERRORS):
+        await answer(app)
+    with pytest.raises(Refused, match="moved_on"):
+        await answer(app)
+    if kind is LangChain:
+        with pytest.raises(Refused, match="moved_on"):
+            app.store.reply(app.agent, None, app.config)
+    assert texts(chat) == []
+
+
 @pytest.mark.parametrize("if_replying", ["stop", "proceed"])
 @pytest.mark.parametrize(("kind", "guard"), BLOCKING)
 async def test_a_reply_without_input_obeys_if_replying_unless_it_is_to_a_queued_message(

@@ -117,6 +117,14 @@ def is_user_message(event: Json, following: Json | None) -> bool:
     return bool(event["role"] == "user" and (is_removed or not (has_results(event) or is_note(event))))
 
 
+async def explain_empty_run(chat: Chat) -> None:
+    """Raises `moved_on` if a framework has found no input because the last message was removed, as by a guard."""
+    with ignoring("not_found"):
+        log = await chat.read("events", order="desc", limit=1, media="link")
+        if any(event["role"] == "user" and event.get("taken_back") for event in log["events"]):
+            raise nothing_left(chat)
+
+
 async def claim(chat: Chat, framework: str, options: ReplyOptions, has_instructions: bool = False) -> NamedReply:
     """Returns the reply options with which only one worker can begin a reply without input.
 

@@ -32,6 +32,7 @@ from langchain_core.messages import AIMessage, BaseMessage, HumanMessage
 from langchain_core.runnables import Runnable, RunnableConfig
 from langchain_core.tools import BaseTool, StructuredTool
 from langgraph.channels.untracked_value import UntrackedValue
+from langgraph.errors import EmptyInputError
 from langgraph.prebuilt.tool_node import ToolCallRequest
 from langgraph.pregel import Pregel
 from langgraph.runtime import Runtime
@@ -39,7 +40,7 @@ from typing_extensions import NotRequired, Unpack
 
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise
 from .._adapters import Chat, Run, Store
-from .._adapters.due import Due
+from .._adapters.due import Due, explain_empty_run
 from .._adapters.guards import nothing_left
 from .._adapters.langchain_messages import FRAMEWORK, NO_INPUT
 from .._adapters.store import store_of
@@ -249,6 +250,10 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                         if text.is_replaced_by(message):
                             self._store.run_blocking(text.discard())
                         yield message.text
+            except EmptyInputError:
+                if input is None:
+                    self._store.run_blocking(explain_empty_run(chat))
+                raise
             finally:
                 self._store.run_blocking(text.discard())
 
@@ -294,6 +299,10 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                         if text.is_replaced_by(message):
                             await self._store.run(text.discard())
                         yield message.text
+            except EmptyInputError:
+                if input is None:
+                    await self._store.run(explain_empty_run(chat))
+                raise
             finally:
                 await items.aclose()
                 await self._store.run(text.discard())

@@ -39,7 +39,7 @@ from typing_extensions import Unpack
 
 from .. import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise
 from .._adapters import Chat, Run, Store
-from .._adapters.due import claim
+from .._adapters.due import claim, explain_empty_run
 from .._endpoints import OMITTED
 from .._recall import other_chats, this_chat
 from .._runtime import Work, resolved
@@ -381,6 +381,8 @@ class FastpacaHistory(AbstractCapability[Any]):
                 if is_blocked and reply.has_unsaved_text:
                     with suppress(Refused):
                         await self._store.run(reply.discard_text())
+                if _framework.is_from_empty_run(error):
+                    await self._store.run(explain_empty_run(reply.chat))
                 raise
 
         return text

@@ -17,7 +17,7 @@ from .._adapters.versions import assume, importing, unsupported, verify
 PACKAGES = ("pydantic-ai-slim",)
 
 with importing(PACKAGES):
-    from pydantic_ai import Agent, RetryModelRequest, RunContext, Tool, ToolDefinition, UserPromptNode
+    from pydantic_ai import Agent, RetryModelRequest, RunContext, Tool, ToolDefinition, UserError, UserPromptNode
     from pydantic_ai import messages as m
     from pydantic_ai._tool_execution import build_tool_return_part, tool_user_parts
     from pydantic_ai.capabilities import (
@@ -172,6 +172,11 @@ def source_of(error: BaseException) -> Source:
     if is_own or hasattr(error, "exceptions"):
         return Source.RUN
     return Source.STREAM if callers[-1].f_code.co_name == "wrap_run_event_stream" else Source.HOOK
+
+
+def is_from_empty_run(error: Exception) -> bool:
+    """Whether Pydantic AI has rejected a run because it has no history, prompt or instructions."""
+    return isinstance(error, UserError) and error.message.startswith("No message history")
 
 
 def is_from_preparing(error: Exception) -> bool:
