@@ -772,15 +772,18 @@ def test_a_later_step_without_values_neither_empties_the_new_chat_nor_lets_the_n
 
 
 @pytest.mark.parametrize("kind", UPDATERS)
-@pytest.mark.parametrize("calls", [[[END, "a"]], [[END, END, "a"]], [[END], [END, "a"]]], ids=["one", "two", "apart"])
-def test_an_update_after_a_clear_may_begin_without_values(fastpaca, kind, calls):
+@pytest.mark.parametrize("ends", [1, 2])
+@pytest.mark.parametrize("named", ["the cleared checkpoint", "that again", "an empty checkpoint", "the thread"])
+def test_an_update_after_a_clear_may_begin_without_values(fastpaca, kind, ends, named):
     config = {"configurable": {"thread_id": "chat"}}
     graph = graph_of(lambda state: {}, saver := UPDATERS[kind](fastpaca))
     kept = graph.update_state(config, {"notes": ["Hi"]}, "node")
     fastpaca.conversation("chat").clear()
     assert not list(saver.list(config))
-    for notes in calls:
-        kept = graph.bulk_update_state(kept, steps_of(*notes))
+    if named != "the cleared checkpoint":
+        empty = graph.update_state(kept, None, END)
+        kept = {"that again": kept, "an empty checkpoint": empty, "the thread": config}[named]
+    graph.bulk_update_state(kept, steps_of(*[END] * ends, "a"))
     assert saved_notes(saver, config) == ["a"]
 
 
@@ -938,11 +941,24 @@ def test_a_deletion_has_all_its_attempts_beside_a_saver_that_prunes(fastpaca, fa
             graph.checkpointer.prune(["chat"])
 
     config, removals = {"configurable": {"thread_id": "chat"}}, itertools.count(1)
+    graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
     graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca_server))
-    graph.invoke({"notes": ["Hi"]}, config)
     fastpaca.url, proxy.fault = proxy.url, prune
     FastpacaSaver(fastpaca).delete_thread("chat")
     assert not stored(fastpaca_server)
+
+
+def test_a_deletion_gives_up_beside_a_saver_that_keeps_replacing_the_thread(fastpaca, fastpaca_server, proxy):
+    def replace(request):
+        graph.checkpointer.delete_thread("chat")
+        graph.update_state(config, {"notes": ["Meanwhile"]}, "node")
+
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca_server))
+    fastpaca.url, proxy.fault = proxy.url, replace
+    with pytest.raises(Refused, match="stale_checkpoints"):
+        FastpacaSaver(fastpaca).delete_thread("chat")
 
 
 def test_a_wrapper_restores_what_it_has_deleted_by_run(fastpaca):

@@ -443,7 +443,8 @@ class Thread:
         Behind a wrapper, nothing shows whether its update began before the clear, because it asks for no version. On an
         empty thread it does no harm, so the decision waits for the next step.
         """
-        if self.updates.is_cleared(parent[1]) and await self._follows_lost_step(parent) and self._latest:
+        is_doubtful = self.updates.is_cleared(parent[1]) and await self._follows_lost_step(parent)
+        if is_doubtful and not all(map(self.updates.is_empty_step, self._latest.values())):
             raise erased(self._chat.id)
         self.updates.remember_empty_step(parent[1], id)
 
@@ -643,6 +644,8 @@ class Thread:
                 try:
                     await self._read_new(refresh=True, whole=True)
                 except Stale:
+                    if len(versions) > 1:
+                        raise
                     # Start again here, so as not to use up an attempt at the removal.
                     self._forget()
                     await self._read_new(refresh=True, whole=True)

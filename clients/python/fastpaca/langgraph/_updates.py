@@ -27,8 +27,8 @@ class EmptyStep(NamedTuple):
     """The checkpoint that a step without values has stored after a clear. Its update may have begun before that."""
 
     conversation: str
-    # The IDs of the checkpoint that was cleared, and of any empty steps in between.
-    ancestors: tuple[str, ...]
+    # The ID of the cleared checkpoint that it follows, directly or after other such steps.
+    cleared: str
 
 
 # A few MB. An update makes about two records, and needs them only until it ends.
@@ -56,7 +56,7 @@ class Carrier(CheckpointTuple):
     def _keys_for(self, getter: FrameType | None) -> Mapping[str, str] | None:
         if not (getter and is_step(getter.f_back)):
             return None
-        check_step_after_empty(empty_steps[self.checkpoint["id"]])
+        check_step_after_empty(self.checkpoint["id"])
         # A wrapper may have replaced either field.
         return extra_keys[Identity(self.checkpoint["id"])] or extra_keys[Identity(get_checkpoint_id(self[0]))]
 
@@ -114,9 +114,12 @@ class Updates:
     def remember_empty_step(self, parent_id: str, id: str) -> None:
         """Records the checkpoint of a step without values, if it follows one that was cleared."""
         if parent := empty_steps[parent_id]:
-            empty_steps[id] = parent._replace(ancestors=(*parent.ancestors, parent_id))
+            empty_steps[id] = parent
         elif self.is_cleared(parent_id):
-            empty_steps[id] = EmptyStep(self._conversation, (parent_id,))
+            empty_steps[id] = EmptyStep(self._conversation, parent_id)
+
+    def is_empty_step(self, id: str) -> bool:
+        return empty_steps[id] is not None
 
     def remember_step(self, id: str, origin: str | None) -> None:
         """Records the origin under which an update may have stored a checkpoint."""
@@ -137,10 +140,14 @@ class Updates:
         return f"__fastpaca_origin_{hash((self._scope, id))}"
 
 
-def check_step_after_empty(empty: EmptyStep | None) -> None:
-    """Raises if the caller's update began before the clear that `empty` follows. Otherwise it names an ancestor."""
-    if empty and (step := current_step()) and step.is_later and step.named not in empty.ancestors:
-        raise erased(empty.conversation)
+def check_step_after_empty(id: str) -> None:
+    """Raises if a step continues from an `EmptyStep`, and its update began before the clear."""
+    if (empty := empty_steps[id]) and (step := current_step()):
+        if not step.is_later:
+            # This update begins after the clear, so its later steps need no check.
+            empty_steps[id] = None
+        elif step.named != empty.cleared:
+            raise erased(empty.conversation)
 
 
 def check_step_after_miss() -> None:
