@@ -10,7 +10,7 @@ from fastpaca.pydantic_ai import FastpacaHistory
 from guarded_apps import AgentsSdk, LangChain, LangChainWithSaver, PydanticAI
 from langchain_shop import Shop
 from langgraph.checkpoint.memory import InMemorySaver
-from pydantic_ai import Agent
+from pydantic_ai import Agent, UserError
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import Hooks, ProcessHistory
 from pydantic_ai.models.function import FunctionModel
@@ -145,6 +145,17 @@ async def test_a_late_worker_learns_that_a_guard_has_removed_the_message(fastpac
         with pytest.raises(Refused, match="moved_on"):
             app.store.reply(app.agent, None, app.config)
     assert texts(chat) == []
+
+
+async def test_a_reply_with_a_prompt_keeps_the_error_of_another_agents_empty_run(fastpaca, chat):
+    async def before_run(ctx):
+        await Agent("test").run()
+
+    chat.append(user("Hello."))
+    chat.rewind(0)
+    agent = Agent("test", capabilities=[Hooks(before_run=before_run)])
+    with pytest.raises(UserError, match="No message history"):
+        await FastpacaHistory(fastpaca).reply(agent, "Hi.", conversation_id="chat")
 
 
 @pytest.mark.parametrize("if_replying", ["stop", "proceed"])

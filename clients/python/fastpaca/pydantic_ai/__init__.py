@@ -381,7 +381,7 @@ class FastpacaHistory(AbstractCapability[Any]):
                 if is_blocked and reply.has_unsaved_text:
                     with suppress(Refused):
                         await self._store.run(reply.discard_text())
-                if _framework.is_from_empty_run(error):
+                if not has_input(prompt, run) and _framework.is_from_empty_run(error):
                     await self._store.run(explain_empty_run(reply.chat))
                 raise
 
