@@ -771,6 +771,23 @@ def test_a_later_step_without_values_neither_empties_the_new_chat_nor_lets_the_n
     assert other.get_state(config).values.get("notes", []) == new and b"Secret" not in stored(fastpaca)
 
 
+def test_the_step_after_one_without_values_stays_out_although_an_update_has_begun_the_new_chat(fastpaca):
+    class Cleared(hiding(FastpacaSaver)):
+        def put(self, *arguments):
+            saved, count = super().put(*arguments), next(puts)
+            if count == 0:
+                fastpaca.conversation("chat").clear()
+            if count == 1:
+                contextvars.Context().run(graph.update_state, config, {"notes": ["New"]}, "node")
+            return saved
+
+    config, puts = {"configurable": {"thread_id": "chat"}}, itertools.count()
+    graph = graph_of(lambda state: {}, saver := Cleared(fastpaca))
+    with pytest.raises(Refused, match="erased"):
+        graph.bulk_update_state(config, steps_of("Secret", END, "Secret"))
+    assert saved_notes(saver, config) == ["New"] and b"Secret" not in stored(fastpaca)
+
+
 @pytest.mark.parametrize("kind", UPDATERS)
 @pytest.mark.parametrize("ends", [1, 2])
 @pytest.mark.parametrize("named", ["the cleared checkpoint", "that again", "an empty checkpoint", "the thread"])
@@ -934,11 +951,12 @@ def test_a_thread_is_deleted_while_another_saver_writes_to_it(fastpaca, fastpaca
     assert not stored(fastpaca_server)
 
 
-def test_a_deletion_has_all_its_attempts_beside_a_saver_that_prunes(fastpaca, fastpaca_server, proxy):
+@pytest.mark.parametrize("strategy", ["keep_latest", "delete"])
+def test_a_deletion_has_all_its_attempts_beside_a_saver_that_prunes(fastpaca, fastpaca_server, proxy, strategy):
     def prune(request):
         if not request.startswith("POST") or next(removals) < ATTEMPTS_MAX:
+            graph.checkpointer.prune(["chat"], strategy=strategy)
             graph.update_state(config, {"notes": ["Meanwhile"]}, "node")
-            graph.checkpointer.prune(["chat"])
 
     config, removals = {"configurable": {"thread_id": "chat"}}, itertools.count(1)
     graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)

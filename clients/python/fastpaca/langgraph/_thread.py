@@ -620,10 +620,12 @@ class Thread:
         return all(id >= self._latest.get(namespace, "") for namespace, id in steps)
 
     async def prune(self, serde: Serde, keeps: Keeps) -> None:
-        # The version for each origin is read only once, so that a retry is as quick as possible beside other writers.
-        versions: dict[str | None, int | None] = {}
+        # The version is read only once, so that a retry is as quick as possible beside other writers.
+        version: int | None = None
+        has_version = False
 
         async def work(values: Values) -> None:
+            nonlocal version, has_version
             candidates = {place: saved for place, saved in self._saved.items() if saved.is_whole or not saved.node}
             kept = [place for place, saved in candidates.items() if keeps(place, saved.metadata(values))]
             roots = roots_of([self._saved[place] for place in kept])
@@ -638,21 +640,19 @@ class Thread:
             # copies of them.
             if not set(remove) - {HEAD_KEY, ORIGIN_KEY}:
                 return
-            if not roots and self._entries.origin not in versions:
-                # Read the entries again after the version, which shows that the thread had its origin at that version.
-                versions[self._entries.origin] = await self._version()
+            if not (roots or has_version):
+                # Read the entries again after the version, so that the version shows any clear that follows them.
+                version, has_version = await self._version(), True
                 try:
                     await self._read_new(refresh=True, whole=True)
                 except Stale:
-                    if len(versions) > 1:
-                        raise
                     # Start again here, so as not to use up an attempt at the removal.
                     self._forget()
                     await self._read_new(refresh=True, whole=True)
                 return await work(Values(self._entries, self._known, serde, self._refers))
             if not roots:
                 # Record the deletion first, because the response to it may be lost.
-                deleted[self._chat.id, self._entries.origin] = versions[self._entries.origin]
+                deleted[self._chat.id, self._entries.origin] = version
             self._entries.put(self._entries.detached(needed).values())
             self._entries.put([Entry(key, node) for key, node in roots.items() if key not in self._entries.nodes])
             await self._entries.send(remove)

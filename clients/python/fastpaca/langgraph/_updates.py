@@ -27,8 +27,8 @@ class EmptyStep(NamedTuple):
     """The checkpoint that a step without values has stored after a clear. Its update may have begun before that."""
 
     conversation: str
-    # The ID of the cleared checkpoint that it follows, directly or after other such steps.
-    cleared: str
+    # The ID of the cleared checkpoint that it follows. `None` after another such step, where its update was checked.
+    cleared: str | None
 
 
 # A few MB. An update makes about two records, and needs them only until it ends.
@@ -114,7 +114,7 @@ class Updates:
     def remember_empty_step(self, parent_id: str, id: str) -> None:
         """Records the checkpoint of a step without values, if it follows one that was cleared."""
         if parent := empty_steps[parent_id]:
-            empty_steps[id] = parent
+            empty_steps[id] = parent._replace(cleared=None)
         elif self.is_cleared(parent_id):
             empty_steps[id] = EmptyStep(self._conversation, parent_id)
 
@@ -142,12 +142,10 @@ class Updates:
 
 def check_step_after_empty(id: str) -> None:
     """Raises if a step continues from an `EmptyStep`, and its update began before the clear."""
-    if (empty := empty_steps[id]) and (step := current_step()):
-        if not step.is_later:
-            # This update begins after the clear, so its later steps need no check.
-            empty_steps[id] = None
-        elif step.named != empty.cleared:
-            raise erased(empty.conversation)
+    if not ((empty := empty_steps[id]) and empty.cleared):
+        return
+    if (step := current_step()) and step.is_later and step.named != empty.cleared:
+        raise erased(empty.conversation)
 
 
 def check_step_after_miss() -> None:
