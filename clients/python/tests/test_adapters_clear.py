@@ -848,14 +848,12 @@ def test_another_saver_restores_a_history_with_an_update(fastpaca):
     assert [each[:4] for each in saver.list(config)] == [each[:4] for each in history]
 
 
-@pytest.mark.parametrize("way", ["sync", "exit", "update"])
-@pytest.mark.parametrize("deletes", [False, True], ids=["cleared", "deleted and cleared"])
-def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way, deletes):
+def check_that_a_retry_stays_out(fastpaca, way, first_attempt):
+    """Repeats a `put` after its `first_attempt`, a clear and a new run."""
+
     class Retrying(FastpacaSaver):
         def put(self, *arguments):
-            super().put(*arguments)
-            if deletes:
-                self.delete_thread("chat")
+            first_attempt(super(), arguments)
             fastpaca.conversation("chat").clear()
             contextvars.Context().run(other.invoke, {"notes": ["New"]}, config)
             return super().put(*arguments)
@@ -866,6 +864,17 @@ def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way, delet
     with pytest.raises(Refused, match="erased"):
         graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
     assert b"Secret" not in stored(fastpaca)
+
+
+@pytest.mark.parametrize("way", ["sync", "exit", "update"])
+@pytest.mark.parametrize("deletes", [False, True], ids=["cleared", "deleted and cleared"])
+def test_a_checkpoint_that_a_wrapper_stores_again_stays_out(fastpaca, way, deletes):
+    def first_attempt(saver, arguments):
+        saver.put(*arguments)
+        if deletes:
+            saver.delete_thread("chat")
+
+    check_that_a_retry_stays_out(fastpaca, way, first_attempt)
 
 
 @pytest.mark.parametrize("way", ["sync", "exit", "update"])
@@ -877,25 +886,16 @@ def test_a_retried_checkpoint_stays_out_although_the_saver_has_read_it(fastpaca,
         await write(*arguments)
         raise TimeoutError
 
-    class Retrying(FastpacaSaver):
-        def put(self, *arguments):
-            if failure == "another saver":
-                FastpacaSaver(fastpaca).put(*arguments)
-            else:
-                with monkeypatch.context() as patch, pytest.raises(TimeoutError):
-                    patch.setattr(Chat, "write", time_out)
-                    super().put(*arguments)
-            assert self.get_tuple(config).checkpoint["id"] == arguments[1]["id"]
-            fastpaca.conversation("chat").clear()
-            contextvars.Context().run(other.invoke, {"notes": ["New"]}, config)
-            return super().put(*arguments)
+    def first_attempt(saver, arguments):
+        if failure == "another saver":
+            FastpacaSaver(fastpaca).put(*arguments)
+        else:
+            with monkeypatch.context() as patch, pytest.raises(TimeoutError):
+                patch.setattr(Chat, "write", time_out)
+                saver.put(*arguments)
+        assert saver.get_tuple({"configurable": {"thread_id": "chat"}}).checkpoint["id"] == arguments[1]["id"]
 
-    config, edit = {"configurable": {"thread_id": "chat"}}, {"notes": ["Edit"]}
-    graph, other = (graph_of(lambda state: {}, kind(fastpaca)) for kind in (Retrying, FastpacaSaver))
-    other.invoke({"notes": ["Secret"]}, config)
-    with pytest.raises(Refused, match="erased"):
-        graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
-    assert b"Secret" not in stored(fastpaca)
+    check_that_a_retry_stays_out(fastpaca, way, first_attempt)
 
 
 @pytest.mark.parametrize("way", ["exit", "update"])
