@@ -1318,7 +1318,7 @@ def test_the_subgraphs_of_a_thread_without_an_origin_stay_out(fastpaca):
     graph = StateGraph(Notes).add_sequence(steps).add_edge(START, "work").compile(saver := FastpacaSaver(fastpaca))
     graph.invoke({"notes": ["Hi"]}, config)
     # Release 0.8.0 stores no origin.
-    saver._store.run_blocking(saver._thread("chat")._entries.send([ORIGIN_KEY]))
+    saver._store.run_blocking(saver._thread("chat")._mirror.entries.send([ORIGIN_KEY]))
     graph.checkpointer = saver = FastpacaSaver(fastpaca)
     graph.invoke({"notes": ["Not cleared"]}, config)
     with pytest.raises(Refused, match="erased"):

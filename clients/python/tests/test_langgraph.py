@@ -590,7 +590,7 @@ def test_a_delta_channel_that_begins_after_a_prune_is_read_from_the_head(fastpac
         graph.invoke({"messages": [HumanMessage("Hi", id=str(turn))]}, config)
     new = FastpacaSaver(fastpaca)
     assert len(builder.compile(new).get_state(config).values["messages"]) == 3
-    assert new._thread("chat")._entries.is_partial
+    assert new._thread("chat")._mirror.entries.is_partial
 
 
 def test_the_saver_alone_merges_the_metadata_of_a_run(fastpaca):

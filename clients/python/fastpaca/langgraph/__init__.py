@@ -44,6 +44,7 @@ from .._http.errors import ignoring
 from .._http.outage import saving_results
 from .._runtime import Work
 from .._types import ConversationOptions
+from ._fence import Put
 from ._framework import ERROR, Transcript, TranscriptRef, encrypts, root_checkpoint, run_of
 from ._origins import Origins, Run
 from ._saved import Place
@@ -436,7 +437,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
-            if await thread.put(self.serde, namespace, parent, checkpoint, metadata, versions, merged, run):
+            if await thread.put(self.serde, Put(namespace, parent, checkpoint, metadata, versions), merged, run):
                 await self._report_pause(saved)
         if not run.key and (run.origin is not None or has_defaults(config)):
             thread.updates.remember_result(saved)

@@ -1,4 +1,4 @@
-"""Keeps a *mirror*, or in-memory copy, of the entries that store a thread's checkpoints. Each entry is a tree of nodes.
+"""Reads and writes the entries that store a thread's checkpoints, for its `_mirror`. Each entry is a tree of nodes.
 
 A checkpoint with one new message refers to the previous list of messages, and adds a reference to the new message:
 
@@ -195,9 +195,9 @@ def data_entries(key: str, data: tuple[str, bytes], copy_of: str | None = None) 
 
 
 class Entries:
-    """The mirror: an in-memory copy of one thread's entries, together with the entries that have yet to be sent.
+    """An in-memory copy of one thread's entries, together with the entries that have yet to be sent.
 
-    Discard the mirror after any exception, because it may then contain entries that the server has not stored.
+    Discard it after any exception, because it may then contain entries that the server has not stored.
     """
 
     def __init__(self, chat: Chat) -> None:
