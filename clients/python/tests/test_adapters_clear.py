@@ -10,7 +10,7 @@ import subprocess
 import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Annotated, TypedDict
 
 import agents_under_test as scripted
@@ -28,7 +28,7 @@ from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
 from langchain_shop import Shop
 from langgraph.channels.delta import DeltaChannel
-from langgraph.checkpoint.base import empty_checkpoint
+from langgraph.checkpoint.base import BaseCheckpointSaver, empty_checkpoint
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import EmptyInputError
@@ -898,7 +898,117 @@ def test_a_retried_checkpoint_stays_out_although_the_saver_has_read_it(fastpaca,
     check_that_a_retry_stays_out(fastpaca, way, first_attempt)
 
 
-@pytest.mark.parametrize("way", ["exit", "update"])
+FIRST_WRITES = {
+    "update": lambda graph, config, values: graph.update_state(config, values, "node"),
+    "input update": lambda graph, config, values: graph.update_state(config, values, "__input__"),
+    "sync": lambda graph, config, values: graph.invoke(values, config, durability="sync"),
+    "async": lambda graph, config, values: graph.invoke(values, config, durability="async"),
+    "exit": lambda graph, config, values: graph.invoke(values, config, durability="exit"),
+}
+
+
+@pytest.mark.parametrize("way", FIRST_WRITES)
+@pytest.mark.parametrize("lost", [0, 1], ids=["first write", "second write"])
+def test_a_new_threads_request_is_repeated_after_a_clear(fastpaca, fastpaca_server, proxy, way, lost):
+    def lose_response(request):
+        if request.startswith("POST") and next(writes) == lost:
+            proxy.fault = at_request("", clear)
+            return 0
+
+    def clear():
+        cleared.append(stored(fastpaca_server))
+        fastpaca_server.conversation("chat").clear()
+
+    fastpaca.put("chat")
+    writes, cleared = itertools.count(), []
+    fastpaca.url, proxy.fault = proxy.url, lose_response
+    graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca))
+    with pytest.raises(Refused, match="erased") if lost else nullcontext():
+        FIRST_WRITES[way](graph, {"configurable": {"thread_id": "chat"}}, {"notes": ["Secret"]})
+    assert (b"Secret" in stored(fastpaca)) == (not lost)
+    # The new chat gets only a write that the old one has never had.
+    assert lost or b"Secret" not in cleared[0]
+
+
+@pytest.mark.parametrize("way", FIRST_WRITES)
+@pytest.mark.parametrize("response", ["received", "lost"])
+@pytest.mark.parametrize("new", [[], ["New"]], ids=["empty", "begun"])
+@pytest.mark.parametrize("wrapper", ["threaded", "without versions"])
+def test_the_first_put_of_a_thread_is_repeated_after_a_clear(fastpaca, monkeypatch, way, response, new, wrapper):
+    class Retrying(FastpacaSaver):
+        def put(self, *arguments):
+            if wrapper != "threaded":
+                return retry(*arguments)
+            with ThreadPoolExecutor(1) as worker:
+                return worker.submit(retry, *arguments).result()
+
+        if wrapper == "without versions":
+            get_next_version = BaseCheckpointSaver.get_next_version
+
+    def retry(*arguments):
+        attempting.add(threading.current_thread())
+        with suppress(TimeoutError):
+            FastpacaSaver(fastpaca).put(*arguments)
+        attempting.clear()
+        fastpaca.conversation("chat").clear()
+        if new:
+            contextvars.Context().run(other.invoke, {"notes": new}, config)
+        return FastpacaSaver(fastpaca).put(*arguments)
+
+    async def time_out(*arguments):
+        written = await write(*arguments)
+        if threading.current_thread() in attempting and b"Secret" in stored(fastpaca):
+            raise TimeoutError
+        return written
+
+    config, write, attempting = {"configurable": {"thread_id": "chat"}}, Chat.write, set()
+    if response == "lost":
+        monkeypatch.setattr(Chat, "write", time_out)
+    graph, other = (graph_of(lambda state: {}, kind(fastpaca)) for kind in (Retrying, FastpacaSaver))
+    with pytest.raises(Refused, match="erased"):
+        FIRST_WRITES[way](graph, config, {"notes": ["Secret"]})
+    assert b"Secret" not in stored(fastpaca)
+    assert other.get_state(config).values.get("notes", []) == new
+
+
+@pytest.mark.parametrize("way", FIRST_WRITES)
+def test_a_thread_begins_through_a_saver_that_has_not_seen_the_clear(fastpaca, way):
+    config = {"configurable": {"thread_id": "chat"}}
+    graph = graph_of(lambda state: {}, saver := Routing(fastpaca))
+    for note in ("Old", "New"):
+        fastpaca.conversation("chat").clear()
+        FIRST_WRITES[way](graph, config, {"notes": [note]})
+        assert note in str(saver.get_tuple(config).checkpoint["channel_values"])
+
+
+@pytest.mark.parametrize("within", ["the application", "an update"])
+def test_the_same_seed_begins_the_thread_after_each_clear(fastpaca, within):
+    class Seeding(FastpacaSaver):
+        def put(self, config, *arguments):
+            return super().put(super().put(config, *seed), *arguments)
+
+    config = {"configurable": {"thread_id": "chat"}, "tags": [], "recursion_limit": 9}
+    graph_of(lambda state: {}, template := InMemorySaver()).update_state(config, {"notes": ["Seed"]}, "node")
+    _, checkpoint, metadata, *_ = template.get_tuple(config)
+    seed, saver = (checkpoint, metadata, checkpoint["channel_versions"]), FastpacaSaver(fastpaca)
+    for _ in range(2):
+        fastpaca.conversation("chat").clear()
+        assert saver.get_tuple(config) is None
+        if within == "an update":
+            graph_of(lambda state: {}, Seeding(fastpaca)).update_state(config, {"notes": ["Edit"]}, "node")
+        else:
+            saver.put(config, *seed)
+        assert list(saver.list(config))[-1].checkpoint["channel_values"]["notes"] == ["Seed"]
+
+
+def test_a_first_update_that_cannot_be_serialised_creates_no_chat(fastpaca):
+    graph = graph_of(lambda state: {}, FastpacaSaver(fastpaca))
+    with pytest.raises(TypeError, match="not msgpack serializable"):
+        graph.update_state({"configurable": {"thread_id": "chat"}}, {"notes": [Opaque()]}, "node")
+    assert list(fastpaca.conversations()) == []
+
+
+@pytest.mark.parametrize("way", ["exit", "update", "first update"])
 @pytest.mark.parametrize("trouble", ["none", "a lost response", "a busy writer"])
 def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, fastpaca_server, proxy, way, trouble):
     class Shallow(FastpacaSaver):
@@ -913,10 +1023,11 @@ def test_a_wrapper_keeps_only_the_latest_checkpoint(fastpaca, fastpaca_server, p
 
     fastpaca.url = proxy.url
     config, edit = {"configurable": {"thread_id": "chat"}}, {"notes": ["Edit"]}
-    graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    if earlier := [] if way == "first update" else ["Hi"]:
+        graph_of(lambda state: {}, FastpacaSaver(fastpaca)).invoke({"notes": earlier}, config)
     graph = graph_of(lambda state: {}, saver := Shallow(fastpaca))
-    graph.update_state(config, edit, "node") if way == "update" else graph.invoke(edit, config, durability=way)
-    assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [["Hi", "Edit"]]
+    graph.invoke(edit, config, durability=way) if way == "exit" else graph.update_state(config, edit, "node")
+    assert [each.checkpoint["channel_values"]["notes"] for each in saver.list(config)] == [[*earlier, "Edit"]]
 
 
 @pytest.mark.parametrize("as_node", ["node", "__copy__"])

@@ -50,7 +50,7 @@ from ._origins import Origins, Run
 from ._saved import Place
 from ._steps import Reader, has_defaults, reader_of
 from ._thread import Thread, config_of
-from ._updates import check_step_after_miss
+from ._updates import check_step_after_miss, miss_of
 
 if TYPE_CHECKING:
     from ..langchain import FastpacaMiddleware
@@ -178,7 +178,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
         """Stores a checkpoint, and returns the config that names it."""
-        return self._store.run_blocking(self._put(config, checkpoint, metadata, new_versions))
+        return self._store.run_blocking(self._put(config, checkpoint, metadata, new_versions, miss_of(config)))
 
     async def aput(
         self,
@@ -188,7 +188,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
         """The asynchronous version of `put`."""
-        return await self._store.run(self._put(config, checkpoint, metadata, new_versions))
+        return await self._store.run(self._put(config, checkpoint, metadata, new_versions, miss_of(config)))
 
     def put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
@@ -425,7 +425,12 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         return found[:count]
 
     async def _put(
-        self, config: RunnableConfig, checkpoint: Checkpoint, metadata: CheckpointMetadata, versions: ChannelVersions
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        versions: ChannelVersions,
+        miss: str | None,
     ) -> RunnableConfig:
         await self._check_owner(config, writes=True)
         thread_id, namespace, parent = place_of(config)
@@ -433,7 +438,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
         thread = self._thread(thread_id)
-        run = thread.updates.carried(config, run_of(config))
+        run = thread.updates.carried(config, run_of(config))._replace(miss=miss)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):

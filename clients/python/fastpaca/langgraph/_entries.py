@@ -9,8 +9,9 @@ the copy was made. A process that is new to the thread reads only the head and t
 *partial*, and the other entries are read only for older checkpoints. An outdated head is still correct, so writers need
 no coordination. Removing entries or redacting a message invalidates the cursor, and thereby the head.
 
-A thread's first write also stores its *origin*, a random value that stays for as long as any checkpoint does. So a run
-can tell a thread that was pruned from one that was cleared and begun again.
+A thread begins with its *origin*, a random value that stays for as long as any checkpoint does. So a run can tell a
+thread that was pruned from one that was cleared and begun again. The origin has a request of its own, because all empty
+threads have the same cursor: the server would accept a repeated first request after a clear.
 """
 
 from __future__ import annotations
@@ -244,6 +245,11 @@ class Entries:
         return str(node.detail) if (node := self.nodes.get(ORIGIN_KEY)) else ""
 
     @property
+    def is_empty(self) -> bool:
+        """Whether the thread has no stored entries."""
+        return len(self.nodes) == len(self.unsent)
+
+    @property
     def is_head_due(self) -> bool:
         return self._tail_bytes > max(TAIL_BYTES_MIN, self._head_bytes // 2)
 
@@ -310,37 +316,41 @@ class Entries:
         """
         self.put([Entry(key, Node(Kind.DATA, Serialised("", b"")))])
 
+    async def begin(self) -> None:
+        """Stores the origin of an empty thread, and none of the unsent entries. Creates a missing conversation."""
+        if self.is_empty:
+            settings = self.chat.settings
+            create = {**settings, **present(metadata={**(settings.get("metadata") or {}), **self.metadata} or None)}
+            origin = Node(Kind.ORIGIN, new_key())
+            await self._write([present(key=ORIGIN_KEY, data=pack(origin))], create=create)
+            self.nodes[ORIGIN_KEY] = origin
+
     async def send(self, remove: Sequence[str] = ()) -> None:
         """Sends the unsent entries in batches, and removes the entries whose keys are in `remove`.
 
         Checkpoints and task writes are sent last, so that after a failure none of them refers to a missing value.
         """
+        await self.begin()
         entries = sorted(self.unsent.values(), key=lambda entry: entry.node.kind in (Kind.CHECKPOINT, Kind.WRITES))
-        if may_create := len(self.nodes) == len(entries):
-            entries.insert(0, Entry(ORIGIN_KEY, Node(Kind.ORIGIN, new_key())))
-            self.put(entries[:1])
         self.unsent = {}
         batch: list[Json] = []
         size = 0
         for entry in entries:
             if size >= PIECE_BYTES or len(batch) == ENTRIES_PER_REQUEST:
-                await self._write(batch, (), may_create)
+                await self._write(batch)
                 batch = []
                 size = 0
-                may_create = False
             batch.append(present(key=entry.key, data=pack(entry.node), lazy=entry.is_lazy, copy_of=entry.copy_of))
             size += len(batch[-1]["data"])
             self._count(batch[-1], entry.is_lazy)
-        await self._write(batch, remove, may_create)
+        await self._write(batch, remove)
 
-    async def _write(self, add: list[Json], remove: Sequence[str], may_create: bool) -> None:
-        settings = self.chat.settings
-        create = {**settings, **present(metadata={**(settings.get("metadata") or {}), **self.metadata} or None)}
-        body = present(cursor=self._cursor, add=add, remove=remove, create=create if may_create else None)
+    async def _write(self, add: list[Json], remove: Sequence[str] = (), create: Json | None = None) -> None:
+        body = present(cursor=self._cursor, add=add, remove=remove, create=create)
         try:
             self._cursor = (await self.chat.write("checkpoints", body))["cursor"]
         except Refused as rejection:
-            if rejection.code == "stale_checkpoints" or (rejection.code == "not_found" and not may_create):
+            if rejection.code == "stale_checkpoints" or (rejection.code == "not_found" and create is None):
                 raise Stale from rejection
             raise
 

@@ -34,6 +34,10 @@ class Put(NamedTuple):
     def place(self) -> Place:
         return self.namespace, self.checkpoint["id"]
 
+    @property
+    def begins_run(self) -> bool:
+        return self.metadata.get("source") == "input"
+
 
 class Fence:
     """Compares the origin of a write with that of one thread's mirror. The caller holds the thread's lock.
@@ -64,12 +68,12 @@ class Fence:
             if (key is run.key or self._chat.id in records) and records.get(self._chat.id) is None:
                 records[self._chat.id] = origin
 
-    def remember_attempt(self, put: Put) -> None:
-        puts[self._attempt(put)] = self._mirror.origin
+    def remember_attempt(self, put: Put, writer: Run) -> None:
+        """Records the origin of a `put` before it is sent, because the response may be lost."""
+        puts[self._attempt(put, writer)] = self._mirror.origin
 
     def remember_stored(self, put: Put, writer: Run) -> None:
         self._remember(put.place)
-        self.remember_attempt(put)
         if not writer.key:
             self.updates.remember_step(put.checkpoint["id"], self._mirror.origin)
         self.remember_run(writer)
@@ -102,6 +106,9 @@ class Fence:
         if metadata.get("source") == "update" and not parent_id:
             # This update has found nothing, whatever other calls with the same task's config have found.
             run = run._replace(key=None)
+        if run.miss and run.origin is None:
+            # Its read has carried no origin, but an earlier attempt may have had one.
+            run = run._replace(origin=puts[self._attempt(put, run)], is_wrapped=True)
         writer = await self._unless_trimmed(run)
         root_id = root_of(metadata) if namespace else None
         if parent_id or root_id or metadata.get("source") == "fork":
@@ -110,7 +117,7 @@ class Fence:
             self._mirror.require(namespace, parent_id)
         # LangGraph saves each checkpoint once. So a known one is the application's restore, or a wrapper's retry.
         if self._recall(put.place) not in (None, REJECTED):
-            if await self._is_retry(puts[self._attempt(put)], writer):
+            if await self._is_retry(puts[self._attempt(put, run)], writer):
                 await self.check_run(writer)
             return writer, True
         await self.check_run(writer)
@@ -140,14 +147,21 @@ class Fence:
         """Whether the mirror suggests that a task's writes come from before a clear."""
         return self._has_other_origin(self._origin_of(run)) or self._is_lost(place) or self._is_lost_step(place)
 
-    async def begin_after_deletion(self) -> None:
-        """Begins a deleted thread before a restore. The cursor of an empty one would let that through after a clear."""
-        if self.deleted_at is not None and not self._mirror.entries.nodes:
-            await self._mirror.entries.send()
-            await self._chat.check_generation(self.deleted_at)
+    async def bind(self, writer: Run) -> None:
+        """Begins an empty thread before a write. A run or an update that has met no origin yet gets the current one."""
+        is_unbound = (writer.key or writer.miss) and self._origin_of(writer) is None
+        if self._mirror.entries.is_empty:
+            await self._mirror.entries.begin()
+            if self.deleted_at is not None:
+                await self._chat.check_generation(self.deleted_at)
+        elif is_unbound:
+            # The writer may have read through another saver, after a clear that this mirror has not seen.
+            await self._mirror.read()
+        if is_unbound:
+            self.remember_run(writer)
 
-    def _attempt(self, put: Put) -> Hashable:
-        return self._origins.urls, self._chat.id, Identity(put.checkpoint["id"])
+    def _attempt(self, put: Put, run: Run) -> Hashable:
+        return self._origins.urls, self._chat.id, Identity(put.checkpoint["id"]), run.miss
 
     async def _is_retry(self, origin: str | None, run: Run) -> bool:
         """Whether a run or an update repeats a `put` that had this origin, other than after `delete_thread`."""

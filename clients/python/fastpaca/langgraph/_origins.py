@@ -50,8 +50,10 @@ class Run(NamedTuple):
     # What an `update_state` carries from its read: the origin, and whether its write may seem to begin a thread.
     origin: str | None = None
     looks_empty: bool = False
-    # Whether a wrapper of the saver has made that read in another thread or task.
+    # Whether a wrapper of the saver may have made that read in another thread or task, or is repeating the write.
     is_wrapped: bool = False
+    # Identifies the step of an `update_state` whose read has found nothing, and so carries no origin.
+    miss: str | None = None
 
     @property
     def keys(self) -> tuple[RunKey, ...]:
@@ -99,7 +101,7 @@ class Records(Generic[T]):
 runs = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]()
 # The version at which a saver has deleted all checkpoints, by conversation and origin.
 deleted = Records[int](RECENT_MAX)
-# The origin under which a saver has tried to store a checkpoint, by URLs, conversation and the string that is its ID.
+# The origin under which a saver has tried to store a checkpoint, by URLs, conversation, its ID's string and `Run.miss`.
 puts = Records[str](RECENT_MAX)
 
 

@@ -27,6 +27,8 @@ class Step(NamedTuple):
     is_later: bool
     has_read: bool
     has_found: bool
+    # Once it has read, the config with which it will write. LangGraph makes a new one for each step.
+    write_config: RunnableConfig | None
 
 
 def current_step() -> Step | None:
@@ -38,7 +40,8 @@ def current_step() -> Step | None:
             wanted, named = (get_checkpoint_id(each) if each else None for each in (own, given))
             # Only the first step reads the checkpoint that its caller names.
             is_later = bool(own and given and wanted != named)
-            return Step(wanted, named, is_later, "saved" in names, names.get("saved") is not None)
+            has_found = names.get("saved") is not None
+            return Step(wanted, named, is_later, "saved" in names, has_found, names.get("checkpoint_config"))
     return None
 
 

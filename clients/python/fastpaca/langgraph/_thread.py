@@ -100,13 +100,19 @@ class Thread:
         return self._mirror.entries.bytes
 
     async def _run(
-        self, serde: Serde, work: Callable[[Values], Awaitable[T]], *, refresh: bool = False, whole: bool = False
+        self,
+        serde: Serde,
+        work: Callable[[Values], Awaitable[T]],
+        *,
+        refresh: bool = False,
+        whole: bool = False,
+        attempts: int = ATTEMPTS_MAX,
     ) -> T:
         """Runs `work` under this object's lock. If the cached entries are stale, reads them again and retries."""
         while not self._lock.acquire(blocking=False):
             await self._unlocked.until(lambda: not self._lock.locked())
         try:
-            for _ in range(ATTEMPTS_MAX):
+            for _ in range(attempts):
                 self._fence.deleted_at = None
                 try:
                     await self._mirror.read(refresh=refresh, whole=whole)
@@ -235,10 +241,8 @@ class Thread:
 
         async def work(_: Values) -> None:
             await self._fence.check_run(run)
-            if not self._mirror.entries.nodes:
-                self._mirror.entries.metadata = present(**metadata)
-                await self._mirror.entries.send()
-            self._fence.remember_run(run)
+            self._mirror.entries.metadata = present(**metadata)
+            await self._fence.bind(run)
 
         await self._run(serde, work)
 
@@ -251,18 +255,14 @@ class Thread:
             if self._mirror.entries.is_head_due:
                 self._put_head(values)
             self._mirror.entries.metadata = present(**conversation_metadata)
-            await self._fence.begin_after_deletion()
             parent = self._mirror.find(namespace, parent_id) or Saved()
             channels = await parent.channels_of(checkpoint, new_versions, values)
             rest = {name: value for name, value in checkpoint.items() if name != "channel_values"}
             children = (values.inline(rest), values.inline(metadata), *channels.values())
             detail = CheckpointDetail(*put.place, parent_id if keeps_parent else None, tuple(channels))
-            begins_run = metadata.get("source") == "input"
             waiting = self._waiting if parent_id else []
-            # The response may be lost. An empty thread gets its origin only with this request.
-            self._fence.remember_attempt(put)
-            async with self._merging(conversation_metadata, begins_run):
-                await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, begins_run=begins_run)
+            async with self._merging(conversation_metadata, put.begins_run):
+                await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, writer, put)
                 # The merge may meet a clear, and the run's later writes must then be recognised.
                 self._fence.remember_stored(put, writer)
             self._mirror.saved[put.place].is_loaded = True
@@ -327,8 +327,7 @@ class Thread:
                 return False
             if not (writer := await self._fence.check_writes(place, run)):
                 return False
-            await self._fence.begin_after_deletion()
-            await self._send(values, own.encode(values), [other for other in self._waiting if other is not own])
+            await self._send(values, own.encode(values), [other for other in self._waiting if other is not own], writer)
             own.is_stored = True
             self._fence.remember_run(writer)
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
@@ -343,7 +342,9 @@ class Thread:
         finally:
             self._waiting.remove(own)
 
-    async def _send(self, values: Values, node: Node, waiting: Sequence[Writes], *, begins_run: bool = False) -> None:
+    async def _send(
+        self, values: Values, node: Node, waiting: Sequence[Writes], writer: Run, put: Put | None = None
+    ) -> None:
         """Stores a checkpoint's or a task's `node`, together with other tasks' writes that are `waiting` to be sent.
 
         A waiting write that cannot be encoded is skipped. The `put_writes` call that queued the write then tries again,
@@ -354,7 +355,11 @@ class Thread:
             with suppress(Exception):
                 if not (writes.is_stored or self._fence.seems_late(writes.place, writes.run)):
                     taken[writes] = writes.encode(values)
-        await values.settle(begins_run=begins_run)
+        await values.settle(begins_run=bool(put and put.begins_run))
+        # Bind after the encoding, so that a value which cannot be stored creates no conversation.
+        await self._fence.bind(writer)
+        if put:
+            self._fence.remember_attempt(put, writer)
         entries = [Entry(new_key(), each) for each in (*taken.values(), node)]
         self._mirror.entries.put(entries)
         await self._mirror.entries.send()
@@ -403,9 +408,10 @@ class Thread:
             return True
 
         if not await self._run(serde, partial(work, has_version=False), refresh=True, whole=True):
-            # Read the entries again after the version, so that the version shows any clear that follows them.
+            # Read the entries again after the version, so that the version shows any clear that follows them. That read
+            # may find the mirror stale, which must not use up an attempt at the removal.
             version = await self._version()
-            await self._run(serde, partial(work, has_version=True), refresh=True, whole=True)
+            await self._run(serde, partial(work, has_version=True), refresh=True, whole=True, attempts=ATTEMPTS_MAX + 1)
 
     def _kept_roots(self, values: Values, keeps: Keeps) -> dict[str, Node]:
         """Returns the entries of the checkpoints and writes that a prune keeps, or needs for a `DeltaChannel`."""

@@ -5,12 +5,16 @@ No other reader gets the key, because an application may keep a config and use i
 
 The next step of a bulk update reads again, and has only the ID of the checkpoint that its previous step has stored. So
 the saver records the origin under that ID.
+
+A step that finds nothing has no origin until its first attempt to write. The saver only marks its config, to tell a
+retry of that write from an application that stores the same checkpoint again.
 """
 
 from __future__ import annotations
 
 import inspect
 import re
+import secrets
 from collections.abc import Mapping
 from types import FrameType
 from typing import Any, NamedTuple
@@ -20,7 +24,7 @@ from langgraph.checkpoint.base import CheckpointTuple, get_checkpoint_id
 
 from ._framework import updates_look_empty
 from ._origins import Identity, Records, Run, erased
-from ._steps import Reader, current_step, is_step
+from ._steps import Reader, Step, current_step, is_step
 
 
 class EmptyStep(NamedTuple):
@@ -31,6 +35,7 @@ class EmptyStep(NamedTuple):
     cleared: str | None
 
 
+MISS_KEY = "__fastpaca_miss"
 # A few MB. An update makes about two records, and needs them only until it ends.
 RECORDS_MAX = 8_192
 # All savers share the records, because a wrapper may choose one for each call.
@@ -153,7 +158,20 @@ def check_step_after_miss() -> None:
 
     The saver's read could do neither: it may have been in another thread, or one of a wrapper's several reads.
     """
-    if (step := current_step()) and step.wanted and step.has_read and not step.has_found:
+    if (step := current_step()) and mark_miss(step) and step.wanted:
         if step.is_later and (conversation := records["cleared", step.wanted]):
             raise erased(conversation)
         records["miss", Identity(step.wanted)] = "missed"
+
+
+def mark_miss(step: Step) -> str | None:
+    """If a step has found nothing, adds a random mark to the config with which it writes, and returns the mark."""
+    if step.has_found or not step.write_config:
+        return None
+    return str(step.write_config["configurable"].setdefault(MISS_KEY, secrets.token_hex(8)))
+
+
+def miss_of(config: RunnableConfig) -> str | None:
+    """Returns the mark of the step that is calling `put`, directly or through a wrapper's thread or task."""
+    step = current_step()
+    return mark_miss(step) if step else config["configurable"].get(MISS_KEY)
