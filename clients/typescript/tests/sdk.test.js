@@ -10,7 +10,7 @@ import { history, resume } from "fastpaca/ai-sdk";
 import { z } from "zod";
 
 import { App, calls, Pause, says, texts, thinks, use, words } from "./sdk-app.js";
-import { fp } from "./support.js";
+import { before, fp } from "./support.js";
 
 async function open(script, setup, init) {
   const app = new App(script, setup);
@@ -190,6 +190,28 @@ test("a message from another page stops the open reply, unless the route rejects
     assert.deepEqual(texts(await app.stored()), expected);
   }
 });
+
+for (const [how, end] of Object.entries({ completes: says(), fails: [{ type: "error", error: "down" }] })) {
+  test(`a page's next message is stored if the reply that it has left ${how} during any request of the turn`, async (t) => {
+    for (let moment = 0, hasEnded = true; hasEnded; moment++) {
+      const pause = new Pause();
+      const app = new App([[...words("Partly"), pause, ...end.slice(-1)]]);
+      const page = await app.page();
+      const asked = page.ask("First");
+      await page.shows("Partly");
+      await Promise.all([page.stop(), asked]);
+      let requests = 0;
+      hasEnded = false;
+      const endReply = () => ((hasEnded = true), pause.release(), app.settled());
+      before(t, /\/(events|sync|[\w-]{36})(\?|$)/, () => requests++ === moment && endReply(), Infinity);
+      await page.ask("Second");
+      await app.settled();
+      t.mock.restoreAll();
+      assert.deepEqual([page.errors, texts(await app.stored())], [[], ["First", "Partly", "Second", "Fine."]]);
+      assert.ok(requests > 3);
+    }
+  });
+}
 
 test("a result or a denial that the page gave before its next message reaches the model", async () => {
   const { app, page } = await open([calls("pick", "pay")], {}, { sendsAutomatically: false });

@@ -467,19 +467,14 @@ export class Store {
     const { create, if_replying, estimator } = this.options;
     checkLinks(list, this.body.id);
     const if_version = this.conversation?.version;
-    const {
-      version,
-      appended,
-      rewound,
-      seq = 0,
-    } = await this.client.sync(this.body.id, list, {
-      create,
-      if_replying,
-      estimator,
-      if_version,
-      ...options,
-      format: "ai-sdk",
+    const request = { create, if_replying, estimator, if_version, ...options, format: "ai-sdk" } as const;
+    const synced = await this.client.sync(this.body.id, list, request).catch((error) => {
+      // The list was built from the log, so it may lack what was stored since, such as a reply that has just ended. The
+      // server compares the list before it checks `if_version`.
+      const isOutdated = isRefused(error, "moved_on") && (error.details.current_version ?? if_version) !== if_version;
+      throw isOutdated ? changed() : error;
     });
+    const { version, appended, rewound, seq = 0 } = synced;
     if (rewound && this.options.rewind && this.body.seen === undefined) {
       this.client.http.warnOnce("with `rewind`, a stale tab can rewind newer messages. Let the page send `seen`.");
     }
