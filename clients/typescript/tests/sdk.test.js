@@ -191,27 +191,43 @@ test("a message from another page stops the open reply, unless the route rejects
   }
 });
 
-for (const [how, end] of Object.entries({ completes: says(), fails: [{ type: "error", error: "down" }] })) {
-  test(`a page's next message is stored if the reply that it has left ${how} during any request of the turn`, async (t) => {
-    for (let moment = 0, hasEnded = true; hasEnded; moment++) {
-      const pause = new Pause();
-      const app = new App([[...words("Partly"), pause, ...end.slice(-1)]]);
-      const page = await app.page();
-      const asked = page.ask("First");
-      await page.shows("Partly");
-      await Promise.all([page.stop(), asked]);
-      let requests = 0;
-      hasEnded = false;
-      const endReply = () => ((hasEnded = true), pause.release(), app.settled());
-      before(t, /\/(events|sync|[\w-]{36})(\?|$)/, () => requests++ === moment && endReply(), Infinity);
-      await page.ask("Second");
-      await app.settled();
-      t.mock.restoreAll();
-      assert.deepEqual([page.errors, texts(await app.stored())], [[], ["First", "Partly", "Second", "Fine."]]);
-      assert.ok(requests > 3);
-    }
-  });
+for (const [how, end] of Object.entries({ completes: says().at(-1), fails: { type: "error", error: "down" } })) {
+  for (const [what, act, stored] of [
+    ["next message", (page) => page.ask("Second"), ["First", "Partly", "Second", "Fine."]],
+    ["regenerate", (page) => page.regenerate(), ["First", "Fine."]],
+  ]) {
+    test(`a page's ${what} succeeds if the reply that it has left ${how} during any request of the turn`, async (t) => {
+      for (let moment = 0, hasEnded = true; hasEnded; moment++) {
+        const pause = new Pause();
+        const app = new App([[...words("Partly"), pause, end]]);
+        const page = await app.page();
+        const asked = page.ask("First");
+        await page.shows("Partly");
+        await Promise.all([page.stop(), asked]);
+        const firstReply = app.settled();
+        let requests = 0;
+        hasEnded = false;
+        const endReply = () => ((hasEnded = true), pause.release(), firstReply);
+        const ofTurn = new RegExp(`${app.id}(/events|/sync|/window)?(\\?|$)`);
+        before(t, ofTurn, () => requests++ === moment && endReply(), Infinity);
+        await act(page);
+        await app.settled();
+        t.mock.restoreAll();
+        assert.deepEqual([page.errors, texts(await app.stored())], [[], stored]);
+        assert.ok(requests > 3);
+      }
+    });
+  }
 }
+
+test("with `rewind`, a first message does not rewind a chat that another tab has just begun", async (t) => {
+  const app = new App([says("Hi")], { options: { rewind: true } });
+  const other = await app.page();
+  before(t, /POST .*\/sync/, () => other.ask("Hello"));
+  const message = { id: "late", role: "user", parts: [{ type: "text", text: "Late" }] };
+  await assert.rejects(app.post({ id: app.id, messages: [message], seen: [] }), { code: "moved_on" });
+  assert.deepEqual(texts(await app.stored()), ["Hello", "Hi"]);
+});
 
 test("a result or a denial that the page gave before its next message reaches the model", async () => {
   const { app, page } = await open([calls("pick", "pay")], {}, { sendsAutomatically: false });

@@ -230,6 +230,10 @@ export class Store {
     try {
       return await this.add(sent, lost);
     } catch (error) {
+      // The list was built from the log, so it lacks what was stored since, such as a reply that has just ended. The
+      // server compares the list before it checks `if_version`.
+      const version = isRefused(error, "moved_on") ? error.details.current_version : undefined;
+      if (version !== undefined && version !== this.conversation?.version) throw changed();
       if (!isRefused(error, "too_large")) throw error;
       const [largest] = [sent[sent.length - 1], ...lost].sort(
         (a, b) => JSON.stringify(b).length - JSON.stringify(a).length,
@@ -275,12 +279,9 @@ export class Store {
     const unloaded = rewind && sent.length <= LOOKUPS_MAX ? await this.newestUnseen() : undefined;
     if (unloaded) return this.sync([unloaded.message, ...(await this.unshown(unloaded)), ...rest], { rewind });
     const base_version = this.conversation?.version;
-    return this.sync(
-      rest,
-      base_version === undefined || (rewind && sent.length <= LOOKUPS_MAX)
-        ? { rewind }
-        : { base_version, partial: true },
-    );
+    // The sync of a missing chat has no `if_version`, so it must not rewind what another request has stored since.
+    if (base_version === undefined) return this.sync(rest);
+    return this.sync(rest, rewind && sent.length <= LOOKUPS_MAX ? { rewind } : { base_version, partial: true });
   }
 
   /**
@@ -467,14 +468,19 @@ export class Store {
     const { create, if_replying, estimator } = this.options;
     checkLinks(list, this.body.id);
     const if_version = this.conversation?.version;
-    const request = { create, if_replying, estimator, if_version, ...options, format: "ai-sdk" } as const;
-    const synced = await this.client.sync(this.body.id, list, request).catch((error) => {
-      // The list was built from the log, so it may lack what was stored since, such as a reply that has just ended. The
-      // server compares the list before it checks `if_version`.
-      const isOutdated = isRefused(error, "moved_on") && (error.details.current_version ?? if_version) !== if_version;
-      throw isOutdated ? changed() : error;
+    const {
+      version,
+      appended,
+      rewound,
+      seq = 0,
+    } = await this.client.sync(this.body.id, list, {
+      create,
+      if_replying,
+      estimator,
+      if_version,
+      ...options,
+      format: "ai-sdk",
     });
-    const { version, appended, rewound, seq = 0 } = synced;
     if (rewound && this.options.rewind && this.body.seen === undefined) {
       this.client.http.warnOnce("with `rewind`, a stale tab can rewind newer messages. Let the page send `seen`.");
     }

@@ -296,7 +296,9 @@ export async function turn<T extends Tools | undefined = undefined>(
       return { request: request as Turn<T>["request"], save: (stream) => writer.save(reply, stream), done };
     } catch (error) {
       const isInTheWay = mayStop && isRefused(error, "replying");
-      if (attempt === ATTEMPTS_MAX || !(isInTheWay || isRefused(error, "conflict"))) throw error;
+      // The reply to replace may have ended just after the sync that would have rewound it.
+      const hasEnded = mayStop && isRefused(error, "nothing_to_answer") && (await chat.get()).version !== belongsTo;
+      if (attempt === ATTEMPTS_MAX || !(isInTheWay || hasEnded || isRefused(error, "conflict"))) throw error;
       if (isInTheWay) {
         await checkGeneration(client.http, chat.id, belongsTo!);
         await chat.stop();
