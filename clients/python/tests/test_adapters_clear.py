@@ -981,6 +981,79 @@ def test_a_thread_begins_through_a_saver_that_has_not_seen_the_clear(fastpaca, w
         assert note in str(saver.get_tuple(config).checkpoint["channel_values"])
 
 
+@pytest.mark.parametrize("owner", [{}, {"owned_by": ANA}], ids=["no owner", "owner"])
+@pytest.mark.parametrize("repeats", [False, True], ids=["raises", "repeats"])
+def test_a_runs_first_checkpoint_arrives_in_the_middle_of_a_clear(fastpaca, owner, repeats):
+    class Interrupted(FastpacaSaver):
+        def put(self, config, checkpoint, metadata, versions):
+            try:
+                if metadata["step"] == -1 and not metadata["parents"]:
+                    with pytest.raises(Refused, match="erased") as rejection:
+                        super().put(config, checkpoint, metadata, versions)
+                    fastpaca.put("chat", metadata=ANA)
+                    if not repeats:
+                        raise rejection.value
+                return super().put(config, checkpoint, metadata, versions)
+            finally:
+                has_tried.set()
+
+        def put_writes(self, *arguments):
+            assert has_tried.wait(30)
+            super().put_writes(*arguments)
+
+    def work(state):
+        assert has_tried.wait(30)
+        graph_of(lambda state: {}, None).invoke(state)
+
+    fastpaca.put("chat", metadata=ANA)
+    fastpaca.erase("chat")
+    has_tried = threading.Event()
+    graph = graph_of(work, Interrupted(fastpaca))
+    with nullcontext() if repeats else pytest.raises(Refused, match="erased"):
+        graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "chat", **owner}})
+    assert (b"Secret" in stored(fastpaca)) == repeats
+
+
+@pytest.mark.parametrize("way", ["sync", "update"])
+def test_a_pools_slow_first_request_arrives_after_a_clear(fastpaca, fastpaca_server, proxy, way):
+    class Pool(FastpacaSaver):
+        def put(self, *arguments):
+            def overtake():
+                FastpacaSaver(fastpaca).put(*arguments)
+                fastpaca_server.conversation("chat").clear()
+
+            if not has_tried.is_set():
+                proxy.fault = at_request("POST", overtake)
+            try:
+                return super().put(*arguments)
+            finally:
+                has_tried.set()
+
+        def put_writes(self, *arguments):
+            assert has_tried.wait(30)
+            super().put_writes(*arguments)
+
+    fastpaca.put("chat")
+    fastpaca.url, has_tried = proxy.url, threading.Event()
+    graph = graph_of(lambda state: {}, Pool(fastpaca))
+    with pytest.raises(Refused, match="erased"):
+        FIRST_WRITES[way](graph, {"configurable": {"thread_id": "chat"}}, {"notes": ["Secret"]})
+    assert b"Secret" not in stored(fastpaca)
+
+
+@pytest.mark.parametrize("way", FIRST_WRITES)
+def test_a_prune_between_the_requests_of_a_large_first_checkpoint(fastpaca, fastpaca_server, proxy, way):
+    def prune(request):
+        if request.startswith("POST") and next(writes) == 2:
+            FastpacaSaver(fastpaca_server).prune(["chat"])
+
+    fastpaca.put("chat")
+    config, note, writes = {"configurable": {"thread_id": "chat"}}, "Large " * 250_000, itertools.count()
+    fastpaca.url, proxy.fault = proxy.url, prune
+    FIRST_WRITES[way](graph_of(lambda state: {}, saver := FastpacaSaver(fastpaca)), config, {"notes": [note]})
+    assert next(writes) > 3 and note in str(saver.get_tuple(config).checkpoint["channel_values"])
+
+
 @pytest.mark.parametrize("within", ["the application", "an update"])
 def test_the_same_seed_begins_the_thread_after_each_clear(fastpaca, within):
     class Seeding(FastpacaSaver):

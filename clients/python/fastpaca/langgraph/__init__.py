@@ -432,20 +432,21 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         versions: ChannelVersions,
         miss: str | None,
     ) -> RunnableConfig:
-        await self._check_owner(config, writes=True)
         thread_id, namespace, parent = place_of(config)
         metadata = get_serializable_checkpoint_metadata(config, metadata)
         saved = config_of(thread_id, namespace, checkpoint["id"])
         merged = metadata_of(config)
         thread = self._thread(thread_id)
-        run = thread.updates.carried(config, run_of(config))._replace(miss=miss)
+        run = thread.fence.updates.carried(config, run_of(config))._replace(miss=miss)
+        with thread.fence.creating(run, (namespace, checkpoint["id"])):
+            await self._check_owner(config, writes=True)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
             if await thread.put(self.serde, Put(namespace, parent, checkpoint, metadata, versions), merged, run):
                 await self._report_pause(saved)
         if not run.key and (run.origin is not None or has_defaults(config)):
-            thread.updates.remember_result(saved)
+            thread.fence.updates.remember_result(saved)
         return saved
 
     async def _put_writes(
@@ -453,10 +454,11 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     ) -> None:
         if _framework.only_passes_on(path, writes):
             return
-        await self._check_owner(config, writes=True)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
-        run = thread.updates.carried(config, run_of(config))
+        run = thread.fence.updates.carried(config, run_of(config))
+        with thread.fence.creating(run):
+            await self._check_owner(config, writes=True)
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
             if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, run):

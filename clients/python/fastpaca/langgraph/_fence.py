@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from langgraph.checkpoint.base import ChannelVersions, Checkpoint, CheckpointMetadata
 
+from .._http import Refused
 from .._http.errors import ignoring
 from ._framework import begins_empty, copy_key, is_copy, is_seed, root_of
 from ._mirror import Mirror
@@ -15,7 +17,7 @@ from ._saved import Place
 from ._steps import Reader
 from ._updates import Updates
 
-# Stands for the origin of a checkpoint that was not stored because its thread had been cleared. No thread has it.
+# Stands for the origin of a checkpoint or run whose write was rejected because of a clear. No thread has it.
 REJECTED = "rejected"
 # Marks the record of a checkpoint that the application has built itself.
 SEED = "seed"
@@ -60,17 +62,13 @@ class Fence:
         if fresh:
             self._origins.originals[self._chat.id, copy_key(metadata) or (SEED, place[0])] = self._mirror.origin
 
-    def remember_run(self, run: Run) -> None:
+    def remember_run(self, run: Run, origin: str | None = None) -> None:
         """Records the first origin that a run meets, also for those of its callers that found this thread empty."""
-        origin = self._origin_of(run) or self._mirror.origin
+        origin = self._origin_of(run) or origin or self._mirror.origin
         for key in run.keys:
             records = self._origins.of_run(key)
             if (key is run.key or self._chat.id in records) and records.get(self._chat.id) is None:
                 records[self._chat.id] = origin
-
-    def remember_attempt(self, put: Put, writer: Run) -> None:
-        """Records the origin of a `put` before it is sent, because the response may be lost."""
-        puts[self._attempt(put, writer)] = self._mirror.origin
 
     def remember_stored(self, put: Put, writer: Run) -> None:
         self._remember(put.place)
@@ -80,6 +78,21 @@ class Fence:
 
     def remember_rejected(self, place: Place) -> None:
         self._origins.checkpoints[self._chat.id, place] = REJECTED
+
+    @contextmanager
+    def creating(self, run: Run, checkpoint: Place | None = None) -> Iterator[None]:
+        """Surrounds a request that may create the conversation, which the server rejects in the middle of a clear.
+
+        A run then has no origin by which to recognise its later writes, so it is recorded as rejected.
+        """
+        try:
+            yield
+        except Refused as rejection:
+            if rejection.code == "erased" and run.key and not run.miss:
+                self.remember_run(run, REJECTED)
+                if checkpoint:
+                    self.remember_rejected(checkpoint)
+            raise
 
     def remember_deletion(self, version: int | None) -> None:
         deleted[self._chat.id, self._mirror.origin] = version
@@ -91,9 +104,11 @@ class Fence:
                 raise erased(self._chat.id)
             self.updates.remember_cleared(place[1], reader)
 
-    async def check_run(self, run: Run) -> None:
-        if await self._is_old(run):
-            raise erased(self._chat.id)
+    async def check_start(self, run: Run) -> Run:
+        """Raises if the thread was cleared since a run's first read. Returns the run as a writer."""
+        writer = await self._writer_of(run)
+        await self._check_not_old(writer)
+        return writer
 
     async def check_put(self, put: Put, run: Run) -> tuple[Run, bool]:
         """Raises if a checkpoint comes from before a clear. Returns its writer, and whether it keeps its parent."""
@@ -106,10 +121,10 @@ class Fence:
         if metadata.get("source") == "update" and not parent_id:
             # This update has found nothing, whatever other calls with the same task's config have found.
             run = run._replace(key=None)
-        if run.miss and run.origin is None:
-            # Its read has carried no origin, but an earlier attempt may have had one.
-            run = run._replace(origin=puts[self._attempt(put, run)], is_wrapped=True)
-        writer = await self._unless_trimmed(run)
+        if self._recall(put.place) == REJECTED:
+            # A wrapper repeats the write, and may have created the conversation again.
+            self._forget_rejection(run)
+        writer = await self._writer_of(run)
         root_id = root_of(metadata) if namespace else None
         if parent_id or root_id or metadata.get("source") == "fork":
             await self._check_not_erased(writer)
@@ -118,9 +133,9 @@ class Fence:
         # LangGraph saves each checkpoint once. So a known one is the application's restore, or a wrapper's retry.
         if self._recall(put.place) not in (None, REJECTED):
             if await self._is_retry(puts[self._attempt(put, run)], writer):
-                await self.check_run(writer)
+                await self._check_not_old(writer)
             return writer, True
-        await self.check_run(writer)
+        await self._check_not_old(writer)
         if root_id and self._is_lost(("", root_id)):
             raise erased(self._chat.id)
         if is_copy(metadata, new_versions):
@@ -134,7 +149,7 @@ class Fence:
 
     async def check_writes(self, place: Place, run: Run) -> Run | None:
         """Returns the writer of a task's writes. If they come from before a clear, raises or returns `None`."""
-        writer = await self._unless_trimmed(run)
+        writer = await self._writer_of(run)
         await self._check_not_erased(writer)
         if not (await self._is_old(writer) or self._is_lost(place) or await self._follows_lost_step(place)):
             return writer
@@ -149,16 +164,28 @@ class Fence:
 
     async def bind(self, writer: Run) -> None:
         """Begins an empty thread before a write. A run or an update that has met no origin yet gets the current one."""
-        is_unbound = (writer.key or writer.miss) and self._origin_of(writer) is None
         if self._mirror.entries.is_empty:
-            await self._mirror.entries.begin()
+            with self.creating(writer):
+                await self._mirror.entries.begin()
             if self.deleted_at is not None:
                 await self._chat.check_generation(self.deleted_at)
-        elif is_unbound:
+        elif writer.is_unbound:
             # The writer may have read through another saver, after a clear that this mirror has not seen.
             await self._mirror.read()
-        if is_unbound:
+        if writer.is_unbound:
+            # Another saver may have bound the run meanwhile.
+            await self._check_not_old(writer)
             self.remember_run(writer)
+
+    async def bind_attempt(self, put: Put, writer: Run) -> None:
+        """Records the origin of a `put` before it is sent, because the response may be lost.
+
+        An update that has found nothing carries no origin, so this raises if its earlier attempt had another one.
+        """
+        earlier = puts[attempt := self._attempt(put, writer)]
+        if writer.miss and self._has_other_origin(earlier) and not await self._is_deleted(earlier):
+            raise erased(self._chat.id)
+        puts[attempt] = self._mirror.origin
 
     def _attempt(self, put: Put, run: Run) -> Hashable:
         return self._origins.urls, self._chat.id, Identity(put.checkpoint["id"]), run.miss
@@ -167,9 +194,11 @@ class Fence:
         """Whether a run or an update repeats a `put` that had this origin, other than after `delete_thread`."""
         return bool(run.key or run.origin is not None) and origin is not None and not await self._is_deleted(origin)
 
-    async def _unless_trimmed(self, run: Run) -> Run:
-        """Drops a wrapped update's origin after `delete_thread`, with which the wrapper may trim the history."""
-        return run._replace(origin=None) if run.is_wrapped and await self._is_deleted(run.origin) else run
+    async def _writer_of(self, run: Run) -> Run:
+        if run.is_wrapped and await self._is_deleted(run.origin):
+            # The wrapper trims the history with `delete_thread`.
+            run = run._replace(origin=None)
+        return run._replace(is_unbound=bool(run.key or run.miss) and self._origin_of(run) is None)
 
     async def _is_deleted(self, origin: str | None) -> bool:
         """Whether this process has deleted the checkpoints of an origin, and no clear has followed."""
@@ -212,6 +241,10 @@ class Fence:
             raise erased(self._chat.id)
         self.updates.remember_empty_step(parent[1], id)
 
+    async def _check_not_old(self, run: Run) -> None:
+        if await self._is_old(run):
+            raise erased(self._chat.id)
+
     async def _check_not_erased(self, run: Run) -> None:
         """Raises if the thread has become empty since it was read, so that a write would store erased data again."""
         if self._mirror.had_entries and not self._mirror.entries.nodes and (not run.key or await self._is_old(run)):
@@ -251,6 +284,11 @@ class Fence:
         if not run.key or run.origin == self._mirror.origin:
             origins.insert(len(run.callers), run.origin)
         return next((origin for origin in origins if origin is not None), None)
+
+    def _forget_rejection(self, run: Run) -> None:
+        for records in map(self._origins.of_run, run.keys):
+            if records.get(self._chat.id) == REJECTED:
+                records[self._chat.id] = None
 
     def _remember(self, key: Hashable) -> None:
         self._origins.checkpoints[self._chat.id, key] = self._mirror.origin

@@ -50,10 +50,12 @@ class Run(NamedTuple):
     # What an `update_state` carries from its read: the origin, and whether its write may seem to begin a thread.
     origin: str | None = None
     looks_empty: bool = False
-    # Whether a wrapper of the saver may have made that read in another thread or task, or is repeating the write.
+    # Whether a wrapper of the saver has made that read in another thread or task.
     is_wrapped: bool = False
     # Identifies the step of an `update_state` whose read has found nothing, and so carries no origin.
     miss: str | None = None
+    # Whether a run or such a step had met no origin when its write was checked.
+    is_unbound: bool = False
 
     @property
     def keys(self) -> tuple[RunKey, ...]:

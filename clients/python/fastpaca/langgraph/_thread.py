@@ -83,8 +83,7 @@ class Thread:
         self.outage = outage
         self._chat = chat
         self._mirror = Mirror(chat)
-        self._fence = Fence(self._mirror, origins)
-        self.updates = self._fence.updates
+        self.fence = Fence(self._mirror, origins)
         self._refers = refers
         self._lock = threading.Lock()
         self._unlocked = chat.signal()
@@ -113,7 +112,7 @@ class Thread:
             await self._unlocked.until(lambda: not self._lock.locked())
         try:
             for _ in range(attempts):
-                self._fence.deleted_at = None
+                self.fence.deleted_at = None
                 try:
                     await self._mirror.read(refresh=refresh, whole=whole)
                     return await work(Values(self._mirror.entries, self._mirror.known, serde, self._refers))
@@ -163,7 +162,7 @@ class Thread:
                 self._mirror.require(namespace, found)
             if (saved := self._mirror.find(namespace, found)) is None or not saved.is_whole:
                 if reader and id:
-                    self._fence.check_miss((namespace, id), reader)
+                    self.fence.check_miss((namespace, id), reader)
                 return None
             channels = saved.channels
             pending = saved.pending()
@@ -172,7 +171,7 @@ class Thread:
             checkpoint = saved.checkpoint(values)
             checkpoint["channel_values"] = {name: values.decode(node) for name, node in channels.items()}
             metadata = saved.metadata(values)
-            self._fence.remember_read((namespace, found), checkpoint, metadata, fresh=refresh)
+            self.fence.remember_read((namespace, found), checkpoint, metadata, fresh=refresh)
             return CheckpointTuple(
                 config_of(thread_id, namespace, found),
                 checkpoint,
@@ -184,8 +183,8 @@ class Thread:
         async def work(values: Values) -> CheckpointTuple | None:
             found = await read(values)
             # Record the origin last, because a read that meets a clear is repeated.
-            self._fence.remember_run(run)
-            return self.updates.carrying(found, self._mirror.origin, reader) if found and reader else found
+            self.fence.remember_run(run)
+            return self.fence.updates.carrying(found, self._mirror.origin, reader) if found and reader else found
 
         return await self._run(serde, work, refresh=refresh)
 
@@ -240,9 +239,8 @@ class Thread:
         """
 
         async def work(_: Values) -> None:
-            await self._fence.check_run(run)
             self._mirror.entries.metadata = present(**metadata)
-            await self._fence.bind(run)
+            await self.fence.bind(await self.fence.check_start(run))
 
         await self._run(serde, work)
 
@@ -251,7 +249,7 @@ class Thread:
         namespace, parent_id, checkpoint, metadata, new_versions = put
 
         async def work(values: Values) -> bool:
-            writer, keeps_parent = await self._fence.check_put(put, run)
+            writer, keeps_parent = await self.fence.check_put(put, run)
             if self._mirror.entries.is_head_due:
                 self._put_head(values)
             self._mirror.entries.metadata = present(**conversation_metadata)
@@ -264,7 +262,7 @@ class Thread:
             async with self._merging(conversation_metadata, put.begins_run):
                 await self._send(values, Node(Kind.CHECKPOINT, detail, children), waiting, writer, put)
                 # The merge may meet a clear, and the run's later writes must then be recognised.
-                self._fence.remember_stored(put, writer)
+                self.fence.remember_stored(put, writer)
             self._mirror.saved[put.place].is_loaded = True
             return self._is_paused(put.place)
 
@@ -308,7 +306,7 @@ class Thread:
         async def has_arrived(values: Values) -> bool:
             return not all(keeps(place, saved.metadata(values)) for place, saved in self._mirror.saved.items())
 
-        self._fence.remember_rejected(rejected)
+        self.fence.remember_rejected(rejected)
         if await self._run(serde, has_arrived):
             await self.prune(serde, keeps)
 
@@ -325,11 +323,11 @@ class Thread:
         async def work(values: Values) -> bool:
             if own.is_stored:
                 return False
-            if not (writer := await self._fence.check_writes(place, run)):
+            if not (writer := await self.fence.check_writes(place, run)):
                 return False
             await self._send(values, own.encode(values), [other for other in self._waiting if other is not own], writer)
             own.is_stored = True
-            self._fence.remember_run(writer)
+            self.fence.remember_run(writer)
             return any(channel == INTERRUPT for channel, _ in writes) and self._is_paused(place)
 
         # Send special writes, which have negative indexes, without queuing them in `_waiting` to share another
@@ -353,13 +351,13 @@ class Thread:
         taken: dict[Writes, Node] = {}
         for writes in list(waiting):
             with suppress(Exception):
-                if not (writes.is_stored or self._fence.seems_late(writes.place, writes.run)):
+                if not (writes.is_stored or self.fence.seems_late(writes.place, writes.run)):
                     taken[writes] = writes.encode(values)
         await values.settle(begins_run=bool(put and put.begins_run))
         # Bind after the encoding, so that a value which cannot be stored creates no conversation.
-        await self._fence.bind(writer)
+        await self.fence.bind(writer)
         if put:
-            self._fence.remember_attempt(put, writer)
+            await self.fence.bind_attempt(put, writer)
         entries = [Entry(new_key(), each) for each in (*taken.values(), node)]
         self._mirror.entries.put(entries)
         await self._mirror.entries.send()
@@ -388,18 +386,20 @@ class Thread:
             entries = self._mirror.entries
             roots = self._kept_roots(values, keeps)
             needed = entries.reachable(roots.values())
-            stay = {*needed, *roots, ORIGIN_KEY} if roots else set()
+            # A thread without checkpoints keeps its origin, because its first checkpoint may be on its way.
+            deletes_all = bool(self._mirror.saved) and not roots
+            stay = set() if deletes_all else {*needed, *roots, ORIGIN_KEY}
             remove = [key for key in entries.nodes if key not in stay]
             # Prune only if there is more to remove than the head and the origin, because any removal invalidates every
             # client's cached entries. When other entries are removed, the head is removed too, because it contains
             # copies of them.
             if not set(remove) - {HEAD_KEY, ORIGIN_KEY}:
                 return True
-            if not roots:
+            if deletes_all:
                 if not has_version:
                     return False
                 # Record the deletion first, because the response to it may be lost.
-                self._fence.remember_deletion(version)
+                self.fence.remember_deletion(version)
             entries.put(entries.detached(needed).values())
             entries.put([Entry(key, node) for key, node in roots.items() if key not in entries.nodes])
             await entries.send(remove)
