@@ -989,10 +989,13 @@ def test_a_runs_first_checkpoint_arrives_in_the_middle_of_a_clear(fastpaca, owne
             try:
                 if metadata["step"] == -1 and not metadata["parents"]:
                     with pytest.raises(Refused, match="erased") as rejection:
-                        super().put(config, checkpoint, metadata, versions)
+                        FastpacaSaver(fastpaca).put(config, checkpoint, metadata, versions)
                     fastpaca.put("chat", metadata=ANA)
                     if not repeats:
                         raise rejection.value
+                with suppress(Refused):
+                    return super().put(config, checkpoint, metadata, versions)
+                # A blind retry of a later checkpoint must not let the run in.
                 return super().put(config, checkpoint, metadata, versions)
             finally:
                 has_tried.set()
@@ -1012,6 +1015,21 @@ def test_a_runs_first_checkpoint_arrives_in_the_middle_of_a_clear(fastpaca, owne
     with nullcontext() if repeats else pytest.raises(Refused, match="erased"):
         graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "chat", **owner}})
     assert (b"Secret" in stored(fastpaca)) == repeats
+
+
+def test_a_wrapper_creates_an_erased_chat_again_at_the_start_of_a_run(fastpaca):
+    class Reviving(FastpacaSaver):
+        def get_tuple(self, config):
+            with suppress(Refused):
+                return super().get_tuple(config)
+            fastpaca.put("chat")
+            return super().get_tuple(config)
+
+    fastpaca.put("chat")
+    fastpaca.erase("chat")
+    config = {"configurable": {"thread_id": "chat"}}
+    graph_of(lambda state: {}, saver := Reviving(fastpaca)).invoke({"notes": ["New"]}, config, durability="exit")
+    assert saved_notes(saver, config) == ["New"]
 
 
 @pytest.mark.parametrize("way", ["sync", "update"])

@@ -438,12 +438,13 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
         merged = metadata_of(config)
         thread = self._thread(thread_id)
         run = thread.fence.updates.carried(config, run_of(config))._replace(miss=miss)
-        with thread.fence.creating(run, (namespace, checkpoint["id"])):
+        put = Put(namespace, parent, checkpoint, metadata, versions)
+        with thread.fence.creating(put, run):
             await self._check_owner(config, writes=True)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
         with writing(thread, has_results=metadata.get("source") != "input"):
-            if await thread.put(self.serde, Put(namespace, parent, checkpoint, metadata, versions), merged, run):
+            if await thread.put(self.serde, put, merged, run):
                 await self._report_pause(saved)
         if not run.key and (run.origin is not None or has_defaults(config)):
             thread.fence.updates.remember_result(saved)
@@ -454,11 +455,10 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
     ) -> None:
         if _framework.only_passes_on(path, writes):
             return
+        await self._check_owner(config, writes=True)
         thread_id, namespace, id = place_of(config)
         thread = self._thread(thread_id)
         run = thread.fence.updates.carried(config, run_of(config))
-        with thread.fence.creating(run):
-            await self._check_owner(config, writes=True)
         # Retry a successful task's writes for longer during an outage. If they were lost, the task would run again.
         with writing(thread, has_results=all(channel != ERROR for channel, _ in writes)):
             if await thread.put_writes(self.serde, (namespace, str(id)), writes, task, path, run):

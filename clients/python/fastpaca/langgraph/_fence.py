@@ -37,6 +37,11 @@ class Put(NamedTuple):
         return self.namespace, self.checkpoint["id"]
 
     @property
+    def root_id(self) -> str | None:
+        """For a subgraph's checkpoint, the ID of the outermost graph's."""
+        return root_of(self.metadata) if self.namespace else None
+
+    @property
     def begins_run(self) -> bool:
         return self.metadata.get("source") == "input"
 
@@ -62,9 +67,9 @@ class Fence:
         if fresh:
             self._origins.originals[self._chat.id, copy_key(metadata) or (SEED, place[0])] = self._mirror.origin
 
-    def remember_run(self, run: Run, origin: str | None = None) -> None:
+    def remember_run(self, run: Run) -> None:
         """Records the first origin that a run meets, also for those of its callers that found this thread empty."""
-        origin = self._origin_of(run) or origin or self._mirror.origin
+        origin = self._origin_of(run) or self._mirror.origin
         for key in run.keys:
             records = self._origins.of_run(key)
             if (key is run.key or self._chat.id in records) and records.get(self._chat.id) is None:
@@ -80,18 +85,23 @@ class Fence:
         self._origins.checkpoints[self._chat.id, place] = REJECTED
 
     @contextmanager
-    def creating(self, run: Run, checkpoint: Place | None = None) -> Iterator[None]:
-        """Surrounds a request that may create the conversation, which the server rejects in the middle of a clear.
+    def creating(self, put: Put, run: Run) -> Iterator[None]:
+        """Surrounds requests that may create the conversation, which the server rejects in the middle of a clear.
 
-        A run then has no origin by which to recognise its later writes, so it is recorded as rejected.
+        A run whose first checkpoint is rejected then has no origin by which to recognise its later writes. So it is
+        recorded as rejected, until a wrapper repeats that very `put`.
         """
+        if not (run.key and put.begins_run) or run.miss or put.root_id:
+            yield
+            return
+        records, attempt = self._origins.of_run(run.key), self._attempt(put, run)
+        if puts[attempt] == REJECTED:
+            puts[attempt] = records[self._chat.id] = None
         try:
             yield
         except Refused as rejection:
-            if rejection.code == "erased" and run.key and not run.miss:
-                self.remember_run(run, REJECTED)
-                if checkpoint:
-                    self.remember_rejected(checkpoint)
+            if rejection.code == "erased" and self._origin_of(run) is None:
+                puts[attempt] = records[self._chat.id] = REJECTED
             raise
 
     def remember_deletion(self, version: int | None) -> None:
@@ -121,12 +131,8 @@ class Fence:
         if metadata.get("source") == "update" and not parent_id:
             # This update has found nothing, whatever other calls with the same task's config have found.
             run = run._replace(key=None)
-        if self._recall(put.place) == REJECTED:
-            # A wrapper repeats the write, and may have created the conversation again.
-            self._forget_rejection(run)
         writer = await self._writer_of(run)
-        root_id = root_of(metadata) if namespace else None
-        if parent_id or root_id or metadata.get("source") == "fork":
+        if parent_id or put.root_id or metadata.get("source") == "fork":
             await self._check_not_erased(writer)
         if parent_id:
             self._mirror.require(namespace, parent_id)
@@ -136,7 +142,7 @@ class Fence:
                 await self._check_not_old(writer)
             return writer, True
         await self._check_not_old(writer)
-        if root_id and self._is_lost(("", root_id)):
+        if put.root_id and self._is_lost(("", put.root_id)):
             raise erased(self._chat.id)
         if is_copy(metadata, new_versions):
             self._check_original(namespace, metadata, writer)
@@ -165,8 +171,7 @@ class Fence:
     async def bind(self, writer: Run) -> None:
         """Begins an empty thread before a write. A run or an update that has met no origin yet gets the current one."""
         if self._mirror.entries.is_empty:
-            with self.creating(writer):
-                await self._mirror.entries.begin()
+            await self._mirror.entries.begin()
             if self.deleted_at is not None:
                 await self._chat.check_generation(self.deleted_at)
         elif writer.is_unbound:
@@ -284,11 +289,6 @@ class Fence:
         if not run.key or run.origin == self._mirror.origin:
             origins.insert(len(run.callers), run.origin)
         return next((origin for origin in origins if origin is not None), None)
-
-    def _forget_rejection(self, run: Run) -> None:
-        for records in map(self._origins.of_run, run.keys):
-            if records.get(self._chat.id) == REJECTED:
-                records[self._chat.id] = None
 
     def _remember(self, key: Hashable) -> None:
         self._origins.checkpoints[self._chat.id, key] = self._mirror.origin

@@ -266,8 +266,13 @@ class Thread:
             self._mirror.saved[put.place].is_loaded = True
             return self._is_paused(put.place)
 
+        async def work_or_reject(values: Values) -> bool:
+            # Record a rejection under the lock, before the run's next write takes it.
+            with self.fence.creating(put, run):
+                return await work(values)
+
         try:
-            return await self._run(serde, work)
+            return await self._run(serde, work_or_reject)
         except Refused as rejection:
             if rejection.code == "erased":
                 await self._discard(serde, put.place)
