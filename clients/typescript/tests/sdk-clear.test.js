@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { history } from "fastpaca/ai-sdk";
+import { enqueue, history } from "fastpaca/ai-sdk";
 
 import { App, calls, says, texts } from "./sdk-app.js";
 import { all, before, fp, warnings } from "./support.js";
@@ -73,4 +73,49 @@ for (const action of ["a message", "a regenerate"])
     assert.equal(page.errors.at(-1), "erased");
     options.since = (await history(fp, app.id)).version;
     await assertBeginsAnew(app);
+  });
+
+const secret = { id: "secret", role: "user", parts: [{ type: "text", text: "Secret" }] };
+
+/** Loses the response to the first request that contains "Secret", and runs `action` before the client repeats it. */
+function losingResponse(t, action) {
+  const { fetch } = globalThis;
+  let isLost = false;
+  t.mock.method(globalThis, "fetch", async (url, init) => {
+    const response = await fetch(url, init);
+    if (isLost || !String(init?.body).includes("Secret")) return response;
+    isLost = true;
+    await action();
+    throw new TypeError("fetch failed");
+  });
+}
+
+for (const [owner, options] of Object.entries({ "no owner": {}, "an owner": { owned_by: { user: "ana" } } }))
+  for (const [what, earlier, send] of [
+    ["a first message", [], (app) => app.post({ id: app.id, message: secret }).then((response) => response.text())],
+    ["a queued message", ["Hello"], (app) => enqueue(fp, { id: app.id, message: secret }, options)],
+  ])
+    test(`the retry of ${what} is stored once, and stays out of a cleared chat: ${owner}`, async (t) => {
+      for (const clears of [false, true]) {
+        const app = new App([], { options });
+        for (const text of earlier) await (await app.page()).ask(text);
+        await app.settled();
+        losingResponse(t, () => clears && fp.conversation(app.id, options).clear());
+        await (clears ? assert.rejects(send(app), { code: "erased" }) : send(app));
+        t.mock.restoreAll();
+        assert.equal(texts(await app.stored()).filter((text) => text === "Secret").length, clears ? 0 : 1);
+      }
+    });
+
+for (const later of [[], ["New"]])
+  test(`with \`since\`, a first message stays out after its duplicate and a clear: ${later.length} new`, async (t) => {
+    const app = new App([], { options: { since: 0 } });
+    const overtake = async () => {
+      await (await app.post({ id: app.id, message: secret })).text();
+      await app.chat.clear();
+      for (const text of later) await app.chat.append({ ...secret, id: "new", parts: [{ type: "text", text }] });
+    };
+    before(t, /\/sync$/, overtake);
+    await assert.rejects(app.post({ id: app.id, message: secret }), { code: "erased" });
+    assert.deepEqual(texts(await app.stored()), later);
   });

@@ -2,6 +2,7 @@
 
 import type { Fastpaca } from "../client.js";
 import { knownZone } from "../data/times.js";
+import { Generation } from "../http/generation.js";
 import { owned, OwnerOptions } from "../http/owner.js";
 import { estimatorFor } from "../model-call/room.js";
 import { invalid, newUserMessage } from "./message.js";
@@ -41,6 +42,9 @@ export async function enqueue(
   if (reserved) throw invalid(`metadata.${reserved} is reserved for the Python adapters`);
   checkLinks([message], body.id);
   const options = { format: "ai-sdk", if_replying: "queue", estimator: estimatorFor(nameOf(model)) } as const;
-  const stored = await owned(client, body.id, rest).append(body.id, message, options);
+  client = owned(client, body.id, rest);
+  // A retry after a lost response must not store the message again if the chat was cleared meanwhile.
+  const generation = new Generation(client.http, body.id, (await client.get(body.id)).version);
+  const stored = await generation.write((if_version) => client.append(body.id, message, { ...options, if_version }));
   return "queued" in stored ? { queued: stored.queued } : {};
 }

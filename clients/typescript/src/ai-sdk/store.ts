@@ -95,6 +95,8 @@ export class Store {
     private readonly body: TurnBody,
     private readonly conversation: Conversation | undefined,
     private readonly options: StoreOptions,
+    /** Creates the missing chat without a message, and returns its version. */
+    private readonly createChat: () => Promise<number>,
   ) {}
 
   private get sent(): UIMessage[] {
@@ -279,9 +281,12 @@ export class Store {
     const unloaded = rewind && sent.length <= LOOKUPS_MAX ? await this.newestUnseen() : undefined;
     if (unloaded) return this.sync([unloaded.message, ...(await this.unshown(unloaded)), ...rest], { rewind });
     const base_version = this.conversation?.version;
-    // The sync of a missing chat has no `if_version`, so it must not rewind what another request has stored since.
-    if (base_version === undefined) return this.sync(rest);
-    return this.sync(rest, rewind && sent.length <= LOOKUPS_MAX ? { rewind } : { base_version, partial: true });
+    return this.sync(
+      rest,
+      base_version === undefined || (rewind && sent.length <= LOOKUPS_MAX)
+        ? { rewind }
+        : { base_version, partial: true },
+    );
   }
 
   /**
@@ -467,7 +472,8 @@ export class Store {
   private async sync(list: UIMessage[], options: SyncOptions = {}): Promise<Newest & { appended: number[] }> {
     const { create, if_replying, estimator } = this.options;
     checkLinks(list, this.body.id);
-    const if_version = this.conversation?.version;
+    // Even the first message needs an `if_version`, or a retry after a lost response could store it in a cleared chat.
+    const if_version = this.conversation?.version ?? (await this.createChat());
     const {
       version,
       appended,

@@ -230,6 +230,12 @@ export async function turn<T extends Tools | undefined = undefined>(
   const shortcut = new Shortcut(client, body, storing);
   // A version of the conversation to which the turn belongs. After a clear, the body may contain erased messages.
   let belongsTo = since;
+  const createChat = async (): Promise<number> => {
+    await owner?.check(create);
+    const { created, version } = owner?.creation ?? (await client.sync(chat.id, [], { create, format: "ai-sdk" }));
+    if (!created && belongsTo !== undefined) await checkGeneration(client.http, chat.id, belongsTo);
+    return (belongsTo = version);
+  };
   const store = async (): Promise<Stored> => {
     const { end } = client.recent.get(chat.id);
     const found = await chat
@@ -239,12 +245,12 @@ export async function turn<T extends Tools | undefined = undefined>(
     const version = found?.version ?? 0;
     if (belongsTo !== undefined && (found ? version > belongsTo : belongsTo > 0))
       await checkGeneration(client.http, chat.id, belongsTo);
-    belongsTo = found?.version;
+    belongsTo = found?.version ?? belongsTo;
     const conversation = found && (await withSettings(chat, settings, found));
     if (conversation && create.policy !== settings.policy) warnOfDefaultPolicy(client, conversation);
     const wasOvertaken = end !== undefined && end.version !== conversation?.version;
     client.recent.update(chat.id, { end: undefined, wasOvertaken, calls: undefined });
-    return new Store(client, body, conversation, storing).run();
+    return new Store(client, body, conversation, storing, createChat).run();
   };
 
   for (let attempt = 1; ; attempt++) {

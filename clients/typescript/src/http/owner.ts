@@ -3,7 +3,7 @@
 
 import { Id, isMissing } from "../data/ids.js";
 import { encode, isEqual } from "../data/json.js";
-import type { Conversation, Metadata, Settings } from "../types.js";
+import type { Conversation, Metadata, Settings, Synced } from "../types.js";
 import { Http, isRefused, path, Refused } from "./transport.js";
 
 export interface OwnerOptions {
@@ -37,6 +37,8 @@ export class Owner<Client extends { http: Http }> {
   readonly client: Client;
   private readonly http: Http;
   private readonly path: string;
+  /** The response to the request with which a check has created the conversation, if any. */
+  creation?: Synced;
   private isChecked = false;
 
   /**
@@ -108,9 +110,12 @@ export class Owner<Client extends { http: Http }> {
     const body = { format: "openai-chat", messages: [], create: this.addTo(settings) };
     // Ignore `moved_on`, which means that another writer has stored a message since the check.
     const synced = await this.http
-      .json<{ created?: true }>("POST", `${this.path}/sync`, body)
+      .json<Synced>("POST", `${this.path}/sync`, body)
       .catch((error) => (isRefused(error, "moved_on") ? undefined : Promise.reject(error)));
-    if (synced?.created) this.isChecked = true;
+    if (synced?.created) {
+      this.isChecked = true;
+      this.creation = synced;
+    }
     await this.check();
   }
 
