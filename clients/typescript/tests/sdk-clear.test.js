@@ -107,15 +107,24 @@ for (const [owner, options] of Object.entries({ "no owner": {}, "an owner": { ow
       }
     });
 
-for (const later of [[], ["New"]])
-  test(`with \`since\`, a first message stays out after its duplicate and a clear: ${later.length} new`, async (t) => {
-    const app = new App([], { options: { since: 0 } });
-    const overtake = async () => {
-      await (await app.post({ id: app.id, message: secret })).text();
-      await app.chat.clear();
-      for (const text of later) await app.chat.append({ ...secret, id: "new", parts: [{ type: "text", text }] });
-    };
-    before(t, /\/sync$/, overtake);
-    await assert.rejects(app.post({ id: app.id, message: secret }), { code: "erased" });
-    assert.deepEqual(texts(await app.stored()), later);
-  });
+test("a queued message needs one write, however often the chat changes", async (t) => {
+  const app = new App([]);
+  await (await app.page()).ask("Hello");
+  await app.settled();
+  let writes = 0;
+  before(t, /^POST .*\/events$/, () => app.chat.update({ metadata: { writes: ++writes } }), 3);
+  await app.enqueue("Next");
+  assert.deepEqual([writes, texts(await app.stored()).at(-1)], [1, "Next"]);
+});
+
+test("with `since`, a first message stays out of a chat that is begun, cleared and begun again during its turn", async (t) => {
+  const app = new App([], { options: { since: 0 } });
+  const overtake = async () => {
+    await (await app.post({ id: app.id, message: secret })).text();
+    await app.chat.clear();
+    await app.chat.append({ ...secret, id: "new", parts: [{ type: "text", text: "New" }] });
+  };
+  before(t, /\/sync$/, overtake);
+  await assert.rejects(app.post({ id: app.id, message: secret }), { code: "erased" });
+  assert.deepEqual(texts(await app.stored()), ["New"]);
+});

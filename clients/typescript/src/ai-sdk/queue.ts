@@ -4,7 +4,9 @@ import type { Fastpaca } from "../client.js";
 import { knownZone } from "../data/times.js";
 import { Generation } from "../http/generation.js";
 import { owned, OwnerOptions } from "../http/owner.js";
+import { path, randomId } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
+import type { Appended, Queued } from "../types.js";
 import { invalid, newUserMessage } from "./message.js";
 import { nameOf } from "./room.js";
 import { checkLinks, isMessage, messagesOf, TurnBody } from "./store.js";
@@ -41,10 +43,15 @@ export async function enqueue(
   const reserved = ADAPTER_KEYS.find((key) => key in Object(message.metadata));
   if (reserved) throw invalid(`metadata.${reserved} is reserved for the Python adapters`);
   checkLinks([message], body.id);
-  const options = { format: "ai-sdk", if_replying: "queue", estimator: estimatorFor(nameOf(model)) } as const;
+  const estimator = estimatorFor(nameOf(model));
+  const append = { format: "ai-sdk", if_replying: "queue", estimator, event: message, idempotency_key: randomId() };
   client = owned(client, body.id, rest);
-  // A retry after a lost response must not store the message again if the chat was cleared meanwhile.
-  const generation = new Generation(client.http, body.id, (await client.get(body.id)).version);
-  const stored = await generation.write((if_version) => client.append(body.id, message, { ...options, if_version }));
+  // A retry after a lost response must not store the message again in a cleared chat. Only retries are conditional, so
+  // that other writers neither delay nor reorder messages.
+  const { http } = client;
+  const generation = new Generation(http, body.id, (await client.get(body.id)).version);
+  const stored = await generation.write((if_version) =>
+    http.json<Appended | Queued>("POST", path(body.id, "/events"), append, { retryBody: { ...append, if_version } }),
+  );
   return "queued" in stored ? { queued: stored.queued } : {};
 }

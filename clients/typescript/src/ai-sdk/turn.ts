@@ -232,8 +232,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   let belongsTo = since;
   const createChat = async (): Promise<number> => {
     await owner?.check(create);
-    const { created, version } = owner?.creation ?? (await client.sync(chat.id, [], { create, format: "ai-sdk" }));
-    if (!created && belongsTo !== undefined) await checkGeneration(client.http, chat.id, belongsTo);
+    const { version } = owner?.creation ?? (await client.sync(chat.id, [], { create, format: "ai-sdk" }));
     return (belongsTo = version);
   };
   const store = async (): Promise<Stored> => {

@@ -140,9 +140,17 @@ export class Http {
       headers: given,
       signal,
       waitMs = 0,
-    }: { patience?: RetryBudget; headers?: object; signal?: AbortSignal | null; waitMs?: number } = {},
+      retryBody,
+    }: {
+      patience?: RetryBudget;
+      headers?: object;
+      signal?: AbortSignal | null;
+      waitMs?: number;
+      /** Replaces `body` after a failed attempt, which the server may have applied. */
+      retryBody?: object;
+    } = {},
   ): Promise<T> {
-    const text = typeof body === "object" ? encode(body) : body;
+    let text = typeof body === "object" ? encode(body) : body;
     const headers = { ...given, ...(text !== undefined && { "content-type": "application/json" }) };
     const attemptMs = patience?.attemptMs ?? (this.urls.length > 1 ? FAILOVER_MS : RESPONSE_MAX_MS);
     // Extend the timeout by a long poll's wait if the first attempt would otherwise time out before the wait ends.
@@ -163,6 +171,7 @@ export class Http {
         return await confirmed(method, this.urls[node], path, response);
       } catch (error) {
         if (!this.mayRetry(error)) throw error;
+        if (retryBody) text = encode(retryBody);
         const pauseMs = this.failOver(node, ++failures, error);
         if (deadline ? Date.now() > deadline : failures === this.attemptsMax) throw error;
         await sleep(deadline ? Math.min(pauseMs, URGENT_PAUSE_MAX_MS) : pauseMs);
