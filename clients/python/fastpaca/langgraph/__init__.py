@@ -443,7 +443,7 @@ class FastpacaSaver(BaseCheckpointSaver[Any]):
             await self._check_owner(config, writes=True)
         # Retry for longer during an outage, because the checkpoint may be the only record of finished tasks. The
         # checkpoint of a run's input is the exception: no task has run yet.
-        with writing(thread, has_results=metadata.get("source") != "input"):
+        with writing(thread, has_results=not put.begins_run):
             if await thread.put(self.serde, put, merged, run):
                 await self._report_pause(saved)
         if not run.key and (run.origin is not None or has_defaults(config)):

@@ -47,9 +47,10 @@ class Put(NamedTuple):
 
 
 class Fence:
-    """Compares the origin of a write with that of one thread's mirror. The caller holds the thread's lock.
+    """Compares the origin of a write with that of one thread's mirror.
 
-    If the mirror is out of date, the server rejects the write, and the caller repeats its checks with a new one.
+    The caller holds the thread's lock, except for `creating` and `remember_rejected`. If the mirror is out of date, the
+    server rejects the write, and the caller repeats its checks with a new one.
     """
 
     def __init__(self, mirror: Mirror, origins: Origins) -> None:
