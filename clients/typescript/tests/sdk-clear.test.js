@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { enqueue, history } from "fastpaca/ai-sdk";
 
@@ -90,31 +91,95 @@ function losingResponse(t, action) {
   });
 }
 
+/** Fails the first request that contains "Secret", and returns a function that delivers that request after all. */
+function delayingRequest(t) {
+  const { fetch } = globalThis;
+  let deliver;
+  t.mock.method(globalThis, "fetch", async (url, init) => {
+    if (deliver || !String(init?.body).includes("Secret")) return fetch(url, init);
+    deliver = () => fetch(url, { ...init, signal: undefined });
+    return new Response("", { status: 504 });
+  });
+  return () => deliver();
+}
+
+async function appWith(earlier, options) {
+  const app = new App([], { options });
+  for (const text of earlier) await (await app.page()).ask(text);
+  await app.settled();
+  return app;
+}
+
+const post = (app) => app.post({ id: app.id, message: secret }).then((response) => response.text());
+const countSecrets = async (app) => texts(await app.stored()).filter((text) => text === "Secret").length;
+
 for (const [owner, options] of Object.entries({ "no owner": {}, "an owner": { owned_by: { user: "ana" } } }))
   for (const [what, earlier, send] of [
-    ["a first message", [], (app) => app.post({ id: app.id, message: secret }).then((response) => response.text())],
+    ["a first message", [], post],
+    ["a later message", ["Hello"], post],
     ["a queued message", ["Hello"], (app) => enqueue(fp, { id: app.id, message: secret }, options)],
-  ])
+  ]) {
+    const clear = (app) => fp.conversation(app.id, options).clear();
+
     test(`the retry of ${what} is stored once, and stays out of a cleared chat: ${owner}`, async (t) => {
       for (const clears of [false, true]) {
-        const app = new App([], { options });
-        for (const text of earlier) await (await app.page()).ask(text);
-        await app.settled();
-        losingResponse(t, () => clears && fp.conversation(app.id, options).clear());
+        const app = await appWith(earlier, options);
+        losingResponse(t, () => clears && clear(app));
         await (clears ? assert.rejects(send(app), { code: "erased" }) : send(app));
         t.mock.restoreAll();
-        assert.equal(texts(await app.stored()).filter((text) => text === "Secret").length, clears ? 0 : 1);
+        assert.equal(await countSecrets(app), clears ? 0 : 1);
       }
     });
 
-test("a queued message needs one write, however often the chat changes", async (t) => {
-  const app = new App([]);
-  await (await app.page()).ask("Hello");
-  await app.settled();
+    test(`an attempt to store ${what} arrives after its retry and a clear: ${owner}`, async (t) => {
+      const app = await appWith(earlier, options);
+      const deliver = delayingRequest(t);
+      await send(app);
+      await app.settled();
+      await clear(app);
+      assert.equal((await deliver()).status, 409);
+      assert.equal(await countSecrets(app), 0);
+    });
+
+    test(`${what} that is sent after a clear survives a failed attempt: ${owner}`, async (t) => {
+      const app = await appWith(earlier, options);
+      await clear(app);
+      delayingRequest(t);
+      await send(app);
+      assert.equal(await countSecrets(app), 1);
+    });
+  }
+
+test("a queued message needs at most four writes, however often the chat changes", async (t) => {
+  const app = await appWith(["Hello"]);
   let writes = 0;
-  before(t, /^POST .*\/events$/, () => app.chat.update({ metadata: { writes: ++writes } }), 3);
+  before(t, /^POST .*\/events$/, () => app.chat.update({ metadata: { writes: ++writes } }), Infinity);
   await app.enqueue("Next");
-  assert.deepEqual([writes, texts(await app.stored()).at(-1)], [1, "Next"]);
+  assert.deepEqual([writes, texts(await app.stored()).at(-1)], [4, "Next"]);
+});
+
+test("the plain append of a queued message to a busy chat is not repeated after a clear", async (t) => {
+  const app = await appWith(["Hello"]);
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, "fetch", async (url, init) => {
+    if (!String(init?.body).includes("Secret")) return fetch(url, init);
+    await app.chat.update({ metadata: { progress: crypto.randomUUID() } });
+    const response = await fetch(url, init);
+    if (!response.ok) return response;
+    await app.chat.clear();
+    return new Response("", { status: 504 });
+  });
+  await assert.rejects(app.enqueue("Secret"), { status: 504 });
+  assert.equal(await countSecrets(app), 0);
+});
+
+test("queued messages keep their order if the first one is slow", async (t) => {
+  const app = await appWith(["Hello"]);
+  let second;
+  before(t, /^POST .*\/events$/, () => ((second = app.enqueue("Second")), sleep(100)));
+  await app.enqueue("First");
+  await second;
+  assert.deepEqual(texts(await app.stored()).slice(-2), ["First", "Second"]);
 });
 
 test("with `since`, a first message stays out of a chat that is begun, cleared and begun again during its turn", async (t) => {

@@ -17,6 +17,8 @@ import type { TurnOptions } from "./turn.js";
  * that a message with its key had already passed the application's guards.
  */
 const ADAPTER_KEYS = ["langchain", "openai_agents", "pydantic_ai"];
+/** After this many conflicts, the chat counts as too busy for a conditional write. */
+const CONFLICTS_MAX = 3;
 
 /**
  * Queues the last message of the body. It joins the transcript once the open reply has ended and no tool call awaits a
@@ -44,14 +46,28 @@ export async function enqueue(
   if (reserved) throw invalid(`metadata.${reserved} is reserved for the Python adapters`);
   checkLinks([message], body.id);
   const estimator = estimatorFor(nameOf(model));
-  const append = { format: "ai-sdk", if_replying: "queue", estimator, event: message, idempotency_key: randomId() };
-  client = owned(client, body.id, rest);
-  // A retry after a lost response must not store the message again in a cleared chat. Only retries are conditional, so
-  // that other writers neither delay nor reorder messages.
-  const { http } = client;
-  const generation = new Generation(http, body.id, (await client.get(body.id)).version);
-  const stored = await generation.write((if_version) =>
-    http.json<Appended | Queued>("POST", path(body.id, "/events"), append, { retryBody: { ...append, if_version } }),
-  );
+  const stored = await store(owned(client, body.id, rest), body.id, { event: message, estimator });
   return "queued" in stored ? { queued: stored.queued } : {};
+}
+
+/**
+ * Appends a message so that it cannot be stored both before and after a clear. Each attempt is conditional, because one
+ * that has timed out may still arrive. A busy chat would reject those forever, so it gets a single plain attempt.
+ */
+async function store(client: Fastpaca, id: string, fields: object): Promise<Appended | Queued> {
+  const { http, recent } = client;
+  const url = path(id, "/events");
+  const append = { ...fields, format: "ai-sdk", if_replying: "queue", idempotency_key: randomId() };
+  const generation = new Generation(http, id, (await client.get(id)).version);
+  let conflicts = 0;
+  const write = () =>
+    generation.write<Appended | Queued>((if_version) =>
+      conflicts++ < CONFLICTS_MAX
+        ? http.json("POST", url, { ...append, if_version })
+        : http.json("POST", url, append, { atMostOnce: true }),
+    );
+  // Wait for the previous message. Two writes that overlap would conflict, and be stored in any order.
+  const stored = Promise.resolve(recent.get(id).enqueued).then(write, write);
+  recent.update(id, { enqueued: stored });
+  return stored;
 }

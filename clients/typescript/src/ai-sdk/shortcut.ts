@@ -4,12 +4,15 @@
 
 import type { Fastpaca } from "../client.js";
 import { digest } from "../data/json.js";
-import { Refused } from "../http/transport.js";
+import { Refused, wasResent } from "../http/transport.js";
 import type { Outcome } from "../types.js";
 import { newUserMessage } from "./message.js";
 import { checkLinks, isMessage, messagesOf, Stored, StoreOptions, TurnBody } from "./store.js";
 
 export class Shortcut {
+  /** If `take` has failed after a lost response, the version at which it may have stored the message. */
+  mayBeStoredAt?: number;
+
   constructor(
     private readonly client: Fastpaca,
     private readonly body: TurnBody,
@@ -48,8 +51,10 @@ export class Shortcut {
       });
       return deduped ? undefined : { version, seq, message };
     } catch (error) {
-      if (error instanceof Refused && [404, 409].includes(error.status)) return undefined;
-      throw error;
+      if (!(error instanceof Refused && [404, 409].includes(error.status))) throw error;
+      // If a clear came before the first attempt, this is the first version of the new chat, so the turn goes on.
+      if (wasResent(error)) this.mayBeStoredAt = end.version + 1;
+      return undefined;
     }
   }
 

@@ -237,6 +237,7 @@ export async function turn<T extends Tools | undefined = undefined>(
   };
   const store = async (): Promise<Stored> => {
     const { end } = client.recent.get(chat.id);
+    belongsTo ??= shortcut.mayBeStoredAt;
     const found = await chat
       .get()
       .catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));

@@ -80,6 +80,13 @@ export function isRefused(error: unknown, ...codes: string[]): error is Refused 
   return error instanceof Refused && codes.includes(error.code);
 }
 
+const resent = new WeakSet<Refused>();
+
+/** Whether a rejection was the response to a retry, so that the server may have applied an earlier attempt. */
+export function wasResent(rejection: Refused): boolean {
+  return resent.has(rejection);
+}
+
 export class Http {
   /**
    * The index of the URL that receives streams, and requests for which no leader is known. The index advances when that
@@ -140,23 +147,24 @@ export class Http {
       headers: given,
       signal,
       waitMs = 0,
-      retryBody,
+      atMostOnce = false,
     }: {
       patience?: RetryBudget;
       headers?: object;
       signal?: AbortSignal | null;
       waitMs?: number;
-      /** Replaces `body` after a failed attempt, which the server may have applied. */
-      retryBody?: object;
+      /** Prevents a retry after a failed attempt that the server may have applied, or may still apply. */
+      atMostOnce?: boolean;
     } = {},
   ): Promise<T> {
-    let text = typeof body === "object" ? encode(body) : body;
+    const text = typeof body === "object" ? encode(body) : body;
     const headers = { ...given, ...(text !== undefined && { "content-type": "application/json" }) };
     const attemptMs = patience?.attemptMs ?? (this.urls.length > 1 ? FAILOVER_MS : RESPONSE_MAX_MS);
     // Extend the timeout by a long poll's wait if the first attempt would otherwise time out before the wait ends.
     const longPollMs = waitMs >= attemptMs ? Math.min(waitMs, WAIT_MAX_MS) : 0;
     const deadline = patience && Date.now() + patience.totalMs;
     const conversation = this.urls.length > 1 && /^\/v1\/conversations\/([^/?]+)/.exec(path)?.[1];
+    let mayBeApplied = false;
     for (let failures = 0; ;) {
       signal?.throwIfAborted();
       const node = (conversation ? this.leaders.choose(conversation) : undefined) ?? this.node;
@@ -170,9 +178,11 @@ export class Http {
         if (conversation) this.leaders.learn(node, conversation, response.headers);
         return await confirmed(method, this.urls[node], path, response);
       } catch (error) {
+        if (mayBeApplied && error instanceof Refused) resent.add(error);
         if (!this.mayRetry(error)) throw error;
-        if (retryBody) text = encode(retryBody);
         const pauseMs = this.failOver(node, ++failures, error);
+        mayBeApplied ||= !(error instanceof Refused && error.status === 429);
+        if (mayBeApplied && atMostOnce) throw error;
         if (deadline ? Date.now() > deadline : failures === this.attemptsMax) throw error;
         await sleep(deadline ? Math.min(pauseMs, URGENT_PAUSE_MAX_MS) : pauseMs);
       } finally {
