@@ -131,6 +131,9 @@ class Chat(AsyncConversation[Any]):
     def signal(self) -> Signal:
         return self._http.runtime.signal()
 
+    async def sleep(self, seconds: float) -> None:
+        await self._http.runtime.sleep(seconds)
+
     async def read(self, resource: str, **query: Any) -> Json:
         return await self._http.json("GET", path(self.id, resource), **query)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Hashable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, NamedTuple
@@ -12,15 +13,21 @@ from .._http import Refused
 from .._http.errors import ignoring
 from ._framework import begins_empty, copy_key, is_copy, is_seed, root_of
 from ._mirror import Mirror
-from ._origins import Identity, Origins, Run, deleted, erased, puts
+from ._origins import Identity, Origins, Rejection, Run, deleted, erased, puts
 from ._saved import Place
 from ._steps import Reader
 from ._updates import Updates
 
-# Stands for the origin of a checkpoint or run whose write was rejected because of a clear. No thread has it.
+# Stands for the origin of a checkpoint that was rejected because of a clear. No thread has it.
 REJECTED = "rejected"
 # Marks the record of a checkpoint that the application has built itself.
 SEED = "seed"
+# How long a run's writes wait for a wrapper to repeat its rejected first checkpoint.
+REPEAT_SECONDS = 1
+
+
+class Undecided(Exception):
+    """The run's first checkpoint was rejected, but a wrapper may repeat it. See `Fence.await_repeat`."""
 
 
 class Put(NamedTuple):
@@ -49,8 +56,8 @@ class Put(NamedTuple):
 class Fence:
     """Compares the origin of a write with that of one thread's mirror.
 
-    The caller holds the thread's lock, except for `creating` and `remember_rejected`. If the mirror is out of date, the
-    server rejects the write, and the caller repeats its checks with a new one.
+    The caller holds the thread's lock, except for `creating`, `await_repeat` and `remember_rejected`. If the mirror is
+    out of date, the server rejects the write, and the caller repeats its checks with a new one.
     """
 
     def __init__(self, mirror: Mirror, origins: Origins) -> None:
@@ -81,6 +88,8 @@ class Fence:
         if not writer.key:
             self.updates.remember_step(put.checkpoint["id"], self._mirror.origin)
         self.remember_run(writer)
+        if writer.key:
+            self._origins.rejections_of(writer.key).pop(self._chat.id, None)
 
     def remember_rejected(self, place: Place) -> None:
         self._origins.checkpoints[self._chat.id, place] = REJECTED
@@ -90,20 +99,26 @@ class Fence:
         """Surrounds requests that may create the conversation, which the server rejects in the middle of a clear.
 
         A run whose first checkpoint is rejected then has no origin by which to recognise its later writes. So it is
-        recorded as rejected, until a wrapper repeats that very `put`.
+        recorded as rejected, until a wrapper's repeat of that `put` is stored.
         """
-        if not (run.key and put.begins_run) or run.miss or put.root_id:
-            yield
-            return
-        records, attempt = self._origins.of_run(run.key), self._attempt(put, run)
-        if puts[attempt] == REJECTED:
-            puts[attempt] = records[self._chat.id] = None
         try:
             yield
-        except Refused as rejection:
-            if rejection.code == "erased" and self._origin_of(run) is None:
-                puts[attempt] = records[self._chat.id] = REJECTED
+        except Refused as error:
+            is_first = put.begins_run and not (run.miss or put.root_id)
+            if error.code == "erased" and run.key and is_first and self._origin_of(run) is None:
+                rejection = Rejection(put.checkpoint["id"], time.monotonic() + REPEAT_SECONDS)
+                self._origins.rejections_of(run.key)[self._chat.id] = rejection
             raise
+
+    async def await_repeat(self, run: Run) -> None:
+        """Waits until a run's rejected first checkpoint is stored after all, or raises.
+
+        The run's other writes must not be dropped meanwhile: if it continues, a `DeltaChannel` needs them.
+        """
+        while rejection := self._rejection_of(run):
+            if time.monotonic() > rejection.until:
+                raise erased(self._chat.id)
+            await self._chat.sleep(0.01)
 
     def remember_deletion(self, version: int | None) -> None:
         deleted[self._chat.id, self._mirror.origin] = version
@@ -132,7 +147,7 @@ class Fence:
         if metadata.get("source") == "update" and not parent_id:
             # This update has found nothing, whatever other calls with the same task's config have found.
             run = run._replace(key=None)
-        writer = await self._writer_of(run)
+        writer = await self._writer_of(run, checkpoint["id"])
         if parent_id or put.root_id or metadata.get("source") == "fork":
             await self._check_not_erased(writer)
         if parent_id:
@@ -167,7 +182,8 @@ class Fence:
 
     def seems_late(self, place: Place, run: Run) -> bool:
         """Whether the mirror suggests that a task's writes come from before a clear."""
-        return self._has_other_origin(self._origin_of(run)) or self._is_lost(place) or self._is_lost_step(place)
+        is_old = self._rejection_of(run) is not None or self._has_other_origin(self._origin_of(run))
+        return is_old or self._is_lost(place) or self._is_lost_step(place)
 
     async def bind(self, writer: Run) -> None:
         """Begins an empty thread before a write. A run or an update that has met no origin yet gets the current one."""
@@ -200,7 +216,12 @@ class Fence:
         """Whether a run or an update repeats a `put` that had this origin, other than after `delete_thread`."""
         return bool(run.key or run.origin is not None) and origin is not None and not await self._is_deleted(origin)
 
-    async def _writer_of(self, run: Run) -> Run:
+    def _rejection_of(self, run: Run) -> Rejection | None:
+        return next(filter(None, (self._origins.rejections_of(key).get(self._chat.id) for key in run.keys)), None)
+
+    async def _writer_of(self, run: Run, checkpoint_id: str | None = None) -> Run:
+        if (rejection := self._rejection_of(run)) and rejection.checkpoint_id != checkpoint_id:
+            raise Undecided
         if run.is_wrapped and await self._is_deleted(run.origin):
             # The wrapper trims the history with `delete_thread`.
             run = run._replace(origin=None)

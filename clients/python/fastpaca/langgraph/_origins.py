@@ -62,6 +62,14 @@ class Run(NamedTuple):
         return (*self.callers, self.key) if self.key else self.callers
 
 
+class Rejection(NamedTuple):
+    """A run's first checkpoint, which the server has rejected because the conversation was erased."""
+
+    checkpoint_id: str
+    # The `time.monotonic()` until which a wrapper is expected to repeat it.
+    until: float
+
+
 class Identity:
     """A key that matches only this very object. It keeps the object alive, so that no other gets its `id`."""
 
@@ -101,6 +109,8 @@ class Records(Generic[T]):
 # The origin of each conversation that a run has read, which is `None` until the thread has one. The records are kept
 # while the run exists, however long that is. All savers share them, because a wrapper may choose one for each call.
 runs = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, str | None]]]()
+# The rejected first checkpoints, by the same keys.
+rejections = WeakKeyDictionary[Callable[..., object], dict[Hashable, dict[str, Rejection]]]()
 # The version at which a saver has deleted all checkpoints, by conversation and origin.
 deleted = Records[int](RECENT_MAX)
 # The origin under which a saver has tried to store a checkpoint, by URLs, conversation, its ID's string and `Run.miss`.
@@ -120,6 +130,9 @@ class Origins:
     def of_run(self, run: RunKey) -> dict[str, str | None]:
         """Returns a run's records by conversation. The caller may change them."""
         return runs.setdefault(run.writer, {}).setdefault((self.urls, run.call), {})
+
+    def rejections_of(self, run: RunKey) -> dict[str, Rejection]:
+        return rejections.setdefault(run.writer, {}).setdefault((self.urls, run.call), {})
 
 
 def erased(conversation: str) -> Refused:

@@ -35,7 +35,7 @@ from ._entries import (
     WritesDetail,
     new_key,
 )
-from ._fence import Fence, Put
+from ._fence import Fence, Put, Undecided
 from ._framework import (
     INTERRUPT,
     Transcript,
@@ -126,6 +126,13 @@ class Thread:
         finally:
             self._lock.release()
             self._unlocked.notify()
+
+    async def _write(self, serde: Serde, work: Callable[[Values], Awaitable[T]], run: Run) -> T:
+        """Like `_run`, for a write that may have to wait for its run's first checkpoint."""
+        while True:
+            with suppress(Undecided):
+                return await self._run(serde, work)
+            await self.fence.await_repeat(run)
 
     def _is_paused(self, place: Place) -> bool:
         """Whether the graph is paused at this checkpoint: both the checkpoint and an interrupt for it are stored.
@@ -242,14 +249,24 @@ class Thread:
             self._mirror.entries.metadata = present(**metadata)
             await self.fence.bind(await self.fence.check_start(run))
 
-        await self._run(serde, work)
+        await self._write(serde, work, run)
 
     async def put(self, serde: Serde, put: Put, conversation_metadata: Mapping[str, Any], run: Run) -> bool:
         """Stores a checkpoint. Returns whether an interrupt is already stored for it, so that the graph is paused."""
         namespace, parent_id, checkpoint, metadata, new_versions = put
+        # Whether a rejection calls for `_discard`. A run needs that only if the fence has rejected the checkpoint for
+        # good. After any other rejection, a wrapper may repeat the `put`, and the run then needs all its writes.
+        discards = False
 
         async def work(values: Values) -> bool:
-            writer, keeps_parent = await self.fence.check_put(put, run)
+            nonlocal discards
+            discards = True
+            try:
+                writer, keeps_parent = await self.fence.check_put(put, run)
+            except Undecided:
+                discards = False
+                raise
+            discards = not writer.key
             if self._mirror.entries.is_head_due:
                 self._put_head(values)
             self._mirror.entries.metadata = present(**conversation_metadata)
@@ -272,9 +289,9 @@ class Thread:
                 return await work(values)
 
         try:
-            return await self._run(serde, work_or_reject)
+            return await self._write(serde, work_or_reject, run)
         except Refused as rejection:
-            if rejection.code == "erased":
+            if rejection.code == "erased" and discards:
                 await self._discard(serde, put.place)
             raise
 
@@ -338,10 +355,10 @@ class Thread:
         # Send special writes, which have negative indexes, without queuing them in `_waiting` to share another
         # operation's request. After an interrupt or an error, no checkpoint follows whose request they could share.
         if any(index < 0 for index, _ in targets):
-            return await self._run(serde, work)
+            return await self._write(serde, work, run)
         self._waiting.append(own)
         try:
-            return await self._run(serde, work)
+            return await self._write(serde, work, run)
         finally:
             self._waiting.remove(own)
 
