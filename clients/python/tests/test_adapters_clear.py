@@ -14,18 +14,25 @@ from contextlib import nullcontext, suppress
 from typing import Annotated, TypedDict
 
 import agents_under_test as scripted
+import httpx2
 import pytest
 import remembering_apps as apps
+from agents import SessionSettings
 from fastpaca import Fastpaca, Refused, _server
 from fastpaca._adapters import Chat, guards
 from fastpaca._adapters.store import store_of
 from fastpaca._http import ATTEMPTS_MAX
+from fastpaca._http.transport import Http
 from fastpaca.langchain import FastpacaMiddleware
 from fastpaca.langgraph import FastpacaSaver
 from fastpaca.langgraph._entries import ORIGIN_KEY
 from fastpaca.langgraph._origins import runs
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.pydantic_ai import FastpacaHistory
+from langchain.agents import create_agent
+from langchain.agents.middleware import wrap_model_call
+from langchain_core.language_models import GenericFakeChatModel
+from langchain_core.messages import AIMessage, HumanMessage
 from langchain_shop import Shop
 from langgraph.channels.delta import DeltaChannel
 from langgraph.checkpoint.base import BaseCheckpointSaver, empty_checkpoint
@@ -86,6 +93,81 @@ def test_a_clear_before_any_request_of_a_run(fastpaca, fastpaca_server, proxy, k
         assert "Secret" not in str([agent.inputs[-1], list(chat.events())]), moment
         assert is_new or [text for role, text in agent.inputs[-1] if role != "system"] == ["New"], moment
     assert moment > 4
+
+
+class Interfering:
+    """Passes the first request that contains "Secret" to `fault`, with a function that sends it."""
+
+    def __init__(self, monkeypatch):
+        self.fault = None
+        send = Http._send
+
+        async def intercept(http, request):
+            if not (self.fault and b"Secret" in request.content):
+                return await send(http, request)
+            fault, self.fault = self.fault, None
+            fault(lambda: httpx2.request(request.method, request.url, headers=request.headers, content=request.content))
+            raise httpx2.ReadTimeout("no response")
+
+        monkeypatch.setattr(Http, "_send", intercept)
+        monkeypatch.setattr("fastpaca._http.transport.pause", lambda attempt: 0)
+
+
+def with_own_history(fp):
+    agent = scripted.LangChain(fp)
+    agent.run = lambda text: agent.agent.invoke({"messages": [user("Hi"), assistant("Hi"), user(text)]}, agent.config)
+    return agent
+
+
+def with_limit(fp):
+    return scripted.OpenAIAgents(fp, session_settings=SessionSettings(limit=10))
+
+
+@pytest.mark.parametrize("kind", [*KINDS, with_own_history, with_limit])
+@pytest.mark.parametrize("earlier", ["none", "here", "elsewhere"])
+@pytest.mark.parametrize(
+    "fault", ["lost response", "lost response, clear", "late request, clear", "clear, lost request"]
+)
+def test_an_input_is_stored_once_across_a_clear(fastpaca, fastpaca_server, monkeypatch, kind, earlier, fault):
+    chat, network, late = fastpaca_server.conversation("chat"), Interfering(monkeypatch), []
+    agent = kind(fastpaca)
+    if earlier != "none":
+        agent.ask("Hello")
+    if earlier == "elsewhere":
+        fastpaca._cache.forget("chat")
+    if fault == "clear, lost request":
+        chat.clear()
+    network.fault = {
+        "lost response": lambda send: send(),
+        "lost response, clear": lambda send: (send(), contextvars.Context().run(chat.clear)),
+    }.get(fault, late.append)
+    with pytest.raises(Refused) if fault == "lost response, clear" else nullcontext():
+        agent.ask("Secret")
+    if fault == "late request, clear":
+        chat.clear()
+        assert late.pop()().status_code in (404, 409)
+    assert sum("Secret" in str(event) for event in chat.events()) == (0 if fault.endswith("clear") else 1)
+
+
+def test_what_a_middleware_adds_to_a_later_model_call_stays_out(fastpaca):
+    @wrap_model_call
+    def remind(request, handler):
+        if request.messages[-1].type == "tool":
+            request.messages.append(HumanMessage("Secret"))
+            fastpaca.conversation("chat").clear()
+        return handler(request)
+
+    replies = [AIMessage("", tool_calls=[{"id": "1", "name": "look_up", "args": {"page": 1, "words": 1}}]), "Done."]
+
+    class Model(GenericFakeChatModel):
+        def bind_tools(self, tools, **options):
+            return self
+
+    middleware = [FastpacaMiddleware(fastpaca), remind]
+    agent = create_agent(Model(messages=iter(replies)), [scripted.look_up], middleware=middleware)
+    with pytest.raises(Refused, match="erased"):
+        agent.invoke({"messages": [user("Hi")]}, {"configurable": {"thread_id": "chat"}})
+    assert list(fastpaca.events("chat")) == []
 
 
 def exported(fp, id):
@@ -1015,6 +1097,45 @@ def test_a_runs_first_checkpoint_arrives_in_the_middle_of_a_clear(fastpaca, owne
     with nullcontext() if repeats else pytest.raises(Refused, match="erased"):
         graph.invoke({"notes": ["Secret"]}, {"configurable": {"thread_id": "chat", **owner}})
     assert (b"Secret" in stored(fastpaca)) == repeats
+
+
+@pytest.mark.parametrize("pool", [1, 3])
+@pytest.mark.parametrize("is_slow", [False, True], ids=["in time", "too late"])
+def test_a_run_whose_first_checkpoint_is_repeated_loses_no_write(fastpaca, monkeypatch, pool, is_slow):
+    class Deltas(TypedDict):
+        notes: Annotated[list[str], DeltaChannel(lambda notes, writes: [*notes, *itertools.chain(*writes)])]
+
+    class Reviving(FastpacaSaver):
+        def put(self, config, checkpoint, metadata, versions):
+            if metadata["step"] == -1 and not metadata["parents"]:
+                with pytest.raises(Refused, match="erased"):
+                    next(savers).put(config, checkpoint, metadata, versions)
+                fastpaca.put("chat")
+                is_rejected.set()
+                assert has_ended.wait(30) if is_slow else not has_ended.wait(0.2)
+            return next(savers).put(config, checkpoint, metadata, versions)
+
+        def put_writes(self, *arguments):
+            assert is_rejected.wait(30)
+            try:
+                next(savers).put_writes(*arguments)
+            finally:
+                has_ended.set()
+
+    def work(state):
+        assert is_rejected.wait(30)
+        graph_of(lambda state: {}, None).invoke({"notes": []})
+        return {"notes": ["Done"]}
+
+    monkeypatch.setattr("fastpaca.langgraph._fence.REPEAT_SECONDS", 0 if is_slow else 30)
+    fastpaca.put("chat")
+    fastpaca.erase("chat")
+    is_rejected, has_ended = threading.Event(), threading.Event()
+    savers = itertools.cycle([FastpacaSaver(fastpaca) for _ in range(pool)])
+    builder, config = StateGraph(Deltas).add_node(work).add_edge(START, "work"), {"configurable": {"thread_id": "chat"}}
+    with pytest.raises(Refused, match="erased") if is_slow else nullcontext():
+        builder.compile(Reviving(fastpaca)).invoke({"notes": ["Hi"]}, config)
+    assert is_slow or builder.compile(FastpacaSaver(fastpaca)).get_state(config).values == {"notes": ["Hi", "Done"]}
 
 
 def test_a_wrapper_creates_an_erased_chat_again_at_the_start_of_a_run(fastpaca):

@@ -123,6 +123,14 @@ class Run:
         await self._begin(synced["version"])
         return synced
 
+    async def bind(self, version: int | None = None) -> None:
+        """Makes even the run's first write conditional, so that no attempt at it is stored after a clear.
+
+        `version` is the one that the caller has just read, if any, or 0 for a missing conversation, which is created.
+        """
+        if self.belongs_to is None:
+            self.belongs_to = (await self._version() if version is None else version) or await self._create()
+
     def saving_results(self) -> AbstractContextManager[None]:
         """Returns a context in which writes of tool results are retried through an outage, even in a cancelled run."""
         return saving_results(patience_of(self.reply))
@@ -196,7 +204,14 @@ class Run:
             written = await self.chat.in_generation(self.belongs_to, write)
         else:
             await self._check_not_cleared(if_version)
-            written = await write(if_version)
+            try:
+                written = await write(if_version)
+            except Refused as rejection:
+                if rejection._was_resent and self.belongs_to is None:
+                    # An earlier attempt may have been stored as the next version, and must not return after a clear.
+                    # If the clear came before that attempt, this is the new conversation's first version.
+                    self.belongs_to = if_version + 1
+                raise
         # A write that changes nothing ignores `if_version`, so its response may describe a cleared conversation.
         if self.belongs_to is None or written.get("appended", not written.get("deduped")):
             self.belongs_to = written["version"]
@@ -352,6 +367,19 @@ class Run:
             version = await self._version_if_alone(version)
             await self._check_not_cleared(version)
             await begin(version)
+
+    async def _version(self) -> int:
+        with ignoring("not_found"):
+            return int((await self.chat.get())["version"])
+        return 0
+
+    async def _create(self) -> int:
+        """Creates the conversation if it is missing, and returns the version that it had while it was empty.
+
+        The result is the same if another run has already created the conversation and stored messages.
+        """
+        synced = await self.chat.sync([], format="ai-sdk", base_version=0, partial=True)
+        return synced["version"] - synced["unseen"]
 
     async def _version_if_alone(self, version: int) -> int:
         """Returns the conversation's current version. Raises `moved_on` if messages were appended since `version`."""

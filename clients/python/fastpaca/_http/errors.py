@@ -15,6 +15,8 @@ class Refused(Exception):
     # Keep the module name the same in every release. A pickled exception contains that name, and may be loaded by a job
     # queue's worker that runs another release.
     __module__ = "fastpaca._http"
+    # Whether this was the response to a retry, so that the server may have applied an earlier attempt.
+    _was_resent = False
 
     def __init__(self, status: int, body: Json, retry_after: float = 0) -> None:
         """The arguments are also available as attributes.

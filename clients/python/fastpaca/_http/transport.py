@@ -197,6 +197,7 @@ class Http:
         attempt = 1
         retries = Retries(max(patience, least_patience.get()))
         conversation = conversation_in(path)
+        may_be_applied = False
         while True:
             url = self._leaders.choose(self.urls, conversation)
             limit = retries.timeout(failover if attempt < len(self.urls) else timeout) + long_poll
@@ -210,6 +211,9 @@ class Http:
                 was_resent = attempt > 1 or "resent" in response.request.extensions
                 return Received(fields, received, media_type, response.headers.get("etag"), was_resent)
             except (Refused, httpx2.TransportError) as error:
+                if isinstance(error, Refused):
+                    error._was_resent |= may_be_applied
+                may_be_applied |= not is_rate_limit(error)
                 await self._await_retry(error, url, conversation, attempt, retries)
             attempt += 1
 
@@ -239,7 +243,7 @@ class Http:
 
     def leave(self, url: str, error: Exception) -> None:
         """Fails over from `url` to the next node, unless another request already has, or the error is a rate limit."""
-        if isinstance(error, Refused) and error.status == 429:
+        if is_rate_limit(error):
             return
         self._leaders.avoid(url)
         urls = self.urls
@@ -312,7 +316,9 @@ class Http:
             if not (isinstance(body.get("error"), str) and "message" in body):
                 body = {"error": "invalid_response", **body, "message": self._foreign(response, content)}
             wait = response.headers.get("retry-after", "")
-            raise Refused(response.status_code, body, float(wait) if wait.isdecimal() else 0)
+            rejection = Refused(response.status_code, body, float(wait) if wait.isdecimal() else 0)
+            rejection._was_resent = "resent" in request.extensions
+            raise rejection
         return response
 
     async def _send(self, request: httpx2.Request) -> httpx2.Response:
@@ -363,6 +369,10 @@ class Http:
             return ""
         advice = f"To bypass it, add {target.hostname} to NO_PROXY, or pass trust_env=False"
         return f". The request was sent to the proxy {proxy.rpartition('@')[2]}. {advice}"
+
+
+def is_rate_limit(error: Exception) -> bool:
+    return isinstance(error, Refused) and error.status == 429
 
 
 def parsed(content: bytes) -> Json | None:

@@ -134,6 +134,8 @@ class Step(Run):
         for message in added:
             message.id = message.id or str(uuid.uuid4())
         graph.messages += (new := list(filter(is_stored, added)))
+        if self.belongs_to is None and self.base:
+            self.belongs_to = self.base["version"]
         if not (appended := await self.append(list(map(to_event, new)))):
             return {}
         return {"version": appended["version"], "id": new[-1].id, "digest": graph.digest(len(graph.messages))}
@@ -245,6 +247,8 @@ class Step(Run):
                 return True
             self.chat.stop_guessing()
         await self._note_version()
+        if self._alone_since is None:
+            await self.bind()
         is_finished = all(map(ends_turn, await self._last_turn()))
         return is_finished and bool(await self._append_if_new(to_event(asked), if_version=self._alone_since))
 
@@ -382,6 +386,7 @@ class Step(Run):
 
         The messages are matched by content, because LangGraph gives them new IDs in each run.
         """
+        await self.bind(self._alone_since)
         messages = self.graph.messages
         log = [event async for event in self.chat.events(include_taken_back=False) if not is_note(event)]
         events = [{name: value for name, value in to_event(m).items() if name != "id"} for m in messages]
@@ -410,7 +415,10 @@ class Step(Run):
             return
         if is_end and self.end_with(events, lambda outcome: self._note_stored(events[-1], outcome)):
             return
+        # The version in the graph's mark is usually out of date, and may be that of an erased conversation.
+        just_read = None if version == self.graph.mark.get("version") else version
         if events and events[0]["role"] == "system":
+            await self.bind(just_read)
             # Append the events, because a sync would treat a leading system message as instructions.
             await self.append(events)
             events, roles = [], set()
@@ -419,6 +427,8 @@ class Step(Run):
             # rejected call. Without an open reply, the server would append queued messages right after the results.
             await self.lock()
         alone_since = self._alone_since if "user" in roles else None
+        if events and alone_since is None and if_version is None:
+            await self.bind(just_read)
         await self.sync(events, alone_since=alone_since, if_version=if_version if alone_since is None else None)
 
     def _events_of(self, new: list[BaseMessage], is_end: bool) -> list[Json]:
@@ -509,16 +519,3 @@ class Step(Run):
 
     async def _is_logged(self, message: BaseMessage) -> bool:
         return bool([event async for event in self.chat.events(id=message.id)])
-
-    async def _create(self) -> int:
-        """Creates the conversation if it is missing, and returns the version that it had while it was empty.
-
-        The result is the same if another run has already created the conversation and stored messages.
-        """
-        synced = await self.chat.sync([], format=self._format, base_version=0, partial=True)
-        return synced["version"] - synced["unseen"]
-
-    async def _version(self) -> int:
-        with ignoring("not_found"):
-            return int((await self.chat.get())["version"])
-        return 0

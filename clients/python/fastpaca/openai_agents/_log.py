@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextvars
 import sys
 import weakref
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 
 from .._adapters import Run, Store
@@ -93,6 +93,9 @@ class SessionLog:
             # A run that resumes an approval first uses the session after its tools have run.
             with run.saving_results():
                 run.calls = await StoredCalls.find(self.chat, items)
+        elif items:
+            with patience_for(run, items):
+                await run.bind()
         await self._add(run, items)
         self.belongs_to[context] = run.belongs_to
 
@@ -110,7 +113,7 @@ class SessionLog:
             await self._append(run, waiting, items)
 
     async def _append(self, run: Run, waiting: list[Json], items: list[Json]) -> None:
-        with run.saving_results() if any(map(convert.is_result, items)) else nullcontext():
+        with patience_for(run, items):
             appended = await run.append(waiting + list(map(convert.to_event, items))) or {}
         known, self._last_seq = self._last_seq, appended.get("last_seq")
         before = (self._last_seq or 0) - len(items)
@@ -172,6 +175,11 @@ class SessionLog:
             if events:
                 return items[-1] if items and events[0]["seq"] == event["seq"] else convert.to_item(events[0], {})
         return None
+
+
+def patience_for(run: Run, items: list[Json]) -> AbstractContextManager[None]:
+    """Returns a context that retries requests through an outage if the items contain a tool's result."""
+    return run.saving_results() if any(map(convert.is_result, items)) else nullcontext()
 
 
 def ends_turn(items: list[Json]) -> bool:

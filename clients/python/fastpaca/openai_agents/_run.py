@@ -204,6 +204,8 @@ class AgentRun(RunHooks[Any]):
         self._log.view = None
         self._history = await self.get_items(self._input.limit)
         view = self._log.view or View([])
+        self._run.belongs_to = view.version
+        await self._call(self._run.bind())
         if not (view.is_finished or await await_session_mutation(self._close_round(new))):
             if await self._guards.before_run(new):
                 self._history = None
@@ -234,6 +236,7 @@ class AgentRun(RunHooks[Any]):
         # approval could stop a later turn's reply.
         self._check_pause(state, await self._call(self._last_round()))
         await self._call(self._lock())
+        await self._call(self._run.bind())
         last = await self._call(self._last_round())
         self._saved = set(map(identity, last.items))
         self._awaits_model = getattr(paused_agent(state), "tool_use_behavior", None) == "run_llm_again"

@@ -200,6 +200,7 @@ class Writer:
         return True
 
     async def _save_input(self, events: list[Json], version: int | None) -> None:
+        await self.run.bind(self.version or 0)
         if replaces := self.turn.replaces:
             is_same = self.turn.message_id or self.turn.is_repeated or not replaces.get("erased")
             if len(events) == 1 and is_user(events[0]) and is_user(replaces) and "id" in replaces and is_same:
