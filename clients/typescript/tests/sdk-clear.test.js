@@ -2,12 +2,11 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 
 import { enqueue, history } from "fastpaca/ai-sdk";
 
 import { App, calls, says, texts } from "./sdk-app.js";
-import { all, before, fp, warnings } from "./support.js";
+import { all, before, fp, until, warnings } from "./support.js";
 
 const MOMENTS = {
   "the window is read": /\/window/,
@@ -173,13 +172,32 @@ test("the plain append of a queued message to a busy chat is not repeated after 
   assert.equal(await countSecrets(app), 0);
 });
 
-test("queued messages keep their order if the first one is slow", async (t) => {
+test("a later message stays out of a chat that is cleared after its retry has found it stored", async (t) => {
   const app = await appWith(["Hello"]);
-  let second;
-  before(t, /^POST .*\/events$/, () => ((second = app.enqueue("Second")), sleep(100)));
-  await app.enqueue("First");
-  await second;
-  assert.deepEqual(texts(await app.stored()).slice(-2), ["First", "Second"]);
+  losingResponse(t, () => before(t, new RegExp(`^GET .*/${app.id}$`), () => app.chat.clear()));
+  await assert.rejects(post(app), { code: "erased" });
+  assert.equal(await countSecrets(app), 0);
+});
+
+test("a later message for an expired chat survives a failed attempt", async (t) => {
+  const app = await appWith(["Hello"]);
+  await app.chat.update({ expires_at: "2020-01-01T00:00:00Z" });
+  await until(() => app.chat.get().then(() => false, Boolean));
+  delayingRequest(t);
+  await post(app);
+  assert.equal(await countSecrets(app), 1);
+});
+
+test("the metadata and settings of a turn stay out of a cleared chat", async (t) => {
+  for (const settings of [{ metadata: { title: "Secret" } }, { trigger_ratio: 0.5 }]) {
+    const options = {};
+    const app = await appWith(["Hello"], options);
+    Object.assign(options, settings);
+    before(t, new RegExp(`^(PATCH .*/metadata|PUT .*/${app.id}$)`), () => app.chat.clear());
+    await assert.rejects(post(app), { code: "erased" });
+    const { metadata, trigger_ratio } = await app.chat.get();
+    assert.deepEqual([metadata, trigger_ratio, await countSecrets(app)], [{}, 0.7, 0]);
+  }
 });
 
 test("with `since`, a first message stays out of a chat that is begun, cleared and begun again during its turn", async (t) => {

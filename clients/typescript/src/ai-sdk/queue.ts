@@ -55,19 +55,14 @@ export async function enqueue(
  * that has timed out may still arrive. A busy chat would reject those forever, so it gets a single plain attempt.
  */
 async function store(client: Fastpaca, id: string, fields: object): Promise<Appended | Queued> {
-  const { http, recent } = client;
+  const { http } = client;
   const url = path(id, "/events");
   const append = { ...fields, format: "ai-sdk", if_replying: "queue", idempotency_key: randomId() };
   const generation = new Generation(http, id, (await client.get(id)).version);
   let conflicts = 0;
-  const write = () =>
-    generation.write<Appended | Queued>((if_version) =>
-      conflicts++ < CONFLICTS_MAX
-        ? http.json("POST", url, { ...append, if_version })
-        : http.json("POST", url, append, { atMostOnce: true }),
-    );
-  // Wait for the previous message. Two writes that overlap would conflict, and be stored in any order.
-  const stored = Promise.resolve(recent.get(id).enqueued).then(write, write);
-  recent.update(id, { enqueued: stored });
-  return stored;
+  return generation.write<Appended | Queued>((if_version) =>
+    conflicts++ < CONFLICTS_MAX
+      ? http.json("POST", url, { ...append, if_version })
+      : http.json("POST", url, append, { atMostOnce: true }),
+  );
 }

@@ -10,7 +10,7 @@ import { newUserMessage } from "./message.js";
 import { checkLinks, isMessage, messagesOf, Stored, StoreOptions, TurnBody } from "./store.js";
 
 export class Shortcut {
-  /** If `take` has failed after a lost response, the version at which it may have stored the message. */
+  /** If `take` has returned `undefined` although the message may be stored, a version of the chat that has it. */
   mayBeStoredAt?: number;
 
   constructor(
@@ -49,7 +49,9 @@ export class Shortcut {
         if_version: end.version,
         estimator,
       });
-      return deduped ? undefined : { version, seq, message };
+      if (!deduped) return { version, seq, message };
+      this.mayBeStoredAt = version;
+      return undefined;
     } catch (error) {
       if (!(error instanceof Refused && [404, 409].includes(error.status))) throw error;
       // If a clear came before the first attempt, this is the first version of the new chat, so the turn goes on.

@@ -1,9 +1,9 @@
 // Handles one request of `useChat`: stores the browser's message, builds the model's request, and begins the reply.
 
-import type { Chat, ChatOptions } from "../chat.js";
+import type { ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { knownZone } from "../data/times.js";
-import { checkGeneration } from "../http/generation.js";
+import { checkGeneration, Generation } from "../http/generation.js";
 import { Owner, withoutOwner } from "../http/owner.js";
 import { isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
@@ -232,21 +232,24 @@ export async function turn<T extends Tools | undefined = undefined>(
   let belongsTo = since;
   const createChat = async (): Promise<number> => {
     await owner?.check(create);
-    const { version } = owner?.creation ?? (await client.sync(chat.id, [], { create, format: "ai-sdk" }));
+    const { version, created } = owner?.creation ?? (await client.sync(chat.id, [], { create, format: "ai-sdk" }));
+    // A chat that has expired is created by this turn. One that was missing in the middle of a clear is not.
+    if (!created && shortcut.mayBeStoredAt !== undefined)
+      await checkGeneration(client.http, chat.id, shortcut.mayBeStoredAt);
     return (belongsTo = version);
   };
   const store = async (): Promise<Stored> => {
     const { end } = client.recent.get(chat.id);
-    belongsTo ??= shortcut.mayBeStoredAt;
     const found = await chat
       .get()
       .catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));
+    if (found) belongsTo ??= shortcut.mayBeStoredAt;
     // For `history`, a missing chat has the version 0.
     const version = found?.version ?? 0;
     if (belongsTo !== undefined && (found ? version > belongsTo : belongsTo > 0))
       await checkGeneration(client.http, chat.id, belongsTo);
     belongsTo = found?.version ?? belongsTo;
-    const conversation = found && (await withSettings(chat, settings, found));
+    const conversation = found && (await withSettings(client, settings, found));
     if (conversation && create.policy !== settings.policy) warnOfDefaultPolicy(client, conversation);
     const wasOvertaken = end !== undefined && end.version !== conversation?.version;
     client.recent.update(chat.id, { end: undefined, wasOvertaken, calls: undefined });
@@ -317,11 +320,18 @@ export async function turn<T extends Tools | undefined = undefined>(
  * Applies the settings to the conversation, and returns the result. Applications often create a conversation before its
  * first turn, so settings cannot apply only at creation.
  */
-async function withSettings(chat: Chat, settings: Settings, conversation: Conversation): Promise<Conversation> {
-  const metadata = missingMetadata(settings, conversation);
-  const changes = {
-    ...differences(settings, conversation),
-    ...(metadata.length > 0 && { metadata: Object.fromEntries(metadata) }),
-  };
-  return Object.keys(changes).length > 0 ? chat.update(changes) : conversation;
+async function withSettings(client: Fastpaca, settings: Settings, conversation: Conversation): Promise<Conversation> {
+  const { id, version } = conversation;
+  const missing = missingMetadata(settings, conversation);
+  const changes = differences(settings, conversation);
+  if (missing.length === 0 && Object.keys(changes).length === 0) return conversation;
+  // The metadata may contain a title, which must not reach a cleared chat.
+  const generation = new Generation(client.http, id, version);
+  if (missing.length > 0)
+    await generation.write((if_version) => client.patchMetadata(id, Object.fromEntries(missing), { if_version }));
+  if (Object.keys(changes).length > 0)
+    return generation.write((if_version) => client.put(id, { ...changes, if_version }));
+  const updated = await client.get(id);
+  await generation.confirm(updated.version);
+  return updated;
 }

@@ -17,8 +17,6 @@ export interface Memory {
    * turn too.
    */
   wasOvertaken?: boolean;
-  /** Settles when the newest call of `enqueue` has ended. */
-  enqueued?: Promise<unknown>;
   /** The messages of the last window, and the `delta` token that tells the server which messages are cached. */
   window?: { delta: string; messages: { message: object; characters: number }[] };
   /**

@@ -1,5 +1,5 @@
 // Sends HTTP requests, with credentials, timeouts, retries and failover. Every request of this package is safe to send
-// twice.
+// twice, unless it has the option `atMostOnce`.
 
 import { conversationId, Id } from "../data/ids.js";
 import { encode, parsed } from "../data/json.js";
