@@ -149,6 +149,60 @@ def test_an_input_is_stored_once_across_a_clear(fastpaca, fastpaca_server, monke
     assert sum("Secret" in str(event) for event in chat.events()) == (0 if fault.endswith("clear") else 1)
 
 
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_input_for_an_expired_chat_survives_a_failed_attempt(fastpaca, monkeypatch, kind):
+    agent, network = kind(fastpaca), Interfering(monkeypatch)
+    agent.ask("Hello")
+    fastpaca.conversation("chat").update(expires_at="2020-01-01T00:00:00Z")
+    until(lambda: not list(fastpaca.conversations()))
+    network.fault = lambda send: None
+    agent.ask("Secret")
+    assert sum("Secret" in str(event) for event in fastpaca.events("chat")) == 1
+
+
+def titled_langchain(fp):
+    agent = with_own_saver(fp)
+    agent.config["configurable"]["conversation_metadata"] = {"title": "Secret"}
+    return agent
+
+
+def titled_session(fp):
+    agent, title = SessionRun(fp), {"title": "Secret"}
+    agent.run = lambda text: asyncio.run(agent.session.run(agent.agent, text, conversation_metadata=title))
+    return agent
+
+
+def titled_pydantic_ai(fp):
+    return scripted.PydanticAI(fp, conversation_metadata=lambda context: {"title": "Secret"})
+
+
+@pytest.mark.parametrize("kind", [titled_langchain, titled_session, titled_pydantic_ai])
+def test_no_late_request_of_a_run_gives_a_cleared_chat_its_title(fastpaca, monkeypatch, kind):
+    async def record(http, request):
+        requests.append(request)
+        return await send(http, request)
+
+    send, requests, chat = Http._send, [], fastpaca.conversation("chat")
+    with monkeypatch.context() as patch:
+        patch.setattr(Http, "_send", record)
+        kind(fastpaca).ask("Hello", pages=1)
+    assert chat.get()["metadata"] == {"title": "Secret"}
+    chat.clear()
+    for request in requests:
+        httpx2.request(request.method, request.url, headers=request.headers, content=request.content)
+    assert chat.get()["metadata"] == {} and list(chat.events()) == []
+
+
+def test_a_session_that_drops_the_runs_context_warns_at_a_clear(fastpaca, caplog):
+    class Dropping(FastpacaSession):
+        async def add_items(self, items):
+            await super().add_items(items)
+
+    for kind in FastpacaSession, Dropping:
+        asyncio.run(kind("chat", fastpaca).clear_session())
+        assert ("lacks the parameter `wrapper`" in caplog.text) == (kind is Dropping)
+
+
 def test_what_a_middleware_adds_to_a_later_model_call_stays_out(fastpaca):
     @wrap_model_call
     def remind(request, handler):

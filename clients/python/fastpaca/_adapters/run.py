@@ -99,7 +99,11 @@ class Run:
         """
         history = History.of(with_timed_input(events, self.chat.zone))
         await self._settle(history.messages[history.unchanged(self.base) if self.base else 0 :])
-        options: SyncOptions = {"format": self._format, "metadata": self._metadata, "rewind": rewind}
+        if not (events or self._has_saved):
+            # A sync without messages ignores `if_version`, so it would merge the metadata into a cleared conversation.
+            await self.save_metadata()
+        metadata = self._metadata if events else None
+        options: SyncOptions = {"format": self._format, "metadata": metadata, "rewind": rewind}
 
         def send(version: int | None) -> Awaitable[Synced]:
             return self.chat._sync(
@@ -123,13 +127,18 @@ class Run:
         await self._begin(synced["version"])
         return synced
 
-    async def bind(self, version: int | None = None) -> None:
+    async def bind(self, version: int | None = None) -> int:
         """Makes even the run's first write conditional, so that no attempt at it is stored after a clear.
 
         `version` is the one that the caller has just read, if any, or 0 for a missing conversation, which is created.
         """
         if self.belongs_to is None:
             self.belongs_to = (await self._version() if version is None else version) or await self._create()
+        return self.belongs_to
+
+    async def save_metadata(self) -> None:
+        if self._metadata:
+            await self.chat.merge_metadata(self._metadata, await self.bind())
 
     def saving_results(self) -> AbstractContextManager[None]:
         """Returns a context in which writes of tool results are retried through an outage, even in a cancelled run."""
@@ -208,14 +217,20 @@ class Run:
                 written = await write(if_version)
             except Refused as rejection:
                 if rejection._was_resent and self.belongs_to is None:
-                    # An earlier attempt may have been stored as the next version, and must not return after a clear.
-                    # If the clear came before that attempt, this is the new conversation's first version.
-                    self.belongs_to = if_version + 1
+                    await self._bind_lost_attempt(rejection, if_version)
                 raise
         # A write that changes nothing ignores `if_version`, so its response may describe a cleared conversation.
         if self.belongs_to is None or written.get("appended", not written.get("deduped")):
             self.belongs_to = written["version"]
         return written
+
+    async def _bind_lost_attempt(self, rejection: Refused, if_version: int) -> None:
+        """Keeps a write out of a cleared conversation if its retry was rejected, since an attempt may be stored."""
+        # That attempt has made the next version. If the clear came before it, the new conversation begins there.
+        self.belongs_to = if_version + 1
+        if rejection.code == "not_found" and (await self._sync_nothing()).get("created"):
+            # The conversation has expired. During a clear, it could not have been created.
+            self.belongs_to = None
 
     async def _check_not_cleared(self, version: int) -> None:
         """Raises `erased` if `version`, which was read later than `belongs_to`, is that of a cleared conversation."""
@@ -378,8 +393,11 @@ class Run:
 
         The result is the same if another run has already created the conversation and stored messages.
         """
-        synced = await self.chat.sync([], format="ai-sdk", base_version=0, partial=True)
+        synced = await self._sync_nothing()
         return synced["version"] - synced["unseen"]
+
+    async def _sync_nothing(self) -> Synced:
+        return await self.chat.sync([], format="ai-sdk", base_version=0, partial=True)
 
     async def _version_if_alone(self, version: int) -> int:
         """Returns the conversation's current version. Raises `moved_on` if messages were appended since `version`."""

@@ -247,8 +247,7 @@ class Step(Run):
                 return True
             self.chat.stop_guessing()
         await self._note_version()
-        if self._alone_since is None:
-            await self.bind()
+        await self.bind()
         is_finished = all(map(ends_turn, await self._last_turn()))
         return is_finished and bool(await self._append_if_new(to_event(asked), if_version=self._alone_since))
 
@@ -260,6 +259,8 @@ class Step(Run):
         """
         if self._must_begin and self.if_replying() in (None, "reject") and self._alone_since is None:
             self._alone_since = await self._version() or await self._create()
+            if self.belongs_to is None:
+                self.belongs_to = self._alone_since
 
     def _note_stored(self, event: Json, stored: Mapping[str, Any]) -> None:
         """Remembers the event that has ended a turn, so that the next turn need not read the log.
@@ -319,6 +320,9 @@ class Step(Run):
     async def _plan_and_save(self, is_end: bool, read_at: int | None = None) -> None:
         """`read_at` is the current version of the conversation, at which any new tool results are to be stored."""
         graph = self.graph
+        if self.belongs_to is None and graph.mark and any(map(is_user, graph.tail)):
+            # A new user message belongs to the current conversation, whichever one the mark is from.
+            self.belongs_to = read_at or await self._version() or None
         with self.probing() as probed:
             version, log = graph.mark.get("version") or read_at or await self._version(), await self.read()
         await self.check(probed)
@@ -328,9 +332,8 @@ class Step(Run):
             version, log = await self._version(), await self.read()
         if graph.is_marked_in(log):
             graph.restored = restore_later(graph.tail, log[1:], self._hooks_have_met)
-            if not any(map(is_user, graph.tail)):
-                # Unlike a new user message, the rest of a turn belongs to the conversation that was just read.
-                self.belongs_to = self.belongs_to or read_at or version
+            # The rest of a turn belongs to the conversation that was just read.
+            self.belongs_to = self.belongs_to or read_at or version
         plan = _plan.plan(graph, log, in_reply=self.reply is not None)
         if isinstance(plan, _plan.BeginAgain):
             if not plan.messages:
@@ -386,7 +389,7 @@ class Step(Run):
 
         The messages are matched by content, because LangGraph gives them new IDs in each run.
         """
-        await self.bind(self._alone_since)
+        await self.bind()
         messages = self.graph.messages
         log = [event async for event in self.chat.events(include_taken_back=False) if not is_note(event)]
         events = [{name: value for name, value in to_event(m).items() if name != "id"} for m in messages]
@@ -409,16 +412,16 @@ class Step(Run):
         events = self._events_of(new, is_end)
         roles = {event["role"] for event in events}
         self.is_at(version)
+        if events or self.calls_model or self._must_begin:
+            # The version in the graph's mark may be that of an erased conversation.
+            await self.bind(None if version == self.graph.mark.get("version") else version)
         if is_end and self._must_begin:
             await self.sync([])
         if not (events or self.calls_model or self._must_begin):
             return
         if is_end and self.end_with(events, lambda outcome: self._note_stored(events[-1], outcome)):
             return
-        # The version in the graph's mark is usually out of date, and may be that of an erased conversation.
-        just_read = None if version == self.graph.mark.get("version") else version
         if events and events[0]["role"] == "system":
-            await self.bind(just_read)
             # Append the events, because a sync would treat a leading system message as instructions.
             await self.append(events)
             events, roles = [], set()
@@ -427,8 +430,6 @@ class Step(Run):
             # rejected call. Without an open reply, the server would append queued messages right after the results.
             await self.lock()
         alone_since = self._alone_since if "user" in roles else None
-        if events and alone_since is None and if_version is None:
-            await self.bind(just_read)
         await self.sync(events, alone_since=alone_since, if_version=if_version if alone_since is None else None)
 
     def _events_of(self, new: list[BaseMessage], is_end: bool) -> list[Json]:

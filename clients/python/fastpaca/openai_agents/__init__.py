@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import inspect
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -62,6 +63,10 @@ __all__ = ["FastpacaSession", "RunOptions", "recall_others_tool", "recall_tool"]
 # The type of the session methods' parameter `wrapper`, through which the SDK passes the run's context. The SDK does so
 # only if all four session methods declare the parameter.
 Wrapper = RunContextWrapper[Any] | None
+WITHOUT_WRAPPER = (
+    "A method of {} lacks the parameter `wrapper`, so a `Runner` in progress can write into the cleared chat. "
+    "Add `*, wrapper=None` to each override, and pass it on."
+)
 
 
 class RunOptions(TypedDict, total=False):
@@ -338,4 +343,7 @@ class FastpacaSession(SessionABC):
         Args:
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
+        methods = (self.get_items, self.add_items, self.pop_item, self.clear_session)
+        if not all("wrapper" in inspect.signature(method).parameters for method in methods):
+            self._log.chat.warn_once("wrapper", WITHOUT_WRAPPER.format(type(self).__name__))
         await self._store.run(self._log.chat.clear())

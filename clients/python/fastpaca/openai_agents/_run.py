@@ -248,7 +248,8 @@ class AgentRun(RunHooks[Any]):
     async def _lock(self) -> None:
         with ignoring("not_found"):
             return await self._run.lock()
-        await self._chat.sync([], format="openai-responses", metadata=self._metadata, base_version=0, partial=True)
+        await self._run.bind(0)
+        await self._run.save_metadata()
         await self._run.lock()
 
     async def _end(self) -> None:
