@@ -200,6 +200,15 @@ test("the metadata and settings of a turn stay out of a cleared chat", async (t)
   }
 });
 
+test("the metadata of a turn does not replace a title that is set at the same moment", async (t) => {
+  const options = {};
+  const app = await appWith(["Hello"], options);
+  options.metadata = { title: "Default" };
+  before(t, /^PATCH .*\/metadata/, () => app.chat.update({ metadata: { title: "Renamed" } }));
+  await post(app);
+  assert.deepEqual((await app.chat.get()).metadata, { title: "Renamed" });
+});
+
 test("with `since`, a first message stays out of a chat that is begun, cleared and begun again during its turn", async (t) => {
   const app = new App([], { options: { since: 0 } });
   const overtake = async () => {

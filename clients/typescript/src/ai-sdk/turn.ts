@@ -3,7 +3,7 @@
 import type { ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { knownZone } from "../data/times.js";
-import { checkGeneration, Generation } from "../http/generation.js";
+import { checkGeneration } from "../http/generation.js";
 import { Owner, withoutOwner } from "../http/owner.js";
 import { isRefused } from "../http/transport.js";
 import { estimatorFor } from "../model-call/room.js";
@@ -318,20 +318,17 @@ export async function turn<T extends Tools | undefined = undefined>(
 
 /**
  * Applies the settings to the conversation, and returns the result. Applications often create a conversation before its
- * first turn, so settings cannot apply only at creation.
+ * first turn, so settings cannot apply only at creation. Throws `conflict` if it has changed since it was read.
  */
 async function withSettings(client: Fastpaca, settings: Settings, conversation: Conversation): Promise<Conversation> {
-  const { id, version } = conversation;
-  const missing = missingMetadata(settings, conversation);
+  const { id } = conversation;
+  const missing = Object.fromEntries(missingMetadata(settings, conversation));
   const changes = differences(settings, conversation);
-  if (missing.length === 0 && Object.keys(changes).length === 0) return conversation;
-  // The metadata may contain a title, which must not reach a cleared chat.
-  const generation = new Generation(client.http, id, version);
-  if (missing.length > 0)
-    await generation.write((if_version) => client.patchMetadata(id, Object.fromEntries(missing), { if_version }));
-  if (Object.keys(changes).length > 0)
-    return generation.write((if_version) => client.put(id, { ...changes, if_version }));
-  const updated = await client.get(id);
-  await generation.confirm(updated.version);
-  return updated;
+  // Both writes are conditional, so that a title neither replaces a newer one nor reaches a cleared chat.
+  if (Object.keys(missing).length > 0) {
+    const patched = await client.patchMetadata(id, missing, { if_version: conversation.version });
+    conversation = { ...conversation, ...patched };
+  }
+  if (Object.keys(changes).length === 0) return conversation;
+  return client.put(id, { ...changes, if_version: conversation.version });
 }
