@@ -15,6 +15,7 @@ from typing import Annotated, TypedDict
 
 import agents_under_test as scripted
 import httpx2
+import pydantic_ai
 import pytest
 import remembering_apps as apps
 from agents import SessionSettings
@@ -42,6 +43,7 @@ from langgraph.errors import EmptyInputError
 from langgraph.graph import END, START, StateGraph
 from langgraph.runtime import RunControl
 from langgraph.types import Command, StateUpdate, interrupt
+from pydantic_ai.models.test import TestModel
 from support import UNAVAILABLE, assistant, at_request, once, until, user
 from test_langgraph import stored
 
@@ -161,7 +163,7 @@ def test_an_input_for_an_expired_chat_survives_a_failed_attempt(fastpaca, monkey
 
 
 def titled_langchain(fp):
-    agent = with_own_saver(fp)
+    agent = scripted.LangChain(fp)
     agent.config["configurable"]["conversation_metadata"] = {"title": "Secret"}
     return agent
 
@@ -296,6 +298,55 @@ def test_a_clear_after_any_request_of_a_regenerate(fastpaca, fastpaca_server, pr
             break
         assert chat.messages() == [user("New"), assistant("Hi"), user("More")], moment
     assert moment > 3
+
+
+def reply_without_input(kind):
+    def prepare(fp):
+        agent = kind(fp)
+        fp.conversation("chat").append(user("Secret"))
+        agent.calls = []
+        if kind is titled_langchain:
+            return lambda: agent.agent.invoke({"messages": []}, agent.config)
+        return lambda: agent.run(None)
+
+    return prepare
+
+
+def deferred_result(fp):
+    def pay():
+        raise pydantic_ai.CallDeferred
+
+    outputs = [str, pydantic_ai.DeferredToolRequests]
+    agent = pydantic_ai.Agent(TestModel(), tools=[pay], capabilities=[FastpacaHistory(fp)], output_type=outputs)
+    (call,) = asyncio.run(agent.run("Hi", conversation_id="chat")).output.calls
+    results = pydantic_ai.DeferredToolResults(calls={call.tool_call_id: "Secret"})
+    return lambda: asyncio.run(agent.run(conversation_id="chat", deferred_tool_results=results))
+
+
+@pytest.mark.parametrize(
+    "prepare",
+    [reply_without_input(titled_langchain), reply_without_input(titled_pydantic_ai), deferred_result],
+    ids=["LangChain", "Pydantic AI", "deferred result"],
+)
+def test_a_clear_after_any_request_of_a_run_without_input(fastpaca, fastpaca_server, proxy, prepare):
+    def clear_once(request):
+        if next(requests) == moment:
+            chat.clear()
+
+    chat = fastpaca_server.conversation("chat")
+    fastpaca.url = proxy.url
+    for moment in itertools.count(1):
+        chat.clear()
+        run = prepare(fastpaca)
+        requests = itertools.count()
+        proxy.fault = clear_once
+        with suppress(Refused, RuntimeError, pydantic_ai.UserError):
+            run()
+        proxy.fault = lambda request: None
+        if next(requests) <= moment:
+            break
+        assert (list(chat.events()), chat.get()["metadata"]) == ([], {}), moment
+    assert moment > 4
 
 
 @pytest.mark.parametrize("edit", [None, user("Masked secret")], ids=["block", "mask"])

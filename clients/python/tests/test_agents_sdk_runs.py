@@ -24,11 +24,12 @@ from agents import (
 )
 from agents.extensions.handoff_filters import remove_all_tools
 from agents.testing import ModelStep, ScriptedModel, assistant_message, function_call
-from fastpaca import Refused
+from fastpaca import ATTEMPTS_MAX, Refused
 from fastpaca.openai_agents import FastpacaSession
 from fastpaca.openai_agents._items import INTERRUPTED
 from openai.types import responses
 from openai.types.responses import ResponseTextDeltaEvent
+from support import UNAVAILABLE
 
 pytestmark = pytest.mark.asyncio
 LONG = " stock" * 40
@@ -267,6 +268,17 @@ async def test_an_approval_runs_its_tool_once(session, kind):
     with pytest.raises(Refused, match="moved_on"):
         await session.reply(shop.agent, await approved(shop, saved))
     assert payer.ran == ["pay"] and len(await log(session)) == (3 if "guarded" in kind else 4)
+
+
+async def test_the_runner_stores_the_result_of_an_approved_tool_after_an_outage(async_fastpaca, proxy, monkeypatch):
+    monkeypatch.setattr("fastpaca._http.transport.pause", lambda attempt: 0.01)
+    async_fastpaca.url = proxy.url
+    session, shop = FastpacaSession("chat", async_fastpaca), Shop("refund()", "Done.")
+    saved = (await Runner.run(shop.agent, "Refund.", session=session)).to_state().to_json()
+    failures = iter([UNAVAILABLE] * 2 * ATTEMPTS_MAX)
+    proxy.fault = lambda request: next(failures, None) if shop.ran else None
+    await Runner.run(shop.agent, await approved(shop, saved), session=session)
+    assert shop.ran == ["pay"] and len(await log(session)) == 4 and not next(failures, None)
 
 
 @pytest.mark.parametrize("is_nested", [False, True])

@@ -141,10 +141,10 @@ class Chat(AsyncConversation[Any]):
         """Posts a write, which creates the conversation if necessary."""
         return await self._client._write(self.id, resource, body)
 
-    async def merge_metadata(self, metadata: Mapping[str, Any], since: int) -> None:
+    async def merge_metadata(self, metadata: Mapping[str, Any], since: int, *, touch: bool | None = None) -> None:
         """Merges keys into the metadata. Raises `erased` if the conversation was cleared after the version `since`."""
         patch = functools.partial(self._http.json, "PATCH", path(self.id, "metadata"), {"metadata": metadata})
-        await self.in_generation(since, lambda version: patch(if_version=version))
+        await self.in_generation(since, lambda version: patch(if_version=version, touch=touch))
 
     async def redact_since(self, seq: int, since: int) -> None:
         """Redacts an event. Raises `erased` if the conversation was cleared after the version `since`."""

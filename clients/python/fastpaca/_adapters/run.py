@@ -136,6 +136,11 @@ class Run:
             self.belongs_to = (await self._version() if version is None else version) or await self._create()
         return self.belongs_to
 
+    async def bind_existing(self) -> None:
+        """Like `bind`, but creates nothing. Call it before a read of the log that the run's writes will rely on."""
+        if self.belongs_to is None:
+            self.belongs_to = await self._version() or None
+
     async def save_metadata(self) -> None:
         if self._metadata:
             await self.chat.merge_metadata(self._metadata, await self.bind())
@@ -212,7 +217,7 @@ class Run:
         if if_version is None:
             written = await self.chat.in_generation(self.belongs_to, write)
         else:
-            await self._check_not_cleared(if_version)
+            await self.check_not_cleared(if_version)
             try:
                 written = await write(if_version)
             except Refused as rejection:
@@ -232,7 +237,7 @@ class Run:
             # The conversation has expired. During a clear, it could not have been created.
             self.belongs_to = None
 
-    async def _check_not_cleared(self, version: int) -> None:
+    async def check_not_cleared(self, version: int) -> None:
         """Raises `erased` if `version`, which was read later than `belongs_to`, is that of a cleared conversation."""
         if self.belongs_to is not None and version > self.belongs_to:
             await check_generation(self.chat._http, self.chat.id, self.belongs_to)
@@ -380,7 +385,7 @@ class Run:
             if rejection.code != "conflict" or version is None:
                 raise
             version = await self._version_if_alone(version)
-            await self._check_not_cleared(version)
+            await self.check_not_cleared(version)
             await begin(version)
 
     async def _version(self) -> int:

@@ -177,11 +177,17 @@ class Step(Run):
             mark["input"] = graph.given[-1].id
         return mark
 
+    async def bind_without_input(self) -> None:
+        """Ties the metadata of a run without input to the conversation whose last message the run is about to read."""
+        if self._metadata and not self.graph.messages:
+            await self.bind_existing()
+
     async def check_not_empty(self) -> None:
         """Raises if the run has no input and the conversation has no messages.
 
         LangGraph starts such a run when it is asked to resume a thread without a checkpoint.
         """
+        await self.bind_without_input()
         if not (self.graph.messages or await self._last_turn()):
             message = (
                 f"{self.chat.id!r} has no messages, and the run has no input. If the run was to resume an approval, "
@@ -320,9 +326,9 @@ class Step(Run):
     async def _plan_and_save(self, is_end: bool, read_at: int | None = None) -> None:
         """`read_at` is the current version of the conversation, at which any new tool results are to be stored."""
         graph = self.graph
-        if self.belongs_to is None and graph.mark and any(map(is_user, graph.tail)):
+        if graph.mark and any(map(is_user, graph.tail)):
             # A new user message belongs to the current conversation, whichever one the mark is from.
-            self.belongs_to = read_at or await self._version() or None
+            await self.bind_existing()
         with self.probing() as probed:
             version, log = graph.mark.get("version") or read_at or await self._version(), await self.read()
         await self.check(probed)

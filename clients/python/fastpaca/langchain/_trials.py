@@ -171,6 +171,7 @@ class GuardRunner:
         version.
         """
         step = self._hook.step
+        await step.bind_without_input()
         if not await self.find() or await step.ends_unsaved():
             return False
         step.calls_model = True

@@ -13,7 +13,7 @@ import functools
 import inspect
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 # Import `_framework` first, because its error names the version to install if the framework is missing or too old.
@@ -38,7 +38,7 @@ from agents import (
 from agents.memory import SessionABC
 from agents.tool_context import ToolContext
 
-from .._adapters import Chat, Store
+from .._adapters import Chat, Run, Store
 from .._adapters.due import claim
 from .._blocking import Fastpaca, Reply
 from .._client import AsyncFastpaca
@@ -297,9 +297,12 @@ class FastpacaSession(SessionABC):
                 budget.
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
+        # In a resumed run, the SDK reads the newest items before it saves the results of the approved tools.
+        precedes_results = limit is not None and wrapper is not None and wrapper.usage.requests > 0
         if limit is None and self.session_settings:
             limit = self.session_settings.limit
-        view = self._log.view = await self._store.run(self._log.read(limit))
+        with Run(self._log.chat).saving_results() if precedes_results else nullcontext():
+            view = self._log.view = await self._store.run(self._log.read(limit))
         view.is_for_run = wrapper is not None
         if wrapper is not None:
             self._log.belongs_to[wrapper] = view.version

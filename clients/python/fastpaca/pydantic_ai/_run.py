@@ -69,9 +69,12 @@ class Recorder:
         if history or has_answers:
             # Read the version before the log, so that `Writer.claim` detects any message appended from now on.
             await self.writer.read_version()
-        elif not has_prompt and self._run.is_conditional:
-            # There is no input to store, so begin the reply now. Its `if_version` decides which worker replies.
-            await self._run.lock()
+        elif not has_prompt:
+            # The run takes its user message from the log.
+            await self._run.bind_existing()
+            if self._run.is_conditional:
+                # There is no input to store, so begin the reply now. Its `if_version` decides which worker replies.
+                await self._run.lock()
         turn = await find_turn(self._chat, self.window.conversation_id, history, has_prompt, has_answers)
         if turn.feedback:
             await guards.replace(self._chat, turn.feedback[0], convert.edit_of(*turn.feedback))

@@ -129,13 +129,14 @@ class Writer:
         Returns whether another process has already started their tools.
         """
         conversation = await self._chat.get()
+        await self.run.check_not_cleared(conversation["version"])
         self.run.calls = StoredCalls(conversation["version"], conversation["last_seq"])
         self._is_marked = bool(conversation["metadata"].get(STARTED) == called_at)
         return self._is_marked
 
     async def mark_started(self, called_at: str) -> None:
         if not self._is_marked:
-            await self._chat.update(metadata={STARTED: called_at}, touch=False)
+            await self._chat.merge_metadata({STARTED: called_at}, await self.run.bind(), touch=False)
         self._is_marked = True
 
     async def release(self) -> bool:
