@@ -328,10 +328,12 @@ def deferred_result(fp):
     [reply_without_input(titled_langchain), reply_without_input(titled_pydantic_ai), deferred_result],
     ids=["LangChain", "Pydantic AI", "deferred result"],
 )
-def test_a_clear_after_any_request_of_a_run_without_input(fastpaca, fastpaca_server, proxy, prepare):
+@pytest.mark.parametrize("new", [[], [user("New")]], ids=["empty", "begun"])
+def test_a_clear_after_any_request_of_a_run_without_input(fastpaca, fastpaca_server, proxy, prepare, new):
     def clear_once(request):
         if next(requests) == moment:
             chat.clear()
+            chat.sync(new, format="openai-chat")
 
     chat = fastpaca_server.conversation("chat")
     fastpaca.url = proxy.url
@@ -345,7 +347,7 @@ def test_a_clear_after_any_request_of_a_run_without_input(fastpaca, fastpaca_ser
         proxy.fault = lambda request: None
         if next(requests) <= moment:
             break
-        assert (list(chat.events()), chat.get()["metadata"]) == ([], {}), moment
+        assert (len(list(chat.events())), chat.get()["metadata"]) == (len(new), {}), moment
     assert moment > 4
 
 

@@ -141,10 +141,10 @@ class Chat(AsyncConversation[Any]):
         """Posts a write, which creates the conversation if necessary."""
         return await self._client._write(self.id, resource, body)
 
-    async def merge_metadata(self, metadata: Mapping[str, Any], since: int, *, touch: bool | None = None) -> None:
-        """Merges keys into the metadata. Raises `erased` if the conversation was cleared after the version `since`."""
+    async def merge_metadata(self, metadata: Mapping[str, Any], since: int, *, touch: bool | None = None) -> int:
+        """Merges keys into the metadata, and returns the new version. Raises `erased` after a clear since `since`."""
         patch = functools.partial(self._http.json, "PATCH", path(self.id, "metadata"), {"metadata": metadata})
-        await self.in_generation(since, lambda version: patch(if_version=version, touch=touch))
+        return int((await self.in_generation(since, lambda at: patch(if_version=at, touch=touch)))["version"])
 
     async def redact_since(self, seq: int, since: int) -> None:
         """Redacts an event. Raises `erased` if the conversation was cleared after the version `since`."""

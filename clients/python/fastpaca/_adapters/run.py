@@ -121,6 +121,9 @@ class Run:
                 # Retry after a version conflict, which may come from a summary or a note instead of a new message.
                 if rejection.code != "conflict" or if_version is not None or attempt == ATTEMPTS_MAX:
                     raise
+        if not events and self._metadata:
+            # The run's later writes would merge the metadata into the conversation that this sync has found.
+            await self.check_not_cleared(synced["version"])
         self.base = synced["base"]
         self._has_saved = True
         self._has_appended |= bool(synced["appended"])
@@ -137,13 +140,19 @@ class Run:
         return self.belongs_to
 
     async def bind_existing(self) -> None:
-        """Like `bind`, but creates nothing. Call it before a read of the log that the run's writes will rely on."""
+        """Like `bind`, but creates nothing."""
         if self.belongs_to is None:
             self.belongs_to = await self._version() or None
 
+    async def bind_to_log(self) -> None:
+        """Binds a run that is about to take its input from the log. The `if_version` of its reply saves a read."""
+        if self.belongs_to is None and self.reply is not None:
+            self.belongs_to = self.reply._options.get("if_version") or None
+        await self.bind_existing()
+
     async def save_metadata(self) -> None:
         if self._metadata:
-            await self.chat.merge_metadata(self._metadata, await self.bind())
+            self.belongs_to = await self.chat.merge_metadata(self._metadata, await self.bind())
 
     def saving_results(self) -> AbstractContextManager[None]:
         """Returns a context in which writes of tool results are retried through an outage, even in a cancelled run."""

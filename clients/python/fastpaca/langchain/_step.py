@@ -180,7 +180,7 @@ class Step(Run):
     async def bind_without_input(self) -> None:
         """Ties the metadata of a run without input to the conversation whose last message the run is about to read."""
         if self._metadata and not self.graph.messages:
-            await self.bind_existing()
+            await self.bind_to_log()
 
     async def check_not_empty(self) -> None:
         """Raises if the run has no input and the conversation has no messages.
