@@ -101,6 +101,15 @@ def test_langchain_replies_to_a_due_message_once(fastpaca, queue, saver):
     assert shop.stored() == ["Paint.", "Red.", "Blue.", "Done."] == [*shop.seen(), "Done."]
 
 
+def test_a_late_langchain_worker_with_an_old_checkpoint_rewinds_nothing(fastpaca, queue):
+    shop = langchain(fastpaca, InMemorySaver).will([queue, "Red."])
+    due = {"if_version": shop.reply("Paint.").wait()["due_version"]}
+    langchain(fastpaca, InMemorySaver).will("First.").reply(reply_options=due).wait()
+    with pytest.raises(Refused, match="moved_on"):
+        shop.reply(reply_options=due).wait()
+    assert shop.stored() == ["Paint.", "Red.", "Blue.", "First."]
+
+
 @pytest.mark.asyncio
 @pytest.mark.parametrize("response", ["Red.", ["pay"]], ids=["text", "call"])
 async def test_a_plain_pydantic_run_stores_no_response_after_an_unseen_message(fastpaca, queue, response):

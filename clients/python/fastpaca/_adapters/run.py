@@ -413,6 +413,12 @@ class Run:
     async def _sync_nothing(self) -> Synced:
         return await self.chat.sync([], format="ai-sdk", base_version=0, partial=True)
 
+    async def _check_not_late(self, version: int) -> None:
+        """Raises `moved_on` if messages were appended after the `if_version` of a reply that has yet to begin."""
+        expected = self.reply._options.get("if_version") if self.reply and not self.has_begun else None
+        if expected and expected < version:
+            await self._version_if_alone(expected)
+
     async def _version_if_alone(self, version: int) -> int:
         """Returns the conversation's current version. Raises `moved_on` if messages were appended since `version`."""
         since = await self.chat._client.sync(self.chat.id, [], format=self._format, base_version=version, partial=True)

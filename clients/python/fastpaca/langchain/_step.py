@@ -468,6 +468,8 @@ class Step(Run):
             self._alone_since = None
             if not isinstance(plan, _plan.Rewind):
                 return await self._change(plan, version)
+            # A late worker's checkpoint lacks the other worker's reply, which must not be rewound.
+            await self._check_not_late(version)
             try:
                 await self._rewind(plan, version)
                 break
