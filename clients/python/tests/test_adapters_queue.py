@@ -108,6 +108,10 @@ def test_a_late_langchain_worker_with_an_old_checkpoint_rewinds_nothing(fastpaca
     with pytest.raises(Refused, match="moved_on"):
         shop.reply(reply_options=due).wait()
     assert shop.stored() == ["Paint.", "Red.", "Blue.", "First."]
+    # Only a run without input requires the version.
+    asked = shop.agent.get_state(shop.config).values["messages"][0]
+    shop.will("Green.").reply(asked.model_copy(update={"content": "Repaint."}), reply_options=due).wait()
+    assert shop.stored()[0] == "Repaint."
 
 
 @pytest.mark.asyncio

@@ -71,9 +71,13 @@ class Run:
         return self.reply is not None and self.reply._writer is not None
 
     @property
+    def if_version(self) -> int | None:
+        """The version at which alone the run's reply may begin, if any."""
+        return (self.reply and self.reply._options.get("if_version")) or None
+
+    @property
     def is_conditional(self) -> bool:
-        """Whether the run has a reply that may begin only at a given version."""
-        return self.reply is not None and bool(self.reply._options.get("if_version"))
+        return self.if_version is not None
 
     @property
     def has_unsaved_text(self) -> bool:
@@ -146,8 +150,8 @@ class Run:
 
     async def bind_to_log(self) -> None:
         """Binds a run that is about to take its input from the log. The `if_version` of its reply saves a read."""
-        if self.belongs_to is None and self.reply is not None:
-            self.belongs_to = self.reply._options.get("if_version") or None
+        if self.belongs_to is None:
+            self.belongs_to = self.if_version
         await self.bind_existing()
 
     async def save_metadata(self) -> None:
@@ -377,7 +381,7 @@ class Run:
         if version is not None and not self._has_appended:
             # Prefer the reply's own `if_version`, so that only the first of several workers replies to a
             # queued message.
-            version = reply._options.get("if_version") or version
+            version = self.if_version or version
 
         async def begin(version: int | None) -> None:
             async def once() -> None:
@@ -412,12 +416,6 @@ class Run:
 
     async def _sync_nothing(self) -> Synced:
         return await self.chat.sync([], format="ai-sdk", base_version=0, partial=True)
-
-    async def _check_not_late(self, version: int) -> None:
-        """Raises `moved_on` if messages were appended after the `if_version` of a reply that has yet to begin."""
-        expected = self.reply._options.get("if_version") if self.reply and not self.has_begun else None
-        if expected and expected < version:
-            await self._version_if_alone(expected)
 
     async def _version_if_alone(self, version: int) -> int:
         """Returns the conversation's current version. Raises `moved_on` if messages were appended since `version`."""

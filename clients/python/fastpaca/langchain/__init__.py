@@ -55,7 +55,7 @@ from ._framework import shown
 from ._graph import Graph, listed
 from ._hook import Hook, first_states, run_work
 from ._rebuilt import restore_unchanged
-from ._step import Step
+from ._step import Step, only_replying
 from ._tools import ToolCall, ToolResult, calling
 
 __all__ = ["FastpacaMiddleware"]
@@ -239,11 +239,12 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 run has already replied to the queued or appended message.
         """
         chat = self._chat_of(config)
+        only_replies = not (has_input(input) or config.get("configurable", {}).get("checkpoint_id"))
         input, options = finish(self._prepare(chat, agent, input, config, (reply_options or {}) | options, True))
 
         def stream() -> Iterator[str]:
             self._store.share_owner_check(chat)
-            text = ReplyText(Run(chat))
+            text = ReplyText(run_in_reply(chat, only_replies))
             try:
                 for item in agent.stream(input, config, context=context, stream_mode="messages", subgraphs=True):
                     if message := shown(item):
@@ -287,11 +288,12 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 argument overrides the same key in `reply_options`.
         """
         chat = self._chat_of(config)
+        only_replies = not (has_input(input) or config.get("configurable", {}).get("checkpoint_id"))
         input, options = await self._prepare(chat, agent, input, config, (reply_options or {}) | options, False)
 
         async def stream() -> AsyncIterator[str]:
             self._store.share_owner_check(chat)
-            text = ReplyText(Run(chat))
+            text = ReplyText(run_in_reply(chat, only_replies))
             items: Any = agent.astream(input, config, context=context, stream_mode="messages", subgraphs=True)
             try:
                 async for item in items:
@@ -485,7 +487,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         """
         run = functools.partial(run_work, self._store, blocks)
         await run(check_turn(chat, options))
-        if input is not None and (not isinstance(input, dict) or input.get("messages", True)):
+        if has_input(input):
             return input, options
         due = await run(Due.read(chat, FRAMEWORK, options))
         if await run(due.is_late()):
@@ -515,6 +517,17 @@ async def check_turn(chat: Chat, options: ReplyOptions) -> None:
     with ignoring("not_found"):
         if replies := [reply["id"] for reply in (await chat.read("replies"))["replies"]]:
             raise Refused(409, {"error": "replying", "message": f"{chat.id!r} has an open reply", "replies": replies})
+
+
+def has_input(input: Any) -> bool:
+    return input is not None and (not isinstance(input, dict) or bool(input.get("messages", True)))
+
+
+def run_in_reply(chat: Chat, only_replies: bool) -> Run:
+    run = Run(chat)
+    if only_replies and run.reply is not None:
+        only_replying.add(run.reply)
+    return run
 
 
 def awaitable(function: Callable[[Any], T]) -> Callable[[Any], Awaitable[T]]:

@@ -43,6 +43,8 @@ from ._rebuilt import find_response, restore_earlier, restore_later
 # The input message objects of earlier runs, by ID. They distinguish a reused object from a retried request. LangGraph
 # writes an ID into the caller's object, so the same object passed again has a stored ID, but counts as a new message.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
+# The replies of runs that have no input and name no checkpoint, and so do not mean to change the history.
+only_replying = weakref.WeakSet[object]()
 REWOUND = "An edit of the graph's state has rewound %r, including the appended events %s. The log keeps them."
 
 
@@ -468,7 +470,6 @@ class Step(Run):
             self._alone_since = None
             if not isinstance(plan, _plan.Rewind):
                 return await self._change(plan, version)
-            # A late worker's checkpoint lacks the other worker's reply, which must not be rewound.
             await self._check_not_late(version)
             try:
                 await self._rewind(plan, version)
@@ -478,6 +479,11 @@ class Step(Run):
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
         return True
+
+    async def _check_not_late(self, version: int) -> None:
+        """Raises `moved_on` if another worker has replied first. The graph lacks that reply, but must not rewind it."""
+        if self.if_version and self.if_version < version and self._must_begin and self.reply in only_replying:
+            await self._version_if_alone(self.if_version)
 
     async def _change(self, plan: _plan.Edit | _plan.Remove, version: int) -> bool:
         if self.is_conditional:
