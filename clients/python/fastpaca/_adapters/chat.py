@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import functools
+import re
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import aclosing
 from datetime import tzinfo
@@ -12,6 +13,7 @@ from typing import Any, TypeVar
 from .._conversation import AsyncConversation
 from .._data.cache import Entry, Origin, ReadFor, derived
 from .._http import Refused, links, path
+from .._http.errors import ignoring
 from .._http.generation import check_generation, in_generation, version_after
 from .._model_call.budget import split
 from .._model_call.recovery import Recovery, announce_probe, first_query
@@ -24,6 +26,8 @@ from .family import needs_opening
 
 T = TypeVar("T")
 Written = TypeVar("Written")
+# The server's ETags begin with the conversation's version.
+ETAG = re.compile(r'W/"([0-9a-f]+)-[0-9a-f]{8}-[0-9a-f]{16}"')
 
 
 class Chat(AsyncConversation[Any]):
@@ -136,6 +140,15 @@ class Chat(AsyncConversation[Any]):
 
     async def read(self, resource: str, **query: Any) -> Json:
         return await self._http.json("GET", path(self.id, resource), **query)
+
+    async def read_end(self) -> tuple[Json | None, int | None]:
+        """Returns the transcript's last event, and the version if the response shows it. A missing chat has 0."""
+        query = {"order": "desc", "include_taken_back": False, "limit": 1}
+        with ignoring("not_found"):
+            page = await self._http.exchange("GET", path(self.id, "events"), None, query)
+            found = ETAG.fullmatch(page.etag or "")
+            return next(iter(page.body["events"]), None), int(found[1], 16) if found else None
+        return None, 0
 
     async def write(self, resource: str, body: Json) -> Json:
         """Posts a write, which creates the conversation if necessary."""
