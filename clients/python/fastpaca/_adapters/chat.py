@@ -141,6 +141,12 @@ class Chat(AsyncConversation[Any]):
     async def read(self, resource: str, **query: Any) -> Json:
         return await self._http.json("GET", path(self.id, resource), **query)
 
+    async def read_version(self) -> int | None:
+        """Returns the current version, or `None` if the conversation is missing."""
+        with ignoring("not_found"):
+            return int((await self.get())["version"])
+        return None
+
     async def read_end(self) -> tuple[Json | None, int | None]:
         """Returns the transcript's last event, and the version if the response shows it. A missing chat has 0."""
         query = {"order": "desc", "include_taken_back": False, "limit": 1}

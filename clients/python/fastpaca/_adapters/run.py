@@ -402,9 +402,7 @@ class Run:
             await begin(version)
 
     async def _version(self) -> int:
-        with ignoring("not_found"):
-            return int((await self.chat.get())["version"])
-        return 0
+        return await self.chat.read_version() or 0
 
     async def _create(self) -> int:
         """Creates the conversation if it is missing, and returns the version that it had while it was empty.

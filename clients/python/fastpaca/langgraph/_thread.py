@@ -21,7 +21,6 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from .._adapters import Chat
 from .._http import ATTEMPTS_MAX, Refused, present
-from .._http.errors import ignoring
 from .._http.outage import Outage
 from ._deltas import ancestors_of, delta_sources
 from ._entries import (
@@ -305,16 +304,11 @@ class Thread:
         if metadata and not self._refers and (begins_run or metadata != self._metadata):
             self._metadata = {}
             # Read the version before the checkpoint is stored, which shows that the thread had not been cleared yet.
-            version = await self._version()
+            version = await self._chat.read_version()
         yield
         if version is not None:
             await self._chat.merge_metadata(metadata, version)
             self._metadata = dict(metadata)
-
-    async def _version(self) -> int | None:
-        with ignoring("not_found"):
-            return int((await self._chat.get())["version"])
-        return None
 
     async def _discard(self, serde: Serde, rejected: Place) -> None:
         """Keeps the tasks and subgraphs of a rejected checkpoint out of the thread.
@@ -432,7 +426,7 @@ class Thread:
         if not await self._run(serde, partial(work, has_version=False), refresh=True, whole=True):
             # Read the entries again after the version, so that the version shows any clear that follows them. That read
             # may find the mirror stale, which must not use up an attempt at the removal.
-            version = await self._version()
+            version = await self._chat.read_version()
             await self._run(serde, partial(work, has_version=True), refresh=True, whole=True, attempts=ATTEMPTS_MAX + 1)
 
     def _kept_roots(self, values: Values, keeps: Keeps) -> dict[str, Node]:

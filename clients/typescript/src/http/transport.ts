@@ -181,7 +181,7 @@ export class Http {
         if (mayBeApplied && error instanceof Refused) resent.add(error);
         if (!this.mayRetry(error)) throw error;
         const pauseMs = this.failOver(node, ++failures, error);
-        mayBeApplied ||= !(error instanceof Refused && error.status === 429);
+        mayBeApplied ||= !isRateLimit(error);
         if (mayBeApplied && atMostOnce) throw error;
         if (deadline ? Date.now() > deadline : failures === this.attemptsMax) throw error;
         await sleep(deadline ? Math.min(pauseMs, URGENT_PAUSE_MAX_MS) : pauseMs);
@@ -201,7 +201,7 @@ export class Http {
   /** Switches from a failed node to the next node, and returns the milliseconds to pause before the next attempt. */
   failOver(node: number, failures: number, error?: unknown): number {
     // After a rate limit, stay on this node and wait, because switching nodes would not lift the limit.
-    if (error instanceof Refused && error.status === 429) return backoff(failures, error);
+    if (isRateLimit(error)) return backoff(failures, error);
     this.leaders.avoid(node);
     // Advance only if the failed node is still the current one, so that concurrent failures do not skip other nodes.
     if (node === this.node) this.node = (node + 1) % this.urls.length;
@@ -280,6 +280,10 @@ async function readRejection(url: string, response: Response): Promise<Refused> 
   const code = typeof error === "string" ? error : "http_error";
   const said = code === error && message !== undefined ? message : describeForeign(url, response, text);
   return new Refused(response.status, code, said, retryAfterMs, details);
+}
+
+function isRateLimit(error: unknown): boolean {
+  return error instanceof Refused && error.status === 429;
 }
 
 export function isFinal(error: unknown): boolean {
