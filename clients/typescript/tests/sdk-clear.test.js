@@ -3,10 +3,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { Fastpaca } from "fastpaca";
 import { enqueue, history } from "fastpaca/ai-sdk";
 
 import { App, calls, says, texts } from "./sdk-app.js";
-import { all, before, fp, until, warnings } from "./support.js";
+import { all, before, fp, KEY, until, warnings } from "./support.js";
 
 const MOMENTS = {
   "the window is read": /\/window/,
@@ -171,6 +172,37 @@ test("the plain append of a queued message to a busy chat is not repeated after 
   await assert.rejects(app.enqueue("Secret"), { status: 504 });
   assert.equal(await countSecrets(app), 0);
 });
+
+for (const [failure, fail] of Object.entries({
+  "an unavailable node": () => Response.json({ error: "unavailable", message: "no leader" }, { status: 503 }),
+  "a refused connection": () => Promise.reject(new TypeError("fetch failed", { cause: { code: "ECONNREFUSED" } })),
+})) {
+  test(`a message after a title and a clear survives ${failure}`, async (t) => {
+    const app = await appWith(["Hello"]);
+    await app.chat.update({ metadata: { title: "Greeting" } });
+    await new Fastpaca(fp.url, KEY).conversation(app.id).clear();
+    const { fetch } = globalThis;
+    let failures = 1;
+    t.mock.method(globalThis, "fetch", async (url, init) =>
+      String(init?.body).includes("Secret") && failures-- > 0 ? fail() : fetch(url, init),
+    );
+    await post(app);
+    assert.deepEqual([failures < 0, await countSecrets(app)], [true, 1]);
+  });
+
+  test(`a queued message for a busy chat survives ${failure}`, async (t) => {
+    const app = await appWith(["Hello"]);
+    const { fetch } = globalThis;
+    let writes = 0;
+    t.mock.method(globalThis, "fetch", async (url, init) => {
+      if (!String(init?.body).includes("Secret")) return fetch(url, init);
+      await app.chat.update({ metadata: { writes: ++writes } });
+      return writes === 4 ? fail() : fetch(url, init);
+    });
+    await app.enqueue("Secret");
+    assert.deepEqual([writes, await countSecrets(app)], [5, 1]);
+  });
+}
 
 test("a later message stays out of a chat that is cleared after its retry has found it stored", async (t) => {
   const app = await appWith(["Hello"]);

@@ -213,7 +213,7 @@ class Http:
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused):
                     error._was_resent |= may_be_applied
-                may_be_applied |= not is_rate_limit(error)
+                may_be_applied |= not is_unapplied(error)
                 await self._await_retry(error, url, conversation, attempt, retries)
             attempt += 1
 
@@ -373,6 +373,13 @@ class Http:
 
 def is_rate_limit(error: Exception) -> bool:
     return isinstance(error, Refused) and error.status == 429
+
+
+def is_unapplied(error: Refused | httpx2.TransportError) -> bool:
+    """Whether a failed attempt has certainly changed nothing, and cannot arrive later."""
+    if isinstance(error, Refused):
+        return not error._was_resent and (is_rate_limit(error) or error.code == "unavailable")
+    return isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout) and "resent" not in error.request.extensions
 
 
 def parsed(content: bytes) -> Json | None:

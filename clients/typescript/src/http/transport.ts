@@ -181,7 +181,7 @@ export class Http {
         if (mayBeApplied && error instanceof Refused) resent.add(error);
         if (!this.mayRetry(error)) throw error;
         const pauseMs = this.failOver(node, ++failures, error);
-        mayBeApplied ||= !isRateLimit(error);
+        mayBeApplied ||= !isUnapplied(error);
         if (mayBeApplied && atMostOnce) throw error;
         if (deadline ? Date.now() > deadline : failures === this.attemptsMax) throw error;
         await sleep(deadline ? Math.min(pauseMs, URGENT_PAUSE_MAX_MS) : pauseMs);
@@ -284,6 +284,11 @@ async function readRejection(url: string, response: Response): Promise<Refused> 
 
 function isRateLimit(error: unknown): boolean {
   return error instanceof Refused && error.status === 429;
+}
+
+/** Whether a failed attempt has certainly changed nothing, and cannot arrive later. */
+function isUnapplied(error: unknown): boolean {
+  return isRateLimit(error) || isRefused(error, "unavailable") || Object(error).cause?.code === "ECONNREFUSED";
 }
 
 export function isFinal(error: unknown): boolean {
