@@ -117,6 +117,8 @@ class AsyncReply:
         self._blocking_calls: set[str] = set()
         # The IDs of the other running tool calls, each with a function that cancels only that call, if there is one.
         self._cancellable_calls: dict[str, Callable[[], object] | None] = {}
+        # See `Run.note_only_replies`.
+        self._only_replies = False
 
     async def __aiter__(self) -> AsyncGenerator[Any, None]:
         """Yields each chunk once it is stored, and ends after the message was appended."""

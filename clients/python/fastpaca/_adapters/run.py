@@ -80,6 +80,15 @@ class Run:
         return self.if_version is not None
 
     @property
+    def only_replies(self) -> bool:
+        return self.reply is not None and self.reply._only_replies
+
+    def note_only_replies(self) -> None:
+        """Tells each `Run` in this reply that the agent has no input, and does not mean to change the history."""
+        if self.reply is not None:
+            self.reply._only_replies = True
+
+    @property
     def has_unsaved_text(self) -> bool:
         return self.reply is not None and bool(self.reply._text) and not self.reply._final
 
@@ -143,16 +152,10 @@ class Run:
             self.belongs_to = (await self._version() if version is None else version) or await self._create()
         return self.belongs_to
 
-    async def bind_existing(self) -> None:
+    async def bind_existing(self, version: int | None = None) -> None:
         """Like `bind`, but creates nothing."""
         if self.belongs_to is None:
-            self.belongs_to = await self._version() or None
-
-    async def bind_to_log(self) -> None:
-        """Binds a run that is about to take its input from the log. The `if_version` of its reply saves a read."""
-        if self.belongs_to is None:
-            self.belongs_to = self.if_version
-        await self.bind_existing()
+            self.belongs_to = version or await self._version() or None
 
     async def save_metadata(self) -> None:
         if self._metadata:

@@ -55,7 +55,7 @@ from ._framework import shown
 from ._graph import Graph, listed
 from ._hook import Hook, first_states, run_work
 from ._rebuilt import restore_unchanged
-from ._step import Step, only_replying
+from ._step import Step
 from ._tools import ToolCall, ToolResult, calling
 
 __all__ = ["FastpacaMiddleware"]
@@ -525,8 +525,8 @@ def has_input(input: Any) -> bool:
 
 def run_in_reply(chat: Chat, only_replies: bool) -> Run:
     run = Run(chat)
-    if only_replies and run.reply is not None:
-        only_replying.add(run.reply)
+    if only_replies:
+        run.note_only_replies()
     return run
 
 

@@ -43,8 +43,6 @@ from ._rebuilt import find_response, restore_earlier, restore_later
 # The input message objects of earlier runs, by ID. They distinguish a reused object from a retried request. LangGraph
 # writes an ID into the caller's object, so the same object passed again has a stored ID, but counts as a new message.
 given: weakref.WeakValueDictionary[str | None, BaseMessage] = weakref.WeakValueDictionary()
-# The replies of runs that have no input and name no checkpoint, and so do not mean to change the history.
-only_replying = weakref.WeakSet[object]()
 REWOUND = "An edit of the graph's state has rewound %r, including the appended events %s. The log keeps them."
 
 
@@ -182,7 +180,7 @@ class Step(Run):
     async def bind_without_input(self) -> None:
         """Ties the metadata of a run without input to the conversation whose last message the run is about to read."""
         if self._metadata and not self.graph.messages:
-            await self.bind_to_log()
+            await self.bind_existing(self.if_version)
 
     async def check_not_empty(self) -> None:
         """Raises if the run has no input and the conversation has no messages.
@@ -483,7 +481,7 @@ class Step(Run):
 
     async def _check_not_late(self, version: int) -> None:
         """Raises `moved_on` if another worker has replied first. The graph lacks that reply, but must not rewind it."""
-        if self.if_version and self.if_version < version and self._must_begin and self.reply in only_replying:
+        if self.if_version and self.if_version < version and self._must_begin and self.only_replies:
             await self._version_if_alone(self.if_version)
 
     async def _change(self, plan: _plan.Edit | _plan.Remove, version: int) -> bool:

@@ -70,7 +70,7 @@ class Recorder:
             # Read the version before the log, so that `Writer.claim` detects any message appended from now on.
             await self.writer.read_version()
         elif not has_prompt:
-            await self._run.bind_to_log()
+            await self._run.bind_existing(self._run.if_version)
             if self._run.is_conditional:
                 # There is no input to store, so begin the reply now. Its `if_version` decides which worker replies.
                 await self._run.lock()
