@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import gc
 import itertools
+import json
 import operator
 import pickle
 import subprocess
@@ -12,13 +13,22 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
 from typing import Annotated, TypedDict
+from unittest.mock import create_autospec
 
 import agents_under_test as scripted
 import httpx2
 import pydantic_ai
 import pytest
 import remembering_apps as apps
-from agents import SessionSettings
+from agents import (
+    Agent,
+    RunConfig,
+    Runner,
+    RunState,
+    SessionSettings,
+    function_tool,
+)
+from agents.testing import ScriptedModel, assistant_message, function_call
 from fastpaca import Fastpaca, Refused, _server
 from fastpaca._adapters import Chat, guards
 from fastpaca._adapters.store import store_of
@@ -162,6 +172,26 @@ def test_an_input_for_an_expired_chat_survives_a_failed_attempt(fastpaca, monkey
     assert sum("Secret" in str(event) for event in fastpaca.events("chat")) == 1
 
 
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("failure", ["unavailable", "no connection"])
+def test_an_input_after_a_title_and_a_clear_survives_an_outage(fastpaca, monkeypatch, kind, failure):
+    async def fail_once(http, request):
+        if not is_due(request.content):
+            return await send(http, request)
+        if failure == "no connection":
+            raise httpx2.ConnectError("refused", request=request)
+        raise Refused(503, {"error": "unavailable", "message": "no leader"})
+
+    agent, chat = kind(fastpaca), Fastpaca(fastpaca.url, fastpaca.key).conversation("chat")
+    send, is_due = Http._send, once(b"Again", True)
+    agent.ask("Hello")
+    chat.update(metadata={"title": "Greeting"})
+    chat.clear()
+    monkeypatch.setattr(Http, "_send", fail_once)
+    agent.ask("Again")
+    assert not is_due(b"Again") and sum("Again" in str(event) for event in chat.events()) == 1
+
+
 def titled_langchain(fp):
     agent = scripted.LangChain(fp)
     agent.config["configurable"]["conversation_metadata"] = {"title": "Secret"}
@@ -195,14 +225,174 @@ def test_no_late_request_of_a_run_gives_a_cleared_chat_its_title(fastpaca, monke
     assert chat.get()["metadata"] == {} and list(chat.events()) == []
 
 
-def test_a_session_that_drops_the_runs_context_warns_at_a_clear(fastpaca, caplog):
-    class Dropping(FastpacaSession):
+class Dropping(FastpacaSession):
+    async def add_items(self, items):
+        await super().add_items(items)
+
+
+class Deduplicating(FastpacaSession):
+    async def add_items(self, items, wrapper=None):
+        stored = await self.get_items(wrapper=wrapper)
+        await super().add_items([item for item in items if item.get("role") != "user" or item not in stored])
+
+
+class Refilling(FastpacaSession):
+    async def add_items(self, items):
+        stored = await self.messages()
+        await self.clear_session()
+        await super().add_items(stored + items)
+
+
+class Trimming(FastpacaSession):
+    async def get_items(self, limit=None):
+        stored = await super().get_items(limit)
+        await self.clear_session()
+        await self.add_items(stored[-4:])
+        return stored[-4:]
+
+
+def with_session(kind, fp, streamed=False):
+    agent = scripted.OpenAIAgents(fp, streamed)
+    agent.session = kind("chat", fp)
+    return agent
+
+
+@pytest.mark.parametrize("kind", [Dropping, Deduplicating, Refilling, Trimming])
+@pytest.mark.parametrize("streamed", [False, True])
+def test_the_run_of_a_session_subclass_ends_only_at_a_clear_from_outside(fastpaca, kind, streamed):
+    def clear_and_step(*arguments):
+        chat.clear()
+        chat.append(user("New"))
+        return step(*arguments)
+
+    chat, agent = fastpaca.conversation("chat", "openai-chat"), with_session(kind, fastpaca, streamed)
+    agent.ask("Hello", pages=1)
+    agent.ask("More")
+    assert len(chat.messages()) == 6
+    step, agent.step = agent.step, clear_and_step
+    with pytest.raises(Refused, match="erased"):
+        agent.ask("Secret", pages=1)
+    assert chat.messages() == [user("New")]
+    agent.step = step
+    agent.ask("Next")
+    assert len(chat.messages()) == 3
+
+
+def test_a_session_subclass_may_trim_between_a_call_and_its_result(fastpaca):
+    class Newest(FastpacaSession):
+        async def add_items(self, items):
+            stored = await self.messages() + items
+            await self.clear_session()
+            await super().add_items(stored[-4:])
+
+    agent = with_session(Newest, fastpaca)
+    agent.ask("Hello", pages=1)
+    agent.ask("More")
+    kinds = [item.get("role") or item["type"] for item in asyncio.run(agent.session.messages())]
+    assert kinds == ["function_call_output", "assistant", "user", "assistant"]
+
+
+def test_a_run_continues_while_another_run_of_its_session_replaces_the_history(fastpaca):
+    def ask_and_step(*arguments):
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(other.ask, "Meanwhile").result()
+        return step(*arguments)
+
+    agent, other = with_session(Refilling, fastpaca), scripted.OpenAIAgents(fastpaca)
+    other.session = agent.session
+    step, agent.step = agent.step, ask_and_step
+    agent.ask("Hello")
+    assert len(fastpaca.conversation("chat").messages()) == 4
+
+
+def test_an_override_that_clears_without_refilling_ends_the_other_runs(fastpaca):
+    class Commands(FastpacaSession):
+        async def add_items(self, items):
+            await (self.clear_session() if items == [user("/clear")] else super().add_items(items))
+
+    def ask_and_step(*arguments):
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(asyncio.run, Runner.run(other, "/clear", session=agent.session)).result()
+        return step(*arguments)
+
+    agent, other = with_session(Commands, fastpaca), Agent("shop", model=ScriptedModel([[assistant_message("Gone")]]))
+    step, agent.step = agent.step, ask_and_step
+    with pytest.raises(Refused, match="erased"):
+        agent.ask("Secret")
+    assert len(fastpaca.conversation("chat").messages()) == 1
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("of_instance", [False, True])
+async def test_a_mock_of_the_session_serves_a_run(async_fastpaca, of_instance):
+    spec = FastpacaSession("chat", async_fastpaca) if of_instance else FastpacaSession
+    session = create_autospec(spec, instance=True, session_id="chat", session_settings=None)
+    session.get_items.return_value = []
+    await Runner.run(Agent("shop", model=ScriptedModel([[assistant_message("Hi")]])), "Hi", session=session)
+    assert session.add_items.await_count == 2
+
+
+@pytest.mark.anyio
+async def test_a_task_that_an_override_has_started_belongs_to_no_run(async_fastpaca):
+    class Deferring(FastpacaSession):
         async def add_items(self, items):
             await super().add_items(items)
+            tasks.append(asyncio.create_task(self.add_later()))
 
-    for kind in FastpacaSession, Dropping:
-        asyncio.run(kind("chat", fastpaca).clear_session())
-        assert ("lacks the parameter `wrapper`" in caplog.text) == (kind is Dropping)
+        async def add_later(self):
+            await cleared.wait()
+            await super().add_items([user("Later")])
+
+    tasks, cleared, session = [], asyncio.Event(), Deferring("chat", async_fastpaca)
+    await Runner.run(Agent("shop", model=ScriptedModel([[assistant_message("Hi")]])), "Hi", session=session)
+    await session.clear_session()
+    cleared.set()
+    await asyncio.gather(*tasks)
+    assert await session.messages() == [user("Later")] * 2
+
+
+@pytest.mark.anyio
+async def test_the_input_callback_of_a_subclass_may_replace_the_history(async_fastpaca):
+    async def replace(history, new):
+        await session.clear_session()
+        await session.add_items([user("Summary")])
+        return new
+
+    session, agent = Dropping("chat", async_fastpaca), Agent("shop", model=ScriptedModel([[assistant_message("Hi")]]))
+    await session.add_items([user("Long"), assistant("Long")])
+    await Runner.run(agent, "Hi", session=session, run_config=RunConfig(session_input_callback=replace))
+    assert (await session.messages())[:-1] == [user("Summary"), user("Hi")]
+
+
+class Encrypting(FastpacaSession):
+    """Hides the items as `EncryptedSession` does, which needs a package that the SDK does not install."""
+
+    async def get_items(self, limit=None):
+        return [json.loads(item["payload"]) for item in await super().get_items(limit)]
+
+    async def add_items(self, items):
+        await super().add_items([{"payload": json.dumps(item)} for item in items])
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("is_serialised", [False, True])
+@pytest.mark.parametrize("clears", [False, True])
+async def test_the_encrypted_result_of_an_approved_tool_stays_out(async_fastpaca, is_serialised, clears):
+    @function_tool(needs_approval=True)
+    async def pay():
+        if clears:
+            await session.clear_session()
+
+    model = ScriptedModel([[function_call("pay", {}, call_id="1")], [assistant_message("Paid")]])
+    session, agent = Encrypting("chat", async_fastpaca), Agent("shop", model=model, tools=[pay])
+    state = (await Runner.run(agent, "Pay", session=session)).to_state()
+    if is_serialised:
+        state = await RunState.from_json(agent, state.to_json())
+    state.approve(*state.get_interruptions())
+    session = Encrypting("chat", async_fastpaca)
+    with pytest.raises(Refused) if clears else nullcontext():
+        await Runner.run(agent, state, session=session)
+    assert len(await session.messages()) == (0 if clears else 4)
 
 
 def test_what_a_middleware_adds_to_a_later_model_call_stays_out(fastpaca):
@@ -277,27 +467,34 @@ def regenerate_in_pydantic_ai(fp):
     return lambda: asyncio.run(agent.agent.run(message_history=messages, conversation_id="chat"))
 
 
-@pytest.mark.parametrize("prepare", [regenerate_in_langchain, regenerate_in_pydantic_ai])
-def test_a_clear_after_any_request_of_a_regenerate(fastpaca, fastpaca_server, proxy, prepare):
+def interrupted_runs(chat, proxy, prepare, new, tolerated=()):
+    """Runs once for each request but the first, and replaces the chat with `new` before that request."""
+
     def clear_once(request):
         if next(requests) == moment:
             chat.clear()
-            chat.append([user("New"), assistant("Hi"), user("More")])
+            chat.sync(new)
 
-    chat = fastpaca_server.conversation("chat", "openai-chat")
-    fastpaca.url = proxy.url
     for moment in itertools.count(1):
         chat.clear()
-        regenerate = prepare(fastpaca)
+        run = prepare()
         requests = itertools.count()
         proxy.fault = clear_once
-        with suppress(Refused, RuntimeError):
-            regenerate()
+        with suppress(Refused, RuntimeError, *tolerated):
+            run()
         proxy.fault = lambda request: None
         if next(requests) <= moment:
-            break
-        assert chat.messages() == [user("New"), assistant("Hi"), user("More")], moment
-    assert moment > 3
+            return
+        yield moment
+
+
+@pytest.mark.parametrize("prepare", [regenerate_in_langchain, regenerate_in_pydantic_ai])
+def test_a_clear_after_any_request_of_a_regenerate(fastpaca, fastpaca_server, proxy, prepare):
+    chat, new = fastpaca_server.conversation("chat", "openai-chat"), [user("New"), assistant("Hi"), user("More")]
+    fastpaca.url = proxy.url
+    for moment in interrupted_runs(chat, proxy, lambda: prepare(fastpaca), new):
+        assert chat.messages() == new, moment
+    assert moment >= 3
 
 
 def reply_without_input(kind):
@@ -330,25 +527,11 @@ def deferred_result(fp):
 )
 @pytest.mark.parametrize("new", [[], [user("New")]], ids=["empty", "begun"])
 def test_a_clear_after_any_request_of_a_run_without_input(fastpaca, fastpaca_server, proxy, prepare, new):
-    def clear_once(request):
-        if next(requests) == moment:
-            chat.clear()
-            chat.sync(new, format="openai-chat")
-
-    chat = fastpaca_server.conversation("chat")
+    chat = fastpaca_server.conversation("chat", "openai-chat")
     fastpaca.url = proxy.url
-    for moment in itertools.count(1):
-        chat.clear()
-        run = prepare(fastpaca)
-        requests = itertools.count()
-        proxy.fault = clear_once
-        with suppress(Refused, RuntimeError, pydantic_ai.UserError):
-            run()
-        proxy.fault = lambda request: None
-        if next(requests) <= moment:
-            break
+    for moment in interrupted_runs(chat, proxy, lambda: prepare(fastpaca), new, [pydantic_ai.UserError]):
         assert (len(list(chat.events())), chat.get()["metadata"]) == (len(new), {}), moment
-    assert moment > 4
+    assert moment >= 4
 
 
 @pytest.mark.parametrize("edit", [None, user("Masked secret")], ids=["block", "mask"])

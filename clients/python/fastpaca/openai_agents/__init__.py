@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import inspect
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
@@ -63,10 +62,6 @@ __all__ = ["FastpacaSession", "RunOptions", "recall_others_tool", "recall_tool"]
 # The type of the session methods' parameter `wrapper`, through which the SDK passes the run's context. The SDK does so
 # only if all four session methods declare the parameter.
 Wrapper = RunContextWrapper[Any] | None
-WITHOUT_WRAPPER = (
-    "A method of {} lacks the parameter `wrapper`, so a `Runner` in progress can write into the cleared chat. "
-    "Add `*, wrapper=None` to each override, and pass it on."
-)
 
 
 class RunOptions(TypedDict, total=False):
@@ -176,6 +171,13 @@ class FastpacaSession(SessionABC):
             client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors, trials=trials
         )
         self._log = SessionLog(self._store, self.session_id)
+        # The SDK looks up these two names on a session. See `_runner.py`.
+        self._get_items_with_generation = self._log.hooks.around_read
+        self._add_items_with_generation = self._log.hooks.around_write
+
+    def __dir__(self) -> list[str]:
+        # The SDK calls the hooks if they exist, so a mock that copies this session's attributes must not have them.
+        return [name for name in super().__dir__() if not name.endswith("_items_with_generation")]
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
         """Runs an agent like `Runner.run`, but stores each tool call before its tool starts, so that no tool runs
@@ -304,8 +306,7 @@ class FastpacaSession(SessionABC):
         with Run(self._log.chat).saving_results() if precedes_results else nullcontext():
             view = self._log.view = await self._store.run(self._log.read(limit))
         view.is_for_run = wrapper is not None
-        if wrapper is not None:
-            self._log.belongs_to[wrapper] = view.version
+        self._log.note_read(view.version, wrapper)
         view.saved_count = len(self._log.saved)
         self._log.stored.update(view.fingerprints)
         return cast(list[TResponseInputItem], clone(view.items))
@@ -346,7 +347,4 @@ class FastpacaSession(SessionABC):
         Args:
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
-        methods = (self.get_items, self.add_items, self.pop_item, self.clear_session)
-        if not all("wrapper" in inspect.signature(method).parameters for method in methods):
-            self._log.chat.warn_once("wrapper", WITHOUT_WRAPPER.format(type(self).__name__))
-        await self._store.run(self._log.chat.clear())
+        await self._store.run(self._log.clear())

@@ -1,4 +1,4 @@
-"""Wraps the private names of the OpenAI Agents SDK that the adapter uses.
+"""Wraps the private names of the OpenAI Agents SDK that the adapter uses. `_runner.py` implements two more.
 
 `probe` runs a small agent to test the adapter's assumptions about the SDK.
 """
