@@ -239,7 +239,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 run has already replied to the queued or appended message.
         """
         chat = self._chat_of(config)
-        only_replies = not (has_input(input) or config.get("configurable", {}).get("checkpoint_id"))
+        only_replies = is_only_replying(input, config)
         input, options = finish(self._prepare(chat, agent, input, config, (reply_options or {}) | options, True))
 
         def stream() -> Iterator[str]:
@@ -288,7 +288,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 argument overrides the same key in `reply_options`.
         """
         chat = self._chat_of(config)
-        only_replies = not (has_input(input) or config.get("configurable", {}).get("checkpoint_id"))
+        only_replies = is_only_replying(input, config)
         input, options = await self._prepare(chat, agent, input, config, (reply_options or {}) | options, False)
 
         async def stream() -> AsyncIterator[str]:
@@ -521,6 +521,10 @@ async def check_turn(chat: Chat, options: ReplyOptions) -> None:
 
 def has_input(input: Any) -> bool:
     return input is not None and (not isinstance(input, dict) or bool(input.get("messages", True)))
+
+
+def is_only_replying(input: Any, config: RunnableConfig) -> bool:
+    return not (has_input(input) or config.get("configurable", {}).get("checkpoint_id"))
 
 
 def run_in_reply(chat: Chat, only_replies: bool) -> Run:

@@ -172,8 +172,8 @@ class FastpacaSession(SessionABC):
         )
         self._log = SessionLog(self._store, self.session_id)
         # The SDK looks up these two names on a session. See `_runner.py`.
-        self._get_items_with_generation = self._log.hooks.around_read
-        self._add_items_with_generation = self._log.hooks.around_write
+        self._get_items_with_generation = self._log.runner.around_read
+        self._add_items_with_generation = self._log.runner.around_write
 
     def __dir__(self) -> list[str]:
         # The SDK calls the hooks if they exist, so a mock that copies this session's attributes must not have them.
@@ -306,7 +306,7 @@ class FastpacaSession(SessionABC):
         with Run(self._log.chat).saving_results() if precedes_results else nullcontext():
             view = self._log.view = await self._store.run(self._log.read(limit))
         view.is_for_run = wrapper is not None
-        self._log.note_read(view.version, wrapper)
+        self._log.runner.note_read(view.version, wrapper)
         view.saved_count = len(self._log.saved)
         self._log.stored.update(view.fingerprints)
         return cast(list[TResponseInputItem], clone(view.items))
@@ -347,4 +347,4 @@ class FastpacaSession(SessionABC):
         Args:
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
-        await self._store.run(self._log.clear())
+        await self._store.run(self._log.runner.clear())

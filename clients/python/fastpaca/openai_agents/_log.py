@@ -4,23 +4,19 @@ from __future__ import annotations
 
 import contextvars
 import sys
-import weakref
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import nullcontext
 from functools import cached_property
 
 from .._adapters import Run, Store
 from .._adapters import events as shared
-from .._adapters.results import StoredCalls, result_ids
 from .._adapters.roles import Layout
-from .._adapters.run import is_tools
 from .._data.messages import is_models, is_note, with_metadata
 from .._http import log
 from .._http.errors import ignoring
-from .._http.generation import cleared
 from .._model_call.receipts import Receipt, with_receipt
 from .._types import Json
 from . import _items as convert
-from ._runner import RunnerHooks
+from ._runner import RunnerRuns, patience_for
 
 # The run whose items `FastpacaSession.add_items` is saving. A context variable is used instead of a parameter, because
 # subclasses override that method.
@@ -77,19 +73,7 @@ class SessionLog:
         self.receipt: Receipt = {}
         # The newest seq of this session's last window or append. `None` if unknown, as after a read with a limit.
         self._last_seq: int | None = None
-        self.hooks = RunnerHooks(id)
-        # `Run.belongs_to` for each run of `Runner`, by its `wrapper`. A session that delegates may hide `hooks`.
-        self.belongs_to = weakref.WeakKeyDictionary[object, int | None]()
-
-    def note_read(self, version: int | None, wrapper: object) -> None:
-        """Records the version at which a run begins. Runs may reuse a `wrapper`, so each read replaces its entry."""
-        call = self.hooks.call
-        if call and call.is_write:
-            return
-        if call and call.binding.version is None:
-            call.binding.version = version
-        if wrapper is not None:
-            self.belongs_to[wrapper] = version
+        self.runner = RunnerRuns(self.chat)
 
     async def add(self, items: list[Json], wrapper: object = None) -> None:
         if any(map(is_models, items)):
@@ -99,62 +83,8 @@ class SessionLog:
         # Append without a format. With one, the server would drop items with a known ID, and some providers give all
         # items the same ID.
         run = saving.get() or Run(self.chat, format=None)
-        call = self.hooks.call
-        if saving.get() or (call is None and wrapper is None):
-            return await self._add(run, items)
-        run.belongs_to = call.binding.version if call else None
-        if wrapper is not None and run.belongs_to is None:
-            run.belongs_to = self.belongs_to.get(wrapper)
-        if items:
-            with patience_for(run, items):
-                await self._bind(run, items, has_wrapper=wrapper is not None, resumes=bool(call and call.resumes))
-        await self._add(run, items)
-        if wrapper is not None:
-            self.belongs_to[wrapper] = run.belongs_to
-        if call:
-            call.binding.has_wrapper |= wrapper is not None
-            for binding in [call.binding, *(call.interrupted if items else [])]:
-                binding.version = run.belongs_to
-
-    async def _bind(self, run: Run, items: list[Json], *, has_wrapper: bool, resumes: bool) -> None:
-        """Prepares a write of `Runner`. A run that resumes an approval first writes after its tools have run."""
-        has_results = is_tools(items[0]) and result_ids(items[:1])
-        if has_results and has_wrapper:
-            run.calls = await StoredCalls.find(self.chat, items)
-            return
-        # A resumed run may come from any earlier generation.
-        since = 0 if resumes and run.belongs_to is None else run.belongs_to
-        await run.bind()
-        if has_results:
-            # A subclass may omit calls on purpose, so they are required only after a clear.
-            if await self._was_cleared(since):
-                run.calls = await StoredCalls.find(self.chat, items)
-        elif resumes and await self._was_cleared(since):
-            # There is no readable call to look for. But an empty log lacks even the input of this run.
-            conversation = await self.chat.get()
-            if not conversation["last_seq"]:
-                raise cleared(self.chat.id)
-
-    async def clear(self) -> None:
-        """Clears the conversation. A run whose own override or callback is replacing the history continues."""
-        if (call := self.hooks.call) is None:
-            await self.chat.clear()
-            if binding := self.hooks.unwritten:
-                binding.version = None
-            return
-        if own := call.binding.version:
-            await self.chat.check_generation(own)
-        # The session's other runs continue too if the override goes on to refill it.
-        others = [each for each in self.hooks.bindings() if each is not call.binding and not each.has_wrapper]
-        call.interrupted = [each for each in others if not await self._was_cleared(each.version)]
-        call.binding.version = (await self.chat.clear())["version"]
-
-    async def _was_cleared(self, since: int | None) -> bool:
-        with ignoring("erased"):
-            if since is not None:
-                await self.chat.check_generation(since)
-            return False
-        return True
+        async with nullcontext() if saving.get() else self.runner.writing(run, items, wrapper):
+            await self._add(run, items)
 
     async def _add(self, run: Run, items: list[Json]) -> None:
         waiting = run.last_events
@@ -232,11 +162,6 @@ class SessionLog:
             if events:
                 return items[-1] if items and events[0]["seq"] == event["seq"] else convert.to_item(events[0], {})
         return None
-
-
-def patience_for(run: Run, items: list[Json]) -> AbstractContextManager[None]:
-    """Returns a context that retries requests through an outage if the items contain a tool's result."""
-    return run.saving_results() if any(map(convert.is_result, items)) else nullcontext()
 
 
 def ends_turn(items: list[Json]) -> bool:

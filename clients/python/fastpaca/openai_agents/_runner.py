@@ -1,4 +1,4 @@
-"""Recognises the runs of the SDK's own `Runner`, so that their late writes stay out of a cleared chat.
+"""Keeps the late writes of the SDK's own `Runner` out of a cleared chat.
 
 The SDK passes a run's context, `wrapper`, only if all four session methods declare it, which most subclasses prevent.
 But it also surrounds a run's first read and each of its writes with two private hooks, and keeps a value for them
@@ -10,12 +10,19 @@ from __future__ import annotations
 import contextvars
 import threading
 import weakref
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from .._adapters import Chat, Run
+from .._adapters.results import StoredCalls, result_ids
+from .._adapters.run import is_tools
+from .._http.errors import ignoring
+from .._http.generation import cleared
 from .._runtime import setting
+from .._types import Json
+from ._items import is_result
 
 T = TypeVar("T")
 
@@ -38,7 +45,7 @@ class Binding:
 class Call:
     """The SDK's call of `get_items` or `add_items`, during which a subclass may call any method of the session."""
 
-    hooks: RunnerHooks | None
+    runs: RunnerRuns | None
     binding: Binding
     is_write: bool
     # Whether the SDK has no `Binding` for the run, usually because it resumes a `RunState` that was loaded from JSON.
@@ -52,29 +59,18 @@ calls = contextvars.ContextVar[Call | None]("fastpaca_agents_call", default=None
 starting = contextvars.ContextVar[tuple[Binding, ...]]("fastpaca_agents_starting", default=())
 
 
-class RunnerHooks:
-    def __init__(self, conversation: str) -> None:
-        self._conversation = conversation
+class RunnerRuns:
+    """The runs that use one session object."""
+
+    def __init__(self, chat: Chat) -> None:
+        self._chat = chat
         self._bindings = weakref.WeakSet[Binding]()
         self._mutex = threading.Lock()
-
-    def bindings(self) -> list[Binding]:
-        with self._mutex:
-            return list(self._bindings)
-
-    @property
-    def call(self) -> Call | None:
-        call = calls.get()
-        return call if call is not None and call.hooks is self else None
-
-    @property
-    def unwritten(self) -> Binding | None:
-        """The run of the current context, if it has read its history but has yet to save its input."""
-        latest = next((each for each in starting.get() if each in self._bindings), None)
-        return None if latest is None or latest.has_written else latest
+        # A session that delegates to this one hides the hooks, so its runs are known only by their `wrapper`.
+        self._versions = weakref.WeakKeyDictionary[object, int | None]()
 
     async def around_read(self, read: Callable[[], Awaitable[T]], **_: object) -> tuple[T, Binding]:
-        binding = Binding(self._conversation)
+        binding = Binding(self._chat.id)
         starting.set((binding, *starting.get())[:STARTING_MAX])
         with self._calling(Call(self, binding, is_write=False)):
             return await read(), binding
@@ -84,12 +80,92 @@ class RunnerHooks:
     ) -> Binding:
         # The SDK keeps the value on the `wrapper`, so another run with the same `wrapper` replaces it.
         kept = expected_generation
-        known = kept if isinstance(kept, Binding) and kept.conversation == self._conversation else self.unwritten
-        binding = known or Binding(self._conversation)
+        known = kept if isinstance(kept, Binding) and kept.conversation == self._chat.id else self._unwritten
+        binding = known or Binding(self._chat.id)
         binding.has_written = True
         with self._calling(Call(self, binding, is_write=True, resumes=known is None)):
             await write()
         return binding
+
+    def note_read(self, version: int | None, wrapper: object) -> None:
+        """Records the version at which a run begins. Runs may reuse a `wrapper`, so each read replaces its entry."""
+        call = self._call
+        if call and call.is_write:
+            return
+        if call and call.binding.version is None:
+            call.binding.version = version
+        if wrapper is not None:
+            self._versions[wrapper] = version
+
+    @asynccontextmanager
+    async def writing(self, run: Run, items: list[Json], wrapper: object) -> AsyncIterator[None]:
+        """Ties the block's write to the conversation of the calling run. The application's own write stays plain."""
+        call = self._call
+        run.belongs_to = call.binding.version if call else None
+        if wrapper is not None and run.belongs_to is None:
+            run.belongs_to = self._versions.get(wrapper)
+        if items and (call or wrapper is not None):
+            with patience_for(run, items):
+                await self._bind(run, items, has_wrapper=wrapper is not None, resumes=bool(call and call.resumes))
+        yield
+        if wrapper is not None:
+            self._versions[wrapper] = run.belongs_to
+        if call:
+            call.binding.has_wrapper |= wrapper is not None
+            for binding in [call.binding, *(call.interrupted if items else [])]:
+                binding.version = run.belongs_to
+
+    async def _bind(self, run: Run, items: list[Json], *, has_wrapper: bool, resumes: bool) -> None:
+        """Prepares a write of `Runner`. A run that resumes an approval first writes after its tools have run."""
+        has_results = is_tools(items[0]) and result_ids(items[:1])
+        if has_results and has_wrapper:
+            run.calls = await StoredCalls.find(self._chat, items)
+            return
+        # A resumed run may come from any earlier generation.
+        since = 0 if resumes and run.belongs_to is None else run.belongs_to
+        await run.bind()
+        if has_results:
+            # A subclass may omit calls on purpose, so they are required only after a clear.
+            if await self._was_cleared(since):
+                run.calls = await StoredCalls.find(self._chat, items)
+        elif resumes and await self._was_cleared(since):
+            # There is no readable call to look for. But an empty log lacks even the input of this run.
+            conversation = await self._chat.get()
+            if not conversation["last_seq"]:
+                raise cleared(self._chat.id)
+
+    async def clear(self) -> None:
+        """Clears the conversation. A run whose own override or callback is replacing the history continues."""
+        if (call := self._call) is None:
+            await self._chat.clear()
+            if binding := self._unwritten:
+                binding.version = None
+            return
+        if own := call.binding.version:
+            await self._chat.check_generation(own)
+        # The session's other runs continue too if the override goes on to refill it.
+        with self._mutex:
+            others = [each for each in self._bindings if each is not call.binding and not each.has_wrapper]
+        call.interrupted = [each for each in others if not await self._was_cleared(each.version)]
+        call.binding.version = (await self._chat.clear())["version"]
+
+    async def _was_cleared(self, since: int | None) -> bool:
+        with ignoring("erased"):
+            if since is not None:
+                await self._chat.check_generation(since)
+            return False
+        return True
+
+    @property
+    def _call(self) -> Call | None:
+        call = calls.get()
+        return call if call is not None and call.runs is self else None
+
+    @property
+    def _unwritten(self) -> Binding | None:
+        """The run of the current context, if it has read its history but has yet to save its input."""
+        latest = next((each for each in starting.get() if each in self._bindings), None)
+        return None if latest is None or latest.has_written else latest
 
     @contextmanager
     def _calling(self, call: Call) -> Iterator[None]:
@@ -100,4 +176,9 @@ class RunnerHooks:
                 yield
         finally:
             # A task that the subclass has started keeps a copy of the context, and may serve later runs.
-            call.hooks = None
+            call.runs = None
+
+
+def patience_for(run: Run, items: list[Json]) -> AbstractContextManager[None]:
+    """Returns a context that retries requests through an outage if the items contain a tool's result."""
+    return run.saving_results() if any(map(is_result, items)) else nullcontext()
