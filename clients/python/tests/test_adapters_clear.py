@@ -364,6 +364,23 @@ async def test_the_input_callback_of_a_subclass_may_replace_the_history(async_fa
     assert (await session.messages())[:-1] == [user("Summary"), user("Hi")]
 
 
+@pytest.mark.anyio
+@pytest.mark.parametrize("kind", [FastpacaSession, Dropping])
+@pytest.mark.parametrize("limit", [None, 1, 5])
+@pytest.mark.parametrize("input", [[], "More"])
+async def test_a_reply_to_the_history_that_a_run_has_read_stays_out(async_fastpaca, kind, limit, input):
+    async def clear_from_outside(history, new):
+        await FastpacaSession("chat", async_fastpaca).clear_session()
+        return history + new
+
+    session = kind("chat", async_fastpaca, session_settings={"limit": limit})
+    agent = Agent("shop", model=ScriptedModel([[assistant_message("Your secret")]]))
+    await session.add_items([user("Secret")])
+    with pytest.raises(Refused, match="erased"):
+        await Runner.run(agent, input, session=session, run_config=RunConfig(session_input_callback=clear_from_outside))
+    assert await session.messages() == []
+
+
 class Encrypting(FastpacaSession):
     """Hides the items as `EncryptedSession` does, which needs a package that the SDK does not install."""
 

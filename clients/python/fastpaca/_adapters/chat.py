@@ -147,14 +147,17 @@ class Chat(AsyncConversation[Any]):
             return int((await self.get())["version"])
         return None
 
-    async def read_end(self) -> tuple[Json | None, int | None]:
-        """Returns the transcript's last event, and the version if the response shows it. A missing chat has 0."""
-        query = {"order": "desc", "include_taken_back": False, "limit": 1}
+    async def read_end(self, limit: int, cursor: int | None = None) -> tuple[Json, int | None]:
+        """Returns a page of the transcript, newest first, and the version if the response shows it.
+
+        A missing conversation has an empty page and the version 0.
+        """
+        query = {"order": "desc", "include_taken_back": False, "limit": limit, "cursor": cursor}
         with ignoring("not_found"):
             page = await self._http.exchange("GET", path(self.id, "events"), None, query)
             found = ETAG.fullmatch(page.etag or "")
-            return next(iter(page.body["events"]), None), int(found[1], 16) if found else None
-        return None, 0
+            return page.body, int(found[1], 16) if found else None
+        return {"events": [], "has_more": False}, 0
 
     async def write(self, resource: str, body: Json) -> Json:
         """Posts a write, which creates the conversation if necessary."""

@@ -306,7 +306,7 @@ class FastpacaSession(SessionABC):
         with Run(self._log.chat).saving_results() if precedes_results else nullcontext():
             view = self._log.view = await self._store.run(self._log.read(limit))
         view.is_for_run = wrapper is not None
-        self._log.runner.note_read(view.version, wrapper)
+        self._log.runner.note_read(view.version, wrapper, is_window=view.is_window)
         view.saved_count = len(self._log.saved)
         self._log.stored.update(view.fingerprints)
         return cast(list[TResponseInputItem], clone(view.items))

@@ -31,14 +31,17 @@ class View:
     `is_finished` is true if the log ends with a run's final reply, so that no tool call or user message is waiting.
     """
 
-    def __init__(self, found: convert.Found, window: Json | None = None, *, is_finished: bool = False) -> None:
+    def __init__(
+        self, found: convert.Found, version: int | None = None, window: Json | None = None, *, is_finished: bool = False
+    ) -> None:
         self.found = found
         self.items = [item for _, item in found]
         self.fingerprints = convert.fingerprints(found)
         # The placeholders that the server inserts where the window omits messages. They look like user messages.
         self.markers = [item for event, item in found if event and "to_seq" in event and shared.is_marker(event)]
         self.layout = Layout.of(window or {})
-        self.version: int | None = (window or {}).get("version")
+        self.version = version
+        self.is_window = window is not None
         self.is_finished = is_finished
         # The length of `SessionLog.saved` at this read, and whether the SDK made the read to start a run.
         self.saved_count = 0
@@ -128,11 +131,11 @@ class SessionLog:
             with ignoring("not_found"):
                 return await self._read_window()
             return View([])
-        events = await convert.newest(self.chat, limit)
+        events, version = await convert.newest_and_version(self.chat, limit)
         found = await convert.with_events(self.chat, events)
         if found and limit != sys.maxsize:
             found = convert.without_stale_ids(convert.with_results_after_calls(found), events[0]["seq"])
-        return View(found[-limit:], is_finished=is_reply(found))
+        return View(found[-limit:], version, is_finished=is_reply(found))
 
     async def _read_window(self) -> View:
         """Reads the window before a run. Ignores `over_budget`, which still refers to the previous turn.
@@ -151,7 +154,7 @@ class SessionLog:
         if not has_end and any(map(convert.is_opaque, await convert.newest(self.chat, 1))):
             return await self.read(sys.maxsize)
         found = await convert.window_items(self.chat, window)
-        return View(found, window, is_finished=has_end and (is_reply(found) or not found))
+        return View(found, window["version"], window, is_finished=has_end and (is_reply(found) or not found))
 
     async def pop(self) -> Json | None:
         for event in await convert.newest(self.chat, 1):

@@ -87,7 +87,7 @@ class RunnerRuns:
             await write()
         return binding
 
-    def note_read(self, version: int | None, wrapper: object) -> None:
+    def note_read(self, version: int | None, wrapper: object, *, is_window: bool) -> None:
         """Records the version at which a run begins. Runs may reuse a `wrapper`, so each read replaces its entry."""
         call = self._call
         if call and call.is_write:
@@ -95,7 +95,8 @@ class RunnerRuns:
         if call and call.binding.version is None:
             call.binding.version = version
         if wrapper is not None:
-            self._versions[wrapper] = version
+            # Without the hooks, a read with a limit may be part of a write that trims the history by clearing it.
+            self._versions[wrapper] = version if is_window else None
 
     @asynccontextmanager
     async def writing(self, run: Run, items: list[Json], wrapper: object) -> AsyncIterator[None]:
