@@ -23,6 +23,7 @@ import remembering_apps as apps
 from agents import (
     Agent,
     RunConfig,
+    RunHooks,
     Runner,
     RunState,
     SessionSettings,
@@ -379,6 +380,24 @@ async def test_a_reply_to_the_history_that_a_run_has_read_stays_out(async_fastpa
     with pytest.raises(Refused, match="erased"):
         await Runner.run(agent, input, session=session, run_config=RunConfig(session_input_callback=clear_from_outside))
     assert await session.messages() == []
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("kind", [FastpacaSession, Dropping])
+@pytest.mark.parametrize("clears", [False, True])
+async def test_an_agent_that_runs_as_a_tool_stays_out_with_its_caller(async_fastpaca, kind, clears):
+    class Clearing(RunHooks):
+        async def on_tool_start(self, *arguments):
+            if clears:
+                await FastpacaSession("chat", async_fastpaca).clear_session()
+
+    helper = Agent("helper", model=ScriptedModel([[assistant_message("Found")]]))
+    tool = helper.as_tool("find", "Finds", session=kind("chat", async_fastpaca))
+    model = ScriptedModel([[function_call("find", {"input": "Secret"}, call_id="1")], [assistant_message("Done")]])
+    session = kind("chat", async_fastpaca)
+    with pytest.raises(Refused) if clears else nullcontext():
+        await Runner.run(Agent("shop", model=model, tools=[tool]), "Secret", session=session, hooks=Clearing())
+    assert len(await session.messages()) == (0 if clears else 6)
 
 
 class Encrypting(FastpacaSession):

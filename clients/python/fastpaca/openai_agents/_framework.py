@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import inspect
+import traceback
 from collections.abc import AsyncIterator
 from typing import Any, cast
 
@@ -69,6 +71,14 @@ def paused_response(state: RunState[Any]) -> list[Json]:
 
 def paused_reasoning_ids(state: RunState[Any]) -> str | None:
     return state._reasoning_item_id_policy
+
+
+def reading_context() -> object:
+    """Returns the context of the run for which the SDK is reading a session. The SDK does not always pass it on."""
+    for frame, _ in traceback.walk_stack(inspect.currentframe()):
+        if frame.f_globals.get("__name__") == "agents.run_internal.session_persistence":
+            return frame.f_locals.get("wrapper")
+    return None
 
 
 async def probe() -> None:

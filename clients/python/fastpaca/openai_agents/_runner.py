@@ -15,6 +15,8 @@ from contextlib import AbstractContextManager, asynccontextmanager, contextmanag
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from agents.tool_context import ToolContext
+
 from .._adapters import Chat, Run
 from .._adapters.results import StoredCalls, result_ids
 from .._adapters.run import is_tools
@@ -22,6 +24,7 @@ from .._http.errors import ignoring
 from .._http.generation import cleared
 from .._runtime import setting
 from .._types import Json
+from ._framework import reading_context
 from ._items import is_result
 
 T = TypeVar("T")
@@ -39,6 +42,8 @@ class Binding:
     has_written: bool = False
     # A run that the session knows by its `wrapper` ends at every clear but its own.
     has_wrapper: bool = False
+    # The run's `Usage`. This reference keeps its `id`, which is a key of `top_level`, from being reused.
+    usage: object = None
 
 
 @dataclass
@@ -57,6 +62,8 @@ class Call:
 calls = contextvars.ContextVar[Call | None]("fastpaca_agents_call", default=None)
 # The runs that have read their history in this context, newest first. A callback may start one run inside another.
 starting = contextvars.ContextVar[tuple[Binding, ...]]("fastpaca_agents_starting", default=())
+# The runs that are not tools, by their conversation and the `id` of their `Usage`, which their agent tools share.
+top_level = weakref.WeakValueDictionary[tuple[str, int], Binding]()
 
 
 class RunnerRuns:
@@ -70,10 +77,20 @@ class RunnerRuns:
         self._versions = weakref.WeakKeyDictionary[object, int | None]()
 
     async def around_read(self, read: Callable[[], Awaitable[T]], **_: object) -> tuple[T, Binding]:
-        binding = Binding(self._chat.id)
+        binding = self._new_binding(reading_context())
         starting.set((binding, *starting.get())[:STARTING_MAX])
         with self._calling(Call(self, binding, is_write=False)):
             return await read(), binding
+
+    def _new_binding(self, wrapper: object) -> Binding:
+        """Ties an agent that runs as a tool to its caller's conversation, since its input comes from that history."""
+        binding = Binding(self._chat.id, usage=getattr(wrapper, "usage", None))
+        key = (self._chat.id, id(binding.usage))
+        if not isinstance(wrapper, ToolContext):
+            top_level[key] = binding
+        elif caller := top_level.get(key):
+            binding.version = caller.version
+        return binding
 
     async def around_write(
         self, write: Callable[[], Awaitable[object]], *, expected_generation: object = None, **_: object
