@@ -213,7 +213,7 @@ class Http:
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused):
                     error._was_resent |= may_be_applied
-                may_be_applied |= not is_unapplied(error)
+                may_be_applied |= not is_unapplied(error, path)
                 await self._await_retry(error, url, conversation, attempt, retries)
             attempt += 1
 
@@ -375,10 +375,12 @@ def is_rate_limit(error: Exception) -> bool:
     return isinstance(error, Refused) and error.status == 429
 
 
-def is_unapplied(error: Refused | httpx2.TransportError) -> bool:
-    """Whether a failed attempt has certainly changed nothing, and cannot arrive later."""
+def is_unapplied(error: Refused | httpx2.TransportError, path: str) -> bool:
+    """Whether a failed attempt has certainly stored no message, and cannot arrive later."""
     if isinstance(error, Refused):
-        return not error._was_resent and (is_rate_limit(error) or error.code == "unavailable")
+        # A long sync takes several steps, and may fail after the first.
+        is_unavailable = error.code == "unavailable" and not path.endswith("/sync")
+        return not error._was_resent and (is_rate_limit(error) or is_unavailable)
     return isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout) and "resent" not in error.request.extensions
 
 
