@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import gc
+import inspect
 import itertools
 import json
 import operator
@@ -23,6 +24,7 @@ import remembering_apps as apps
 from agents import (
     Agent,
     RunConfig,
+    RunContextWrapper,
     RunHooks,
     Runner,
     RunState,
@@ -252,6 +254,10 @@ class Trimming(FastpacaSession):
         return stored[-4:]
 
 
+def replying():
+    return Agent("shop", model=ScriptedModel([[assistant_message("Hi")]]))
+
+
 def with_session(kind, fp, streamed=False):
     agent = scripted.OpenAIAgents(fp, streamed)
     agent.session = kind("chat", fp)
@@ -329,7 +335,7 @@ async def test_a_mock_of_the_session_serves_a_run(async_fastpaca, of_instance):
     spec = FastpacaSession("chat", async_fastpaca) if of_instance else FastpacaSession
     session = create_autospec(spec, instance=True, session_id="chat", session_settings=None)
     session.get_items.return_value = []
-    await Runner.run(Agent("shop", model=ScriptedModel([[assistant_message("Hi")]])), "Hi", session=session)
+    await Runner.run(replying(), "Hi", session=session)
     assert session.add_items.await_count == 2
 
 
@@ -345,7 +351,7 @@ async def test_a_task_that_an_override_has_started_belongs_to_no_run(async_fastp
             await super().add_items([user("Later")])
 
     tasks, cleared, session = [], asyncio.Event(), Deferring("chat", async_fastpaca)
-    await Runner.run(Agent("shop", model=ScriptedModel([[assistant_message("Hi")]])), "Hi", session=session)
+    await Runner.run(replying(), "Hi", session=session)
     await session.clear_session()
     cleared.set()
     await asyncio.gather(*tasks)
@@ -359,7 +365,7 @@ async def test_the_input_callback_of_a_subclass_may_replace_the_history(async_fa
         await session.add_items([user("Summary")])
         return new
 
-    session, agent = Dropping("chat", async_fastpaca), Agent("shop", model=ScriptedModel([[assistant_message("Hi")]]))
+    session, agent = Dropping("chat", async_fastpaca), replying()
     await session.add_items([user("Long"), assistant("Long")])
     await Runner.run(agent, "Hi", session=session, run_config=RunConfig(session_input_callback=replace))
     assert (await session.messages())[:-1] == [user("Summary"), user("Hi")]
@@ -384,20 +390,67 @@ async def test_a_reply_to_the_history_that_a_run_has_read_stays_out(async_fastpa
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("kind", [FastpacaSession, Dropping])
+@pytest.mark.parametrize("uses_runner", [False, True])
 @pytest.mark.parametrize("clears", [False, True])
-async def test_an_agent_that_runs_as_a_tool_stays_out_with_its_caller(async_fastpaca, kind, clears):
-    class Clearing(RunHooks):
-        async def on_tool_start(self, *arguments):
-            if clears:
-                await FastpacaSession("chat", async_fastpaca).clear_session()
+async def test_a_run_inside_a_tool_stays_out_with_its_caller(async_fastpaca, kind, uses_runner, clears):
+    @function_tool
+    async def find(input: str):
+        if clears:
+            await FastpacaSession("chat", async_fastpaca).clear_session()
+        await Runner.run(replying(), input, session=kind("chat", async_fastpaca))
 
-    helper = Agent("helper", model=ScriptedModel([[assistant_message("Found")]]))
-    tool = helper.as_tool("find", "Finds", session=kind("chat", async_fastpaca))
     model = ScriptedModel([[function_call("find", {"input": "Secret"}, call_id="1")], [assistant_message("Done")]])
-    session = kind("chat", async_fastpaca)
+    session, agent = kind("chat", async_fastpaca), Agent("shop", model=model, tools=[find])
     with pytest.raises(Refused) if clears else nullcontext():
-        await Runner.run(Agent("shop", model=model, tools=[tool]), "Secret", session=session, hooks=Clearing())
-    assert len(await session.messages()) == (0 if clears else 6)
+        await (Runner.run(agent, "Secret", session=session) if uses_runner else session.run(agent, "Secret"))
+    # The session's own `run` holds the turn, which rejects the inner run's input.
+    assert len(await session.messages()) == (0 if clears else 6 if uses_runner else 4)
+
+
+@pytest.mark.anyio
+async def test_simultaneous_runs_may_share_a_context_across_a_clear(async_fastpaca):
+    class Clearing(RunHooks):
+        async def on_llm_start(self, *arguments):
+            await asyncio.create_task(clear_and_ask(), context=contextvars.Context())
+
+    async def clear_and_ask():
+        await session.clear_session()
+        await Runner.run(replying(), "New", session=session, context=shared)
+
+    session, shared = FastpacaSession("chat", async_fastpaca), RunContextWrapper(None)
+    with pytest.raises(Refused, match="erased"):
+        await Runner.run(replying(), "Secret", session=session, context=shared, hooks=Clearing())
+    assert len(await session.messages()) == 2
+
+
+@pytest.mark.anyio
+async def test_finished_runs_add_no_requests_to_a_refill(async_fastpaca, monkeypatch):
+    async def count(http, request):
+        requests[-1] += 1
+        return await send(http, request)
+
+    session, send, requests, results = Trimming("chat", async_fastpaca), Http._send, [], []
+    monkeypatch.setattr(Http, "_send", count)
+    for _ in range(8):
+        requests.append(0)
+        results.append(await Runner.run(replying(), "Hi", session=session))
+    assert requests[-1] == requests[3]
+
+
+@pytest.mark.anyio
+async def test_a_proxy_may_lock_each_asynchronous_method_of_the_session(async_fastpaca):
+    class Locking:
+        def __getattr__(self, name):
+            async def locked(*arguments, **options):
+                async with lock:
+                    return await value(*arguments, **options)
+
+            value = getattr(session, name)
+            return locked if inspect.iscoroutinefunction(value) else value
+
+    session, lock = FastpacaSession("chat", async_fastpaca), asyncio.Lock()
+    await asyncio.wait_for(Runner.run(replying(), "Hi", session=Locking()), 30)
+    assert len(await session.messages()) == 2
 
 
 class Encrypting(FastpacaSession):

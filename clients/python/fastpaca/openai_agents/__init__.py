@@ -171,9 +171,11 @@ class FastpacaSession(SessionABC):
             client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors, trials=trials
         )
         self._log = SessionLog(self._store, self.session_id)
-        # The SDK looks up these two names on a session. See `_runner.py`.
-        self._get_items_with_generation = self._log.runner.around_read
-        self._add_items_with_generation = self._log.runner.around_write
+        # The SDK looks up these two names on a session. See `_runner.py`. They are not coroutine functions, because a
+        # proxy that puts all of those under one lock would deadlock when they call the session.
+        runner = self._log.runner
+        self._get_items_with_generation = lambda read, **options: runner.around_read(read, **options)
+        self._add_items_with_generation = lambda write, **options: runner.around_write(write, **options)
 
     def __dir__(self) -> list[str]:
         # The SDK calls the hooks if they exist, so a mock that copies this session's attributes must not have them.
@@ -189,7 +191,8 @@ class FastpacaSession(SessionABC):
         """
         run = AgentRun(self, self._log, agent, options)
         async with run.holding_the_turn(input):
-            return await Runner.run(agent, input, **run.options)
+            with run.enclosing_runs():
+                return await Runner.run(agent, input, **run.options)
 
     def run_streamed(
         self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]
@@ -342,7 +345,7 @@ class FastpacaSession(SessionABC):
     async def clear_session(self, *, wrapper: Wrapper = None) -> None:
         """Permanently erases the conversation, and creates an empty conversation with the same ID.
 
-        A run that is in progress stores nothing more, and raises `Refused`. See `Conversation.clear`.
+        A run that is in progress stores nothing more, and fails, usually with `Refused`. See `Conversation.clear`.
 
         Args:
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.

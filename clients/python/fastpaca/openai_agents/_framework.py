@@ -5,10 +5,8 @@
 
 from __future__ import annotations
 
-import inspect
-import traceback
 from collections.abc import AsyncIterator
-from typing import Any, cast
+from typing import Any, Protocol, cast
 
 from .._adapters.versions import assume, importing, verify
 from .._types import Json
@@ -22,6 +20,7 @@ with importing(PACKAGES):
     from agents import Agent, FunctionTool, Handoff, ItemHelpers, RunContextWrapper, RunHooks, RunState
     from agents.memory.session import await_session_mutation
     from agents.run import CallModelData, ModelInputData
+    from agents.run_internal.agent_tool_configuration import _current_run
     from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
     from agents.run_internal.turn_preparation import get_handoffs, get_output_schema
     from agents.tool_context import ToolContext
@@ -73,20 +72,25 @@ def paused_reasoning_ids(state: RunState[Any]) -> str | None:
     return state._reasoning_item_id_policy
 
 
-def reading_context() -> object:
-    """Returns the context of the run for which the SDK is reading a session. The SDK does not always pass it on."""
-    for frame, _ in traceback.walk_stack(inspect.currentframe()):
-        if frame.f_globals.get("__name__") == "agents.run_internal.session_persistence":
-            return frame.f_locals.get("wrapper")
-    return None
+class RunScope(Protocol):
+    @property
+    def closed(self) -> bool:
+        """Whether the run has ended."""
+
+
+def run_scope() -> RunScope | None:
+    """Identifies the innermost run of `Runner` that the current code is part of."""
+    return _current_run.get()
 
 
 async def probe() -> None:
     steps: list[str] = []
     results: list[Json] = []
+    scopes: list[RunScope | None] = []
 
     async def pay() -> str:
         steps.append("tool")
+        scopes.append(run_scope())
         return "paid"
 
     class Scripted(agents.Model):
@@ -140,6 +144,7 @@ async def probe() -> None:
     assume(steps[:2] == ["window", "retry"], "it can replace the input of a model call, and of its retry")
     assume(steps[2:5] == ["response", "start", "tool"], "it sees a response before its tools run")
     assume(len(results) == 1 and results[0] in saved, "it can build the item of a tool's result")
+    assume(scopes[0] is not None and scopes[0].closed, "it can tell when the run of a tool has ended")
     assume(paused_agent(state) is agent and paused_reasoning_ids(state) == "omit", "a paused run reveals its settings")
     assume([item["call_id"] for item in paused_response(state)] == ["refund"], "a paused run reveals its response")
     reasoning = {"type": "reasoning", "id": "rs_1", "summary": []}

@@ -11,7 +11,7 @@ import asyncio
 import contextvars
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from concurrent.futures import Future, InvalidStateError
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import AbstractContextManager, aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -44,6 +44,7 @@ from ._guards import GuardRunner
 from ._input import AWAITS_MODEL, Input
 from ._items import call_id, identity, interrupted_result, is_hosted, is_item, is_result, to_item
 from ._log import SessionLog, View, is_final, saving
+from ._runner import Binding, inside
 
 if TYPE_CHECKING:
     from . import FastpacaSession
@@ -179,6 +180,14 @@ class AgentRun(RunHooks[Any]):
             self.is_running = False
             self._mark_started(False)
             await await_session_mutation(self._end())
+
+    @property
+    def closed(self) -> bool:
+        return not self.is_running
+
+    def enclosing_runs(self) -> AbstractContextManager[object]:
+        """Returns a context for calling `Runner`, which ties the runs that a tool starts to this run's conversation."""
+        return inside(self, Binding(self.session_id, self._run.belongs_to))
 
     async def _call(self, work: Work[T]) -> T:
         with self._outage.shared():
@@ -329,7 +338,8 @@ class AgentRun(RunHooks[Any]):
     @asynccontextmanager
     async def streamed(self, agent: Agent[Any], input: RunInput) -> AsyncIterator[RunResultStreaming]:
         async with self.holding_the_turn(input):
-            result = agents.Runner.run_streamed(agent, input, **self.options)
+            with self.enclosing_runs():
+                result = agents.Runner.run_streamed(agent, input, **self.options)
             try:
                 yield result
             finally:

@@ -13,9 +13,7 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
 from dataclasses import dataclass, field
-from typing import TypeVar
-
-from agents.tool_context import ToolContext
+from typing import NamedTuple, TypeVar
 
 from .._adapters import Chat, Run
 from .._adapters.results import StoredCalls, result_ids
@@ -24,13 +22,10 @@ from .._http.errors import ignoring
 from .._http.generation import cleared
 from .._runtime import setting
 from .._types import Json
-from ._framework import reading_context
+from ._framework import RunScope, run_scope
 from ._items import is_result
 
 T = TypeVar("T")
-
-# Bounds `starting`, because the SDK does not report the end of a run.
-STARTING_MAX = 8
 
 
 @dataclass(eq=False)
@@ -42,8 +37,11 @@ class Binding:
     has_written: bool = False
     # A run that the session knows by its `wrapper` ends at every clear but its own.
     has_wrapper: bool = False
-    # The run's `Usage`. This reference keeps its `id`, which is a key of `top_level`, from being reused.
-    usage: object = None
+
+
+class Enclosing(NamedTuple):
+    scope: RunScope
+    binding: Binding
 
 
 @dataclass
@@ -60,10 +58,8 @@ class Call:
 
 
 calls = contextvars.ContextVar[Call | None]("fastpaca_agents_call", default=None)
-# The runs that have read their history in this context, newest first. A callback may start one run inside another.
-starting = contextvars.ContextVar[tuple[Binding, ...]]("fastpaca_agents_starting", default=())
-# The runs that are not tools, by their conversation and the `id` of their `Usage`, which their agent tools share.
-top_level = weakref.WeakValueDictionary[tuple[str, int], Binding]()
+# The runs that the current code is part of, innermost first. A tool or a callback may start one run inside another.
+enclosing = contextvars.ContextVar[tuple[Enclosing, ...]]("fastpaca_agents_enclosing", default=())
 
 
 class RunnerRuns:
@@ -73,31 +69,26 @@ class RunnerRuns:
         self._chat = chat
         self._bindings = weakref.WeakSet[Binding]()
         self._mutex = threading.Lock()
-        # A session that delegates to this one hides the hooks, so its runs are known only by their `wrapper`.
+        # A session that delegates to this one may hide the hooks. Its runs are then known only by their `wrapper`.
         self._versions = weakref.WeakKeyDictionary[object, int | None]()
 
     async def around_read(self, read: Callable[[], Awaitable[T]], **_: object) -> tuple[T, Binding]:
-        binding = self._new_binding(reading_context())
-        starting.set((binding, *starting.get())[:STARTING_MAX])
+        # A run inside another run takes its input from that run's history, so it belongs to the same conversation.
+        inherited = next((each.binding.version for each in self._enclosing), None)
+        binding = Binding(self._chat.id, inherited)
         with self._calling(Call(self, binding, is_write=False)):
-            return await read(), binding
-
-    def _new_binding(self, wrapper: object) -> Binding:
-        """Ties an agent that runs as a tool to its caller's conversation, since its input comes from that history."""
-        binding = Binding(self._chat.id, usage=getattr(wrapper, "usage", None))
-        key = (self._chat.id, id(binding.usage))
-        if not isinstance(wrapper, ToolContext):
-            top_level[key] = binding
-        elif caller := top_level.get(key):
-            binding.version = caller.version
-        return binding
+            history = await read()
+        if not history and inherited is None:
+            # The run holds nothing old, even if an override has read the history and then cleared it elsewhere.
+            binding.version = None
+        return history, binding
 
     async def around_write(
         self, write: Callable[[], Awaitable[object]], *, expected_generation: object = None, **_: object
     ) -> Binding:
-        # The SDK keeps the value on the `wrapper`, so another run with the same `wrapper` replaces it.
+        # The SDK keeps the value on the `wrapper`, which runs may share. So only a resumed run relies on it.
         kept = expected_generation
-        known = kept if isinstance(kept, Binding) and kept.conversation == self._chat.id else self._unwritten
+        known = self._own or (kept if isinstance(kept, Binding) and kept.conversation == self._chat.id else None)
         binding = known or Binding(self._chat.id)
         binding.has_written = True
         with self._calling(Call(self, binding, is_write=True, resumes=known is None)):
@@ -146,7 +137,7 @@ class RunnerRuns:
             # A subclass may omit calls on purpose, so they are required only after a clear.
             if await self._was_cleared(since):
                 run.calls = await StoredCalls.find(self._chat, items)
-        elif resumes and await self._was_cleared(since):
+        elif resumes and "role" not in items[0] and await self._was_cleared(since):
             # There is no readable call to look for. But an empty log lacks even the input of this run.
             conversation = await self._chat.get()
             if not conversation["last_seq"]:
@@ -156,7 +147,7 @@ class RunnerRuns:
         """Clears the conversation. A run whose own override or callback is replacing the history continues."""
         if (call := self._call) is None:
             await self._chat.clear()
-            if binding := self._unwritten:
+            if (binding := self._own) and binding in self._bindings and not binding.has_written:
                 binding.version = None
             return
         if own := call.binding.version:
@@ -164,8 +155,16 @@ class RunnerRuns:
         # The session's other runs continue too if the override goes on to refill it.
         with self._mutex:
             others = [each for each in self._bindings if each is not call.binding and not each.has_wrapper]
-        call.interrupted = [each for each in others if not await self._was_cleared(each.version)]
+        current = await self._uncleared({each.version for each in others if each.version is not None})
+        call.interrupted = [each for each in others if each.version is None or each.version in current]
         call.binding.version = (await self._chat.clear())["version"]
+
+    async def _uncleared(self, versions: set[int]) -> set[int]:
+        """Returns those versions that belong to the current conversation. All others are lower."""
+        for version in sorted(versions, reverse=True):
+            if await self._was_cleared(version):
+                return {each for each in versions if each > version}
+        return versions
 
     async def _was_cleared(self, since: int | None) -> bool:
         with ignoring("erased"):
@@ -180,21 +179,35 @@ class RunnerRuns:
         return call if call is not None and call.runs is self else None
 
     @property
-    def _unwritten(self) -> Binding | None:
-        """The run of the current context, if it has read its history but has yet to save its input."""
-        latest = next((each for each in starting.get() if each in self._bindings), None)
-        return None if latest is None or latest.has_written else latest
+    def _enclosing(self) -> list[Enclosing]:
+        return [each for each in in_progress() if each.binding.conversation == self._chat.id]
+
+    @property
+    def _own(self) -> Binding | None:
+        return next((each.binding for each in self._enclosing if each.scope is run_scope()), None)
 
     @contextmanager
     def _calling(self, call: Call) -> Iterator[None]:
         with self._mutex:
             self._bindings.add(call.binding)
+        if (scope := run_scope()) and self._own is not call.binding:
+            enclosing.set((Enclosing(scope, call.binding), *in_progress()))
         try:
             with setting(calls, call):
                 yield
         finally:
             # A task that the subclass has started keeps a copy of the context, and may serve later runs.
             call.runs = None
+
+
+def in_progress() -> list[Enclosing]:
+    """Returns the enclosing runs that have not ended. The context outlives a run, in its caller and in other tasks."""
+    return [each for each in enclosing.get() if not each.scope.closed]
+
+
+def inside(scope: RunScope, binding: Binding) -> AbstractContextManager[object]:
+    """Makes the runs that start inside the block, or in its tasks, belong to the conversation of `binding`."""
+    return setting(enclosing, (Enclosing(scope, binding), *in_progress()))
 
 
 def patience_for(run: Run, items: list[Json]) -> AbstractContextManager[None]:
