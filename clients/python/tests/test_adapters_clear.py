@@ -14,7 +14,7 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
 from typing import Annotated, TypedDict
-from unittest.mock import create_autospec
+from unittest.mock import AsyncMock, create_autospec
 
 import agents_under_test as scripted
 import httpx2
@@ -23,6 +23,8 @@ import pytest
 import remembering_apps as apps
 from agents import (
     Agent,
+    GuardrailFunctionOutput,
+    InputGuardrailTripwireTriggered,
     RunConfig,
     RunContextWrapper,
     RunHooks,
@@ -30,6 +32,7 @@ from agents import (
     RunState,
     SessionSettings,
     function_tool,
+    input_guardrail,
 )
 from agents.testing import ScriptedModel, assistant_message, function_call
 from fastpaca import Fastpaca, Refused, _server
@@ -396,7 +399,7 @@ async def test_a_run_inside_a_tool_stays_out_with_its_caller(async_fastpaca, kin
     @function_tool
     async def find(input: str):
         if clears:
-            await FastpacaSession("chat", async_fastpaca).clear_session()
+            await async_fastpaca.conversation("chat").clear()
         await Runner.run(replying(), input, session=kind("chat", async_fastpaca))
 
     model = ScriptedModel([[function_call("find", {"input": "Secret"}, call_id="1")], [assistant_message("Done")]])
@@ -405,6 +408,51 @@ async def test_a_run_inside_a_tool_stays_out_with_its_caller(async_fastpaca, kin
         await (Runner.run(agent, "Secret", session=session) if uses_runner else session.run(agent, "Secret"))
     # The session's own `run` holds the turn, which rejects the inner run's input.
     assert len(await session.messages()) == (0 if clears else 6 if uses_runner else 4)
+
+
+@pytest.mark.anyio
+async def test_the_sessions_own_run_inside_a_tool_stays_out(async_fastpaca):
+    @function_tool
+    async def find():
+        await async_fastpaca.conversation("chat").clear()
+        await session.run(replying(), "Secret")
+
+    model = ScriptedModel([[function_call("find", {}, call_id="1")], [assistant_message("Done")]])
+    session = FastpacaSession("chat", async_fastpaca)
+    with pytest.raises(Refused):
+        await Runner.run(Agent("shop", model=model, tools=[find]), "Secret", session=session)
+    assert await session.messages() == []
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("clears", [False, True])
+async def test_a_tool_may_add_a_note_through_an_override_that_refills(async_fastpaca, clears):
+    @function_tool
+    async def remember():
+        if clears:
+            await async_fastpaca.conversation("chat").clear()
+        await session.add_items([user("Note")])
+
+    model = ScriptedModel([[function_call("remember", {}, call_id="1")], [assistant_message("Done")]])
+    session = Refilling("chat", async_fastpaca)
+    with pytest.raises(Refused, match="erased") if clears else nullcontext():
+        await Runner.run(Agent("shop", model=model, tools=[remember]), "Secret", session=session)
+    assert len(await session.messages()) == (1 if clears else 5)
+
+
+@pytest.mark.anyio
+async def test_a_guardrail_may_clear_the_session_and_begin_the_new_chat(async_fastpaca):
+    @input_guardrail(run_in_parallel=False)
+    async def reset(*arguments):
+        await session.clear_session()
+        await Runner.run(replying(), "Greet", session=session)
+        return GuardrailFunctionOutput(None, tripwire_triggered=True)
+
+    session = FastpacaSession("chat", async_fastpaca)
+    await session.add_items([user("Secret")])
+    with pytest.raises(InputGuardrailTripwireTriggered):
+        await Runner.run(replying().clone(input_guardrails=[reset]), "/reset", session=session)
+    assert (await session.messages())[0] == user("Greet")
 
 
 @pytest.mark.anyio
@@ -438,7 +486,8 @@ async def test_finished_runs_add_no_requests_to_a_refill(async_fastpaca, monkeyp
 
 
 @pytest.mark.anyio
-async def test_a_proxy_may_lock_each_asynchronous_method_of_the_session(async_fastpaca):
+@pytest.mark.parametrize("is_mock", [False, True])
+async def test_a_proxy_may_wrap_each_method_of_the_session(async_fastpaca, is_mock):
     class Locking:
         def __getattr__(self, name):
             async def locked(*arguments, **options):
@@ -449,7 +498,8 @@ async def test_a_proxy_may_lock_each_asynchronous_method_of_the_session(async_fa
             return locked if inspect.iscoroutinefunction(value) else value
 
     session, lock = FastpacaSession("chat", async_fastpaca), asyncio.Lock()
-    await asyncio.wait_for(Runner.run(replying(), "Hi", session=Locking()), 30)
+    proxy = AsyncMock(wraps=session, session_id="chat", session_settings=None) if is_mock else Locking()
+    await asyncio.wait_for(Runner.run(replying(), "Hi", session=proxy), 30)
     assert len(await session.messages()) == 2
 
 
@@ -479,8 +529,10 @@ async def test_the_encrypted_result_of_an_approved_tool_stays_out(async_fastpaca
         state = await RunState.from_json(agent, state.to_json())
     state.approve(*state.get_interruptions())
     session = Encrypting("chat", async_fastpaca)
-    with pytest.raises(Refused) if clears else nullcontext():
-        await Runner.run(agent, state, session=session)
+    # A retry first reads the session, to see whether the rejected write was stored.
+    for _ in range(1 + clears):
+        with pytest.raises(Refused) if clears else nullcontext():
+            await Runner.run(agent, state, session=session)
     assert len(await session.messages()) == (0 if clears else 4)
 
 

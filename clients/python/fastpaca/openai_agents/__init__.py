@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import inspect
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
@@ -62,6 +63,7 @@ __all__ = ["FastpacaSession", "RunOptions", "recall_others_tool", "recall_tool"]
 # The type of the session methods' parameter `wrapper`, through which the SDK passes the run's context. The SDK does so
 # only if all four session methods declare the parameter.
 Wrapper = RunContextWrapper[Any] | None
+HOOKS = {"_get_items_with_generation": "around_read", "_add_items_with_generation": "around_write"}
 
 
 class RunOptions(TypedDict, total=False):
@@ -171,15 +173,15 @@ class FastpacaSession(SessionABC):
             client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors, trials=trials
         )
         self._log = SessionLog(self._store, self.session_id)
-        # The SDK looks up these two names on a session. See `_runner.py`. They are not coroutine functions, because a
-        # proxy that puts all of those under one lock would deadlock when they call the session.
-        runner = self._log.runner
-        self._get_items_with_generation = lambda read, **options: runner.around_read(read, **options)
-        self._add_items_with_generation = lambda write, **options: runner.around_write(write, **options)
 
-    def __dir__(self) -> list[str]:
-        # The SDK calls the hooks if they exist, so a mock that copies this session's attributes must not have them.
-        return [name for name in super().__dir__() if not name.endswith("_items_with_generation")]
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            # Only the SDK may see its hooks, which `_runner.py` describes. A mock or a proxy would wrap them like the
+            # session's methods, and then break them or deadlock.
+            if name in HOOKS and _framework.is_sdk(inspect.currentframe().f_back):
+                return getattr(self._log.runner, HOOKS[name])
+            return object.__getattribute__(self, name)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
         """Runs an agent like `Runner.run`, but stores each tool call before its tool starts, so that no tool runs

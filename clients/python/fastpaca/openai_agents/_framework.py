@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from types import FrameType
 from typing import Any, Protocol, cast
 
 from .._adapters.versions import assume, importing, verify
@@ -81,6 +82,15 @@ class RunScope(Protocol):
 def run_scope() -> RunScope | None:
     """Identifies the innermost run of `Runner` that the current code is part of."""
     return _current_run.get()
+
+
+def is_recovery(read: object) -> bool:
+    """Whether the SDK reads a session to find out if a failed write was stored, and not to begin a run."""
+    return getattr(read, "__name__", None) == "<lambda>"
+
+
+def is_sdk(frame: FrameType | None) -> bool:
+    return frame is not None and frame.f_globals.get("__name__", "").startswith("agents.")
 
 
 async def probe() -> None:

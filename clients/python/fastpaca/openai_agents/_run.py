@@ -101,6 +101,7 @@ class AgentRun(RunHooks[Any]):
         self._log = log
         self._chat = log.chat
         self._chat.keeps_interrupted = True
+        self._inherited = log.runner.inherited
         self._outage = Outage()
         self._metadata = metadata
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
@@ -187,7 +188,7 @@ class AgentRun(RunHooks[Any]):
 
     def enclosing_runs(self) -> AbstractContextManager[object]:
         """Returns a context for calling `Runner`, which ties the runs that a tool starts to this run's conversation."""
-        return inside(self, Binding(self.session_id, self._run.belongs_to))
+        return inside(self, Binding(self._chat.address, self._run.belongs_to))
 
     async def _call(self, work: Work[T]) -> T:
         with self._outage.shared():
@@ -215,6 +216,8 @@ class AgentRun(RunHooks[Any]):
         view = self._log.view or View([])
         self._run.belongs_to = view.version
         await self._call(self._run.bind())
+        if self._inherited is not None:
+            await self._call(self._chat.check_generation(self._inherited))
         if not (view.is_finished or await await_session_mutation(self._close_round(new))):
             if await self._guards.before_run(new):
                 self._history = None

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextvars
 import threading
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
@@ -22,7 +22,7 @@ from .._http.errors import ignoring
 from .._http.generation import cleared
 from .._runtime import setting
 from .._types import Json
-from ._framework import RunScope, run_scope
+from ._framework import RunScope, is_recovery, run_scope
 from ._items import is_result
 
 T = TypeVar("T")
@@ -32,11 +32,19 @@ T = TypeVar("T")
 class Binding:
     """The conversation to which one run belongs. `version` is its `Run.belongs_to`."""
 
-    conversation: str
+    address: Hashable
     version: int | None = None
     has_written: bool = False
     # A run that the session knows by its `wrapper` ends at every clear but its own.
     has_wrapper: bool = False
+    # Whether the run's tool or callback has cleared the session. The runs that it then starts belong to the new chat.
+    has_cleared: bool = False
+    # Whether the run continues if its tool or callback now refills the session, as through an override that trims.
+    awaits_refill: bool = False
+
+    def continue_at(self, version: int | None) -> None:
+        self.version = version
+        self.has_cleared = self.awaits_refill = False
 
 
 class Enclosing(NamedTuple):
@@ -67,15 +75,22 @@ class RunnerRuns:
 
     def __init__(self, chat: Chat) -> None:
         self._chat = chat
+        self._address = chat.address
         self._bindings = weakref.WeakSet[Binding]()
         self._mutex = threading.Lock()
         # A session that delegates to this one may hide the hooks. Its runs are then known only by their `wrapper`.
         self._versions = weakref.WeakKeyDictionary[object, int | None]()
 
-    async def around_read(self, read: Callable[[], Awaitable[T]], **_: object) -> tuple[T, Binding]:
-        # A run inside another run takes its input from that run's history, so it belongs to the same conversation.
-        inherited = next((each.binding.version for each in self._enclosing), None)
-        binding = Binding(self._chat.id, inherited)
+    @property
+    def inherited(self) -> int | None:
+        """The version for a run that starts inside another run, because it takes its input from that run's history."""
+        return next((each.binding.version for each in self._enclosing if not each.binding.has_cleared), None)
+
+    async def around_read(self, read: Callable[[], Awaitable[T]], **_: object) -> tuple[T, Binding | None]:
+        if is_recovery(read):
+            return await read(), None
+        inherited = self.inherited
+        binding = Binding(self._address, inherited)
         with self._calling(Call(self, binding, is_write=False)):
             history = await read()
         if not history and inherited is None:
@@ -88,8 +103,8 @@ class RunnerRuns:
     ) -> Binding:
         # The SDK keeps the value on the `wrapper`, which runs may share. So only a resumed run relies on it.
         kept = expected_generation
-        known = self._own or (kept if isinstance(kept, Binding) and kept.conversation == self._chat.id else None)
-        binding = known or Binding(self._chat.id)
+        known = self._own or (kept if isinstance(kept, Binding) and kept.address == self._address else None)
+        binding = known or Binding(self._address)
         binding.has_written = True
         with self._calling(Call(self, binding, is_write=True, resumes=known is None)):
             await write()
@@ -102,6 +117,7 @@ class RunnerRuns:
             return
         if call and call.binding.version is None:
             call.binding.version = version
+            call.binding.has_wrapper = wrapper is not None
         if wrapper is not None:
             # Without the hooks, a read with a limit may be part of a write that trims the history by clearing it.
             self._versions[wrapper] = version if is_window else None
@@ -120,9 +136,11 @@ class RunnerRuns:
         if wrapper is not None:
             self._versions[wrapper] = run.belongs_to
         if call:
-            call.binding.has_wrapper |= wrapper is not None
+            call.binding.has_wrapper = wrapper is not None
             for binding in [call.binding, *(call.interrupted if items else [])]:
-                binding.version = run.belongs_to
+                binding.continue_at(run.belongs_to)
+        elif items and (own := self._own) and own.awaits_refill:
+            own.continue_at(run.belongs_to)
 
     async def _bind(self, run: Run, items: list[Json], *, has_wrapper: bool, resumes: bool) -> None:
         """Prepares a write of `Runner`. A run that resumes an approval first writes after its tools have run."""
@@ -144,12 +162,20 @@ class RunnerRuns:
                 raise cleared(self._chat.id)
 
     async def clear(self) -> None:
-        """Clears the conversation. A run whose own override or callback is replacing the history continues."""
-        if (call := self._call) is None:
-            await self._chat.clear()
-            if (binding := self._own) and binding in self._bindings and not binding.has_written:
-                binding.version = None
-            return
+        """Clears the conversation. A run whose own code is replacing the history continues."""
+        await (self._clear_in_override(call) if (call := self._call) else self._clear_directly())
+
+    async def _clear_directly(self) -> None:
+        own = self._own if self._own in self._bindings else None
+        if own and not own.has_wrapper:
+            own.awaits_refill = not await self._was_cleared(own.version)
+        await self._chat.clear()
+        if own and not own.has_written:
+            own.version = None
+        for each in self._enclosing:
+            each.binding.has_cleared = True
+
+    async def _clear_in_override(self, call: Call) -> None:
         if own := call.binding.version:
             await self._chat.check_generation(own)
         # The session's other runs continue too if the override goes on to refill it.
@@ -180,7 +206,7 @@ class RunnerRuns:
 
     @property
     def _enclosing(self) -> list[Enclosing]:
-        return [each for each in in_progress() if each.binding.conversation == self._chat.id]
+        return [each for each in in_progress() if each.binding.address == self._address]
 
     @property
     def _own(self) -> Binding | None:
