@@ -236,6 +236,18 @@ class Dropping(FastpacaSession):
         await super().add_items(items)
 
 
+class Defaults:
+    def __getattr__(self, name):
+        if name != "prefix":
+            raise AttributeError(name)
+        return []
+
+
+class Mixed(FastpacaSession, Defaults):
+    async def add_items(self, items):
+        await super().add_items(self.prefix + items)
+
+
 class Deduplicating(FastpacaSession):
     async def add_items(self, items, wrapper=None):
         stored = await self.get_items(wrapper=wrapper)
@@ -267,7 +279,7 @@ def with_session(kind, fp, streamed=False):
     return agent
 
 
-@pytest.mark.parametrize("kind", [Dropping, Deduplicating, Refilling, Trimming])
+@pytest.mark.parametrize("kind", [Dropping, Mixed, Deduplicating, Refilling, Trimming])
 @pytest.mark.parametrize("streamed", [False, True])
 def test_the_run_of_a_session_subclass_ends_only_at_a_clear_from_outside(fastpaca, kind, streamed):
     def clear_and_step(*arguments):

@@ -176,12 +176,12 @@ class FastpacaSession(SessionABC):
 
     if not TYPE_CHECKING:
 
-        def __getattr__(self, name: str) -> Any:
+        def __getattribute__(self, name: str) -> Any:
             # Only the SDK may see its hooks, which `_runner.py` describes. A mock or a proxy would wrap them like the
             # session's methods, and then break them or deadlock.
             if name in HOOKS and _framework.is_sdk(inspect.currentframe().f_back):
                 return getattr(self._log.runner, HOOKS[name])
-            return object.__getattribute__(self, name)
+            return super().__getattribute__(name)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
         """Runs an agent like `Runner.run`, but stores each tool call before its tool starts, so that no tool runs

@@ -90,7 +90,10 @@ def is_recovery(read: object) -> bool:
 
 
 def is_sdk(frame: FrameType | None) -> bool:
-    return frame is not None and frame.f_globals.get("__name__", "").startswith("agents.")
+    """Whether the SDK itself asks for an attribute in this frame. `EncryptedSession` forwards any caller's lookup."""
+    if frame is None or not frame.f_globals.get("__name__", "").startswith("agents."):
+        return False
+    return frame.f_code.co_name != "__getattr__" or is_sdk(frame.f_back)
 
 
 async def probe() -> None:
