@@ -453,6 +453,21 @@ async def test_a_tool_may_add_a_note_through_an_override_that_refills(async_fast
 
 
 @pytest.mark.anyio
+async def test_an_override_that_passes_on_the_context_ends_its_own_run_at_a_clear(async_fastpaca):
+    class Resetting(FastpacaSession):
+        async def add_items(self, items, wrapper=None):
+            if items == [user("/reset")] and await self.messages():
+                await self.clear_session(wrapper=wrapper)
+            await super().add_items(items, wrapper=wrapper)
+
+    session = Resetting("chat", async_fastpaca)
+    await session.add_items([user("Secret")])
+    with pytest.raises(Refused, match="erased"):
+        await Runner.run(replying(), "/reset", session=session)
+    assert await session.messages() == []
+
+
+@pytest.mark.anyio
 async def test_a_guardrail_may_clear_the_session_and_begin_the_new_chat(async_fastpaca):
     @input_guardrail(run_in_parallel=False)
     async def reset(*arguments):

@@ -35,7 +35,7 @@ class Binding:
     address: Hashable
     version: int | None = None
     has_written: bool = False
-    # A run that the session knows by its `wrapper` ends at every clear but its own.
+    # A run that the session knows by its `wrapper` ends at every clear, even if the session is then refilled.
     has_wrapper: bool = False
     # Whether the run's tool or callback has cleared the session. The runs that it then starts belong to the new chat.
     has_cleared: bool = False
@@ -113,9 +113,7 @@ class RunnerRuns:
     def note_read(self, version: int | None, wrapper: object, *, is_window: bool) -> None:
         """Records the version at which a run begins. Runs may reuse a `wrapper`, so each read replaces its entry."""
         call = self._call
-        if call and call.is_write:
-            return
-        if call and call.binding.version is None:
+        if call and not call.is_write and call.binding.version is None:
             call.binding.version = version
             call.binding.has_wrapper = wrapper is not None
         if wrapper is not None:
@@ -135,9 +133,9 @@ class RunnerRuns:
         yield
         if wrapper is not None:
             self._versions[wrapper] = run.belongs_to
-        if call:
+        if items and call:
             call.binding.has_wrapper = wrapper is not None
-            for binding in [call.binding, *(call.interrupted if items else [])]:
+            for binding in [call.binding, *call.interrupted]:
                 binding.continue_at(run.belongs_to)
         elif items and (own := self._own) and own.awaits_refill:
             own.continue_at(run.belongs_to)
@@ -183,7 +181,9 @@ class RunnerRuns:
             others = [each for each in self._bindings if each is not call.binding and not each.has_wrapper]
         current = await self._uncleared({each.version for each in others if each.version is not None})
         call.interrupted = [each for each in others if each.version is None or each.version in current]
-        call.binding.version = (await self._chat.clear())["version"]
+        version = (await self._chat.clear())["version"]
+        # If the override passes on `wrapper`, the run falls back to its last read, which a clear makes outdated.
+        call.binding.version = None if call.binding.has_wrapper else version
 
     async def _uncleared(self, versions: set[int]) -> set[int]:
         """Returns those versions that belong to the current conversation. All others are lower."""
