@@ -396,7 +396,7 @@ async def test_a_reply_to_the_history_that_a_run_has_read_stays_out(async_fastpa
         return history + new
 
     session = kind("chat", async_fastpaca, session_settings={"limit": limit})
-    agent = Agent("shop", model=ScriptedModel([[assistant_message("Your secret")]]))
+    agent = replying()
     await session.add_items([user("Secret")])
     with pytest.raises(Refused, match="erased"):
         await Runner.run(agent, input, session=session, run_config=RunConfig(session_input_callback=clear_from_outside))
@@ -420,6 +420,23 @@ async def test_a_run_inside_a_tool_stays_out_with_its_caller(async_fastpaca, kin
         await (Runner.run(agent, "Secret", session=session) if uses_runner else session.run(agent, "Secret"))
     # The session's own `run` holds the turn, which rejects the inner run's input.
     assert len(await session.messages()) == (0 if clears else 6 if uses_runner else 4)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("kind", [FastpacaSession, Dropping])
+@pytest.mark.parametrize("clears", [False, True])
+async def test_an_agent_that_runs_as_a_tool_stays_out_with_its_caller(async_fastpaca, kind, clears):
+    class Clearing(RunHooks):
+        async def on_tool_start(self, *arguments):
+            if clears:
+                await async_fastpaca.conversation("chat").clear()
+
+    tool = replying().as_tool("find", "Finds", session=kind("chat", async_fastpaca))
+    model = ScriptedModel([[function_call("find", {"input": "Secret"}, call_id="1")], [assistant_message("Done")]])
+    session = kind("chat", async_fastpaca)
+    with pytest.raises(Refused) if clears else nullcontext():
+        await Runner.run(Agent("shop", model=model, tools=[tool]), "Secret", session=session, hooks=Clearing())
+    assert len(await session.messages()) == (0 if clears else 6)
 
 
 @pytest.mark.anyio

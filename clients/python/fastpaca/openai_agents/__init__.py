@@ -54,6 +54,7 @@ from . import _items as convert
 from ._input import Input
 from ._log import SessionLog, saving
 from ._run import AgentRun, OnResult, RunInput, is_inside_a_tool
+from ._runner import SESSION_HOOKS
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -63,7 +64,6 @@ __all__ = ["FastpacaSession", "RunOptions", "recall_others_tool", "recall_tool"]
 # The type of the session methods' parameter `wrapper`, through which the SDK passes the run's context. The SDK does so
 # only if all four session methods declare the parameter.
 Wrapper = RunContextWrapper[Any] | None
-HOOKS = {"_get_items_with_generation": "around_read", "_add_items_with_generation": "around_write"}
 
 
 class RunOptions(TypedDict, total=False):
@@ -179,8 +179,8 @@ class FastpacaSession(SessionABC):
         def __getattribute__(self, name: str) -> Any:
             # Only the SDK may see its hooks, which `_runner.py` describes. A mock or a proxy would wrap them like the
             # session's methods, and then break them or deadlock.
-            if name in HOOKS and _framework.is_sdk(inspect.currentframe().f_back):
-                return getattr(self._log.runner, HOOKS[name])
+            if name in SESSION_HOOKS and _framework.is_sdk(inspect.currentframe().f_back):
+                return getattr(self._log.runner, SESSION_HOOKS[name])
             return super().__getattribute__(name)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
@@ -347,7 +347,8 @@ class FastpacaSession(SessionABC):
     async def clear_session(self, *, wrapper: Wrapper = None) -> None:
         """Permanently erases the conversation, and creates an empty conversation with the same ID.
 
-        A run that is in progress stores nothing more, and fails, usually with `Refused`. See `Conversation.clear`.
+        A run that is in progress stores nothing more, and fails, usually with `Refused`. It may continue if its own
+        code has called this method. See `Conversation.clear`.
 
         Args:
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.

@@ -27,6 +27,9 @@ from ._items import is_result
 
 T = TypeVar("T")
 
+# The names that the SDK looks up on a session, each with the method of `RunnerRuns` that implements it.
+SESSION_HOOKS = {"_get_items_with_generation": "around_read", "_add_items_with_generation": "around_write"}
+
 
 @dataclass(eq=False)
 class Binding:
@@ -78,7 +81,7 @@ class RunnerRuns:
         self._address = chat.address
         self._bindings = weakref.WeakSet[Binding]()
         self._mutex = threading.Lock()
-        # A session that delegates to this one may hide the hooks. Its runs are then known only by their `wrapper`.
+        # A session that delegates to this one has no hooks, so its runs are known only by their `wrapper`.
         self._versions = weakref.WeakKeyDictionary[object, int | None]()
 
     @property
@@ -217,7 +220,7 @@ class RunnerRuns:
         with self._mutex:
             self._bindings.add(call.binding)
         if (scope := run_scope()) and self._own is not call.binding:
-            enclosing.set((Enclosing(scope, call.binding), *in_progress()))
+            enclosing.set(entering(scope, call.binding))
         try:
             with setting(calls, call):
                 yield
@@ -231,9 +234,13 @@ def in_progress() -> list[Enclosing]:
     return [each for each in enclosing.get() if not each.scope.closed]
 
 
+def entering(scope: RunScope, binding: Binding) -> tuple[Enclosing, ...]:
+    return Enclosing(scope, binding), *in_progress()
+
+
 def inside(scope: RunScope, binding: Binding) -> AbstractContextManager[object]:
     """Makes the runs that start inside the block, or in its tasks, belong to the conversation of `binding`."""
-    return setting(enclosing, (Enclosing(scope, binding), *in_progress()))
+    return setting(enclosing, entering(scope, binding))
 
 
 def patience_for(run: Run, items: list[Json]) -> AbstractContextManager[None]:

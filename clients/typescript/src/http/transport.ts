@@ -286,7 +286,7 @@ function isRateLimit(error: unknown): boolean {
   return error instanceof Refused && error.status === 429;
 }
 
-/** Whether a failed attempt has certainly changed nothing, and cannot arrive later. */
+/** Whether a failed attempt at an append has certainly stored nothing, and cannot arrive later. */
 function isUnapplied(error: unknown): boolean {
   return isRateLimit(error) || isRefused(error, "unavailable") || Object(error).cause?.code === "ECONNREFUSED";
 }
