@@ -547,6 +547,20 @@ async def test_a_proxy_may_wrap_each_method_of_the_session(async_fastpaca, is_mo
     assert len(await session.messages()) == 2
 
 
+@pytest.mark.anyio
+async def test_an_erasure_between_two_pages_of_a_transcript_raises(async_fastpaca, monkeypatch):
+    async def erase_before_later_page(http, request):
+        if "cursor" in request.url.params:
+            await async_fastpaca.erase("chat")
+        return await send(http, request)
+
+    session, send = FastpacaSession("chat", async_fastpaca), Http._send
+    await session.add_items([user("Hi")] * 1_001)
+    monkeypatch.setattr(Http, "_send", erase_before_later_page)
+    with pytest.raises(Refused, match="not_found"):
+        await session.messages()
+
+
 class Encrypting(FastpacaSession):
     """Hides the items as `EncryptedSession` does, which needs a package that the SDK does not install."""
 

@@ -6,7 +6,7 @@ import copy
 import functools
 import re
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from datetime import tzinfo
 from typing import Any, TypeVar
 
@@ -155,10 +155,10 @@ class Chat(AsyncConversation[Any]):
     async def read_end(self, limit: int, cursor: int | None = None) -> tuple[Json, int | None]:
         """Returns a page of the transcript, newest first, and the version if the response shows it.
 
-        A missing conversation has an empty page and the version 0.
+        A missing conversation has an empty first page and the version 0. A later page raises `not_found`.
         """
         query = {"order": "desc", "include_taken_back": False, "limit": limit, "cursor": cursor}
-        with ignoring("not_found"):
+        with ignoring("not_found") if cursor is None else nullcontext():
             page = await self._http.exchange("GET", path(self.id, "events"), None, query)
             found = ETAG.fullmatch(page.etag or "")
             return page.body, int(found[1], 16) if found else None
