@@ -279,7 +279,7 @@ def with_session(kind, fp, streamed=False):
     return agent
 
 
-@pytest.mark.parametrize("kind", [Dropping, Mixed, Deduplicating, Refilling, Trimming])
+@pytest.mark.parametrize("kind", [Dropping, Mixed, Deduplicating])
 @pytest.mark.parametrize("streamed", [False, True])
 def test_the_run_of_a_session_subclass_ends_only_at_a_clear_from_outside(fastpaca, kind, streamed):
     def clear_and_step(*arguments):
@@ -314,34 +314,25 @@ def test_a_session_subclass_may_trim_between_a_call_and_its_result(fastpaca):
     assert kinds == ["function_call_output", "assistant", "user", "assistant"]
 
 
-def test_a_run_continues_while_another_run_of_its_session_replaces_the_history(fastpaca):
+@pytest.mark.parametrize("kind", [Refilling, Trimming])
+@pytest.mark.parametrize("streamed", [False, True])
+@pytest.mark.parametrize("shares_session", [False, True])
+def test_a_run_continues_while_another_run_replaces_the_history(fastpaca, caplog, kind, streamed, shares_session):
+    class FirstUse(kind):
+        pass
+
     def ask_and_step(*arguments):
         with ThreadPoolExecutor(1) as thread:
             thread.submit(other.ask, "Meanwhile").result()
         return step(*arguments)
 
-    agent, other = with_session(Refilling, fastpaca), scripted.OpenAIAgents(fastpaca)
-    other.session = agent.session
+    agent, other = (with_session(FirstUse, fastpaca, streamed) for _ in range(2))
+    if shares_session:
+        other.session = agent.session
     step, agent.step = agent.step, ask_and_step
     agent.ask("Hello")
     assert len(fastpaca.conversation("chat").messages()) == 4
-
-
-def test_an_override_that_clears_without_refilling_ends_the_other_runs(fastpaca):
-    class Commands(FastpacaSession):
-        async def add_items(self, items):
-            await (self.clear_session() if items == [user("/clear")] else super().add_items(items))
-
-    def ask_and_step(*arguments):
-        with ThreadPoolExecutor(1) as thread:
-            thread.submit(asyncio.run, Runner.run(other, "/clear", session=agent.session)).result()
-        return step(*arguments)
-
-    agent, other = with_session(Commands, fastpaca), Agent("shop", model=ScriptedModel([[assistant_message("Gone")]]))
-    step, agent.step = agent.step, ask_and_step
-    with pytest.raises(Refused, match="erased"):
-        agent.ask("Secret")
-    assert len(fastpaca.conversation("chat").messages()) == 1
+    assert caplog.text.count("An override clears its FirstUse") == 1
 
 
 @pytest.mark.anyio
@@ -455,17 +446,19 @@ async def test_the_sessions_own_run_inside_a_tool_stays_out(async_fastpaca):
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("clears", [False, True])
-async def test_a_tool_may_add_a_note_through_an_override_that_refills(async_fastpaca, clears):
+async def test_a_tool_of_a_subclass_may_replace_the_history(async_fastpaca, clears):
     @function_tool
-    async def remember():
+    async def compact():
         if clears:
             await async_fastpaca.conversation("chat").clear()
-        await session.add_items([user("Note")])
+        stored = await session.messages()
+        await session.clear_session()
+        await session.add_items([*stored, user("Note")])
 
-    model = ScriptedModel([[function_call("remember", {}, call_id="1")], [assistant_message("Done")]])
-    session = Refilling("chat", async_fastpaca)
+    model = ScriptedModel([[function_call("compact", {}, call_id="1")], [assistant_message("Done")]])
+    session = Dropping("chat", async_fastpaca)
     with pytest.raises(Refused, match="erased") if clears else nullcontext():
-        await Runner.run(Agent("shop", model=model, tools=[remember]), "Secret", session=session)
+        await Runner.run(Agent("shop", model=model, tools=[compact]), "Secret", session=session)
     assert len(await session.messages()) == (1 if clears else 5)
 
 
@@ -513,20 +506,6 @@ async def test_simultaneous_runs_may_share_a_context_across_a_clear(async_fastpa
     with pytest.raises(Refused, match="erased"):
         await Runner.run(replying(), "Secret", session=session, context=shared, hooks=Clearing())
     assert len(await session.messages()) == 2
-
-
-@pytest.mark.anyio
-async def test_finished_runs_add_no_requests_to_a_refill(async_fastpaca, monkeypatch):
-    async def count(http, request):
-        requests[-1] += 1
-        return await send(http, request)
-
-    session, send, requests, results = Trimming("chat", async_fastpaca), Http._send, [], []
-    monkeypatch.setattr(Http, "_send", count)
-    for _ in range(8):
-        requests.append(0)
-        results.append(await Runner.run(replying(), "Hi", session=session))
-    assert requests[-1] == requests[3]
 
 
 @pytest.mark.anyio

@@ -172,14 +172,15 @@ class FastpacaSession(SessionABC):
         self._store = Store(
             client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors, trials=trials
         )
-        self._log = SessionLog(self._store, self.session_id)
+        self._log = SessionLog(self._store, self.session_id, type(self))
 
     if not TYPE_CHECKING:
 
         def __getattribute__(self, name: str) -> Any:
             # Only the SDK may see its hooks, which `_runner.py` describes. A mock or a proxy would wrap them like the
             # session's methods, and then break them or deadlock.
-            if name in SESSION_HOOKS and _framework.is_sdk(inspect.currentframe().f_back):
+            is_hook = name in SESSION_HOOKS and _framework.is_sdk(inspect.currentframe().f_back)
+            if is_hook and self._log.runner.has_hooks:
                 return getattr(self._log.runner, SESSION_HOOKS[name])
             return super().__getattribute__(name)
 

@@ -58,7 +58,7 @@ class View:
 
 
 class SessionLog:
-    def __init__(self, store: Store, id: str) -> None:
+    def __init__(self, store: Store, id: str, session_class: type) -> None:
         self.store = store
         self.chat = store.conversation(id)
         # Omit interrupted tool calls from windows if the application calls `Runner` directly, as with the SDK's own
@@ -76,7 +76,7 @@ class SessionLog:
         self.receipt: Receipt = {}
         # The newest seq of this session's last window or append. `None` if unknown, as after a read with a limit.
         self._last_seq: int | None = None
-        self.runner = RunnerRuns(self.chat)
+        self.runner = RunnerRuns(self.chat, session_class)
 
     async def add(self, items: list[Json], wrapper: object = None) -> None:
         if any(map(is_models, items)):

@@ -8,16 +8,16 @@ between the calls. That value is a `Binding`.
 from __future__ import annotations
 
 import contextvars
-import threading
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
 from .._adapters import Chat, Run
 from .._adapters.results import StoredCalls, result_ids
 from .._adapters.run import is_tools
+from .._http import log
 from .._http.errors import ignoring
 from .._http.generation import cleared
 from .._runtime import setting
@@ -29,6 +29,10 @@ T = TypeVar("T")
 
 # The names that the SDK looks up on a session, each with the method of `RunnerRuns` that implements it.
 SESSION_HOOKS = {"_get_items_with_generation": "around_read", "_add_items_with_generation": "around_write"}
+CLEARS_ITSELF = (
+    "An override clears its %s, which looks like a user's clear. So a `Runner` in progress can now write into a "
+    "cleared chat. Use `summarise` to shorten the history."
+)
 
 
 @dataclass(eq=False)
@@ -64,25 +68,30 @@ class Call:
     is_write: bool
     # Whether the SDK has no `Binding` for the run, usually because it resumes a `RunState` that was loaded from JSON.
     resumes: bool = False
-    # If the subclass has cleared the session during this call, the other runs that were in progress then.
-    interrupted: list[Binding] = field(default_factory=list)
 
 
 calls = contextvars.ContextVar[Call | None]("fastpaca_agents_call", default=None)
 # The runs that the current code is part of, innermost first. A tool or a callback may start one run inside another.
 enclosing = contextvars.ContextVar[tuple[Enclosing, ...]]("fastpaca_agents_enclosing", default=())
+# The session classes whose overrides have cleared a session, usually to trim it. Other runs cannot tell that from a
+# user's clear, and a rejection would lose their replies. So the runs of these classes are known only by `wrapper`.
+self_clearing = weakref.WeakSet[type]()
 
 
 class RunnerRuns:
     """The runs that use one session object."""
 
-    def __init__(self, chat: Chat) -> None:
+    def __init__(self, chat: Chat, session_class: type) -> None:
         self._chat = chat
+        self._session_class = session_class
         self._address = chat.address
         self._bindings = weakref.WeakSet[Binding]()
-        self._mutex = threading.Lock()
         # A session that delegates to this one has no hooks, so its runs are known only by their `wrapper`.
         self._versions = weakref.WeakKeyDictionary[object, int | None]()
+
+    @property
+    def has_hooks(self) -> bool:
+        return self._session_class not in self_clearing
 
     @property
     def inherited(self) -> int | None:
@@ -138,8 +147,7 @@ class RunnerRuns:
             self._versions[wrapper] = run.belongs_to
         if items and call:
             call.binding.has_wrapper = wrapper is not None
-            for binding in [call.binding, *call.interrupted]:
-                binding.continue_at(run.belongs_to)
+            call.binding.continue_at(run.belongs_to)
         elif items and (own := self._own) and own.awaits_refill:
             own.continue_at(run.belongs_to)
 
@@ -164,10 +172,11 @@ class RunnerRuns:
 
     async def clear(self) -> None:
         """Clears the conversation. A run whose own code is replacing the history continues."""
-        await (self._clear_in_override(call) if (call := self._call) else self._clear_directly())
-
-    async def _clear_directly(self) -> None:
-        own = self._own if self._own in self._bindings else None
+        if call := self._call:
+            self_clearing.add(self._session_class)
+            if not call.binding.has_wrapper:
+                log.warning(CLEARS_ITSELF, self._session_class.__name__)
+        own = self._own if self.has_hooks and self._own in self._bindings else None
         if own and not own.has_wrapper:
             own.awaits_refill = not await self._was_cleared(own.version)
         await self._chat.clear()
@@ -175,25 +184,6 @@ class RunnerRuns:
             own.version = None
         for each in self._enclosing:
             each.binding.has_cleared = True
-
-    async def _clear_in_override(self, call: Call) -> None:
-        if own := call.binding.version:
-            await self._chat.check_generation(own)
-        # The session's other runs continue too if the override goes on to refill it.
-        with self._mutex:
-            others = [each for each in self._bindings if each is not call.binding and not each.has_wrapper]
-        current = await self._uncleared({each.version for each in others if each.version is not None})
-        call.interrupted = [each for each in others if each.version is None or each.version in current]
-        version = (await self._chat.clear())["version"]
-        # If the override passes on `wrapper`, the run falls back to its last read, which a clear makes outdated.
-        call.binding.version = None if call.binding.has_wrapper else version
-
-    async def _uncleared(self, versions: set[int]) -> set[int]:
-        """Returns those versions that belong to the current conversation. All others are lower."""
-        for version in sorted(versions, reverse=True):
-            if await self._was_cleared(version):
-                return {each for each in versions if each > version}
-        return versions
 
     async def _was_cleared(self, since: int | None) -> bool:
         with ignoring("erased"):
@@ -205,7 +195,7 @@ class RunnerRuns:
     @property
     def _call(self) -> Call | None:
         call = calls.get()
-        return call if call is not None and call.runs is self else None
+        return call if call and call.runs is self and self.has_hooks else None
 
     @property
     def _enclosing(self) -> list[Enclosing]:
@@ -217,8 +207,7 @@ class RunnerRuns:
 
     @contextmanager
     def _calling(self, call: Call) -> Iterator[None]:
-        with self._mutex:
-            self._bindings.add(call.binding)
+        self._bindings.add(call.binding)
         if (scope := run_scope()) and self._own is not call.binding:
             enclosing.set(entering(scope, call.binding))
         try:
