@@ -53,11 +53,6 @@ class Chat(AsyncConversation[Any]):
     _has_read_reference = False
 
     @property
-    def address(self) -> Hashable:
-        """Identifies the conversation across handles and clients, since another server may use the same ID."""
-        return frozenset(self._http.urls), self.id
-
-    @property
     def has_others(self) -> bool:
         return bool(self._others.scope)
 

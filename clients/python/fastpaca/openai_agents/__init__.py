@@ -12,6 +12,7 @@ import asyncio
 import functools
 import inspect
 import sys
+import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, TypedDict, cast
@@ -54,7 +55,6 @@ from . import _items as convert
 from ._input import Input
 from ._log import SessionLog, saving
 from ._run import AgentRun, OnResult, RunInput, is_inside_a_tool
-from ._runner import SESSION_HOOKS
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -64,6 +64,10 @@ __all__ = ["FastpacaSession", "RunOptions", "recall_others_tool", "recall_tool"]
 # The type of the session methods' parameter `wrapper`, through which the SDK passes the run's context. The SDK does so
 # only if all four session methods declare the parameter.
 Wrapper = RunContextWrapper[Any] | None
+WITHOUT_WRAPPER = (
+    "A method of {} lacks the parameter `wrapper`, so a `Runner` in progress can write into the cleared chat. "
+    "Add `*, wrapper=None` to each override, and pass it on."
+)
 
 
 class RunOptions(TypedDict, total=False):
@@ -172,17 +176,7 @@ class FastpacaSession(SessionABC):
         self._store = Store(
             client, summarise, settings, redact_guarded=redact_guarded, guard_errors=errors, trials=trials
         )
-        self._log = SessionLog(self._store, self.session_id, type(self))
-
-    if not TYPE_CHECKING:
-
-        def __getattribute__(self, name: str) -> Any:
-            # Only the SDK may see its hooks, which `_runner.py` describes. A mock or a proxy would wrap them like the
-            # session's methods, and then break them or deadlock.
-            is_hook = name in SESSION_HOOKS and _framework.is_sdk(inspect.currentframe().f_back)
-            if is_hook and self._log.runner.has_hooks:
-                return getattr(self._log.runner, SESSION_HOOKS[name])
-            return super().__getattribute__(name)
+        self._log = SessionLog(self._store, self.session_id)
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
         """Runs an agent like `Runner.run`, but stores each tool call before its tool starts, so that no tool runs
@@ -194,8 +188,7 @@ class FastpacaSession(SessionABC):
         """
         run = AgentRun(self, self._log, agent, options)
         async with run.holding_the_turn(input):
-            with run.enclosing_runs():
-                return await Runner.run(agent, input, **run.options)
+            return await Runner.run(agent, input, **run.options)
 
     def run_streamed(
         self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]
@@ -307,12 +300,15 @@ class FastpacaSession(SessionABC):
         """
         # In a resumed run, the SDK reads the newest items before it saves the results of the approved tools.
         precedes_results = limit is not None and wrapper is not None and wrapper.usage.requests > 0
-        if limit is None and self.session_settings:
-            limit = self.session_settings.limit
+        own_limit = self.session_settings.limit if self.session_settings else None
+        limit = own_limit if limit is None else limit
         with Run(self._log.chat).saving_results() if precedes_results else nullcontext():
             view = self._log.view = await self._store.run(self._log.read(limit))
         view.is_for_run = wrapper is not None
-        self._log.runner.note_read(view.version, wrapper, is_window=view.is_window)
+        if wrapper is not None:
+            # Any other read with a limit may come from an override that is about to clear the session and refill it.
+            begins_run = view.is_window or (type(self) is FastpacaSession and limit == own_limit)
+            self._log.belongs_to[wrapper] = view.version if begins_run else None
         view.saved_count = len(self._log.saved)
         self._log.stored.update(view.fingerprints)
         return cast(list[TResponseInputItem], clone(view.items))
@@ -348,10 +344,22 @@ class FastpacaSession(SessionABC):
     async def clear_session(self, *, wrapper: Wrapper = None) -> None:
         """Permanently erases the conversation, and creates an empty conversation with the same ID.
 
-        A run that is in progress stores nothing more, and fails, usually with `Refused`. It may continue if its own
-        code has called this method. See `Conversation.clear`.
+        A run that is in progress stores nothing more, and raises `Refused`. But a run's own override may clear the
+        session and refill it. See `Conversation.clear`.
 
         Args:
             wrapper: The run's context, which the SDK passes. Omit it in your own calls. Defaults to `None`.
         """
-        await self._store.run(self._log.runner.clear())
+        methods = (self.get_items, self.add_items, self.pop_item, self.clear_session)
+        if not all("wrapper" in inspect.signature(method).parameters for method in methods):
+            self._log.chat.warn_once("wrapper", WITHOUT_WRAPPER.format(type(self).__name__))
+        await self._log.clear(wrapper or context_of_override())
+
+
+def context_of_override() -> Wrapper:
+    """Returns the `wrapper` of the session method that is calling, since an override may pass it only to its write."""
+    for frame, _ in traceback.walk_stack(inspect.currentframe()):
+        if frame.f_code.co_name in ("get_items", "add_items", "pop_item"):
+            wrapper = frame.f_locals.get("wrapper")
+            return wrapper if isinstance(wrapper, RunContextWrapper) else None
+    return None

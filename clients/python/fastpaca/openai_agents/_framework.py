@@ -1,4 +1,4 @@
-"""Wraps the private names of the OpenAI Agents SDK that the adapter uses. `_runner.py` implements two more.
+"""Wraps the private names of the OpenAI Agents SDK that the adapter uses.
 
 `probe` runs a small agent to test the adapter's assumptions about the SDK.
 """
@@ -6,8 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from types import FrameType
-from typing import Any, Protocol, cast
+from typing import Any, cast
 
 from .._adapters.versions import assume, importing, verify
 from .._types import Json
@@ -21,7 +20,6 @@ with importing(PACKAGES):
     from agents import Agent, FunctionTool, Handoff, ItemHelpers, RunContextWrapper, RunHooks, RunState
     from agents.memory.session import await_session_mutation
     from agents.run import CallModelData, ModelInputData
-    from agents.run_internal.agent_tool_configuration import _current_run
     from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
     from agents.run_internal.turn_preparation import get_handoffs, get_output_schema
     from agents.tool_context import ToolContext
@@ -73,37 +71,12 @@ def paused_reasoning_ids(state: RunState[Any]) -> str | None:
     return state._reasoning_item_id_policy
 
 
-class RunScope(Protocol):
-    @property
-    def closed(self) -> bool:
-        """Whether the run has ended."""
-
-
-def run_scope() -> RunScope | None:
-    """Identifies the innermost run of `Runner` that the current code is part of."""
-    return _current_run.get()
-
-
-def is_recovery(read: object) -> bool:
-    """Whether the SDK reads a session to find out if a failed write was stored, and not to begin a run."""
-    return getattr(read, "__name__", None) == "<lambda>"
-
-
-def is_sdk(frame: FrameType | None) -> bool:
-    """Whether the SDK itself asks for an attribute in this frame. `EncryptedSession` forwards any caller's lookup."""
-    if frame is None or not frame.f_globals.get("__name__", "").startswith("agents."):
-        return False
-    return frame.f_code.co_name != "__getattr__" or is_sdk(frame.f_back)
-
-
 async def probe() -> None:
     steps: list[str] = []
     results: list[Json] = []
-    scopes: list[RunScope | None] = []
 
     async def pay() -> str:
         steps.append("tool")
-        scopes.append(run_scope())
         return "paid"
 
     class Scripted(agents.Model):
@@ -157,7 +130,6 @@ async def probe() -> None:
     assume(steps[:2] == ["window", "retry"], "it can replace the input of a model call, and of its retry")
     assume(steps[2:5] == ["response", "start", "tool"], "it sees a response before its tools run")
     assume(len(results) == 1 and results[0] in saved, "it can build the item of a tool's result")
-    assume(scopes[0] is not None and scopes[0].closed, "it can tell when the run of a tool has ended")
     assume(paused_agent(state) is agent and paused_reasoning_ids(state) == "omit", "a paused run reveals its settings")
     assume([item["call_id"] for item in paused_response(state)] == ["refund"], "a paused run reveals its response")
     reasoning = {"type": "reasoning", "id": "rs_1", "summary": []}

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import contextvars
 import sys
-from contextlib import nullcontext
+import weakref
+from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 
 from .._adapters import Run, Store
 from .._adapters import events as shared
+from .._adapters.results import StoredCalls, result_ids
 from .._adapters.roles import Layout
+from .._adapters.run import is_tools
 from .._data.messages import is_models, is_note, with_metadata
 from .._http import log
 from .._http.errors import ignoring
 from .._model_call.receipts import Receipt, with_receipt
 from .._types import Json
 from . import _items as convert
-from ._runner import RunnerRuns, patience_for
 
 # The run whose items `FastpacaSession.add_items` is saving. A context variable is used instead of a parameter, because
 # subclasses override that method.
@@ -58,7 +60,7 @@ class View:
 
 
 class SessionLog:
-    def __init__(self, store: Store, id: str, session_class: type) -> None:
+    def __init__(self, store: Store, id: str) -> None:
         self.store = store
         self.chat = store.conversation(id)
         # Omit interrupted tool calls from windows if the application calls `Runner` directly, as with the SDK's own
@@ -76,9 +78,10 @@ class SessionLog:
         self.receipt: Receipt = {}
         # The newest seq of this session's last window or append. `None` if unknown, as after a read with a limit.
         self._last_seq: int | None = None
-        self.runner = RunnerRuns(self.chat, session_class)
+        # `Run.belongs_to` for each run that calls `Runner` directly, by the context that the SDK passes to the session.
+        self.belongs_to = weakref.WeakKeyDictionary[object, int | None]()
 
-    async def add(self, items: list[Json], wrapper: object = None) -> None:
+    async def add(self, items: list[Json], context: object = None) -> None:
         if any(map(is_models, items)):
             receipt = {} if saving.get() else self.receipt
             items = [with_receipt(item, receipt, None) if is_models(item) else item for item in items]
@@ -86,8 +89,18 @@ class SessionLog:
         # Append without a format. With one, the server would drop items with a known ID, and some providers give all
         # items the same ID.
         run = saving.get() or Run(self.chat, format=None)
-        async with nullcontext() if saving.get() else self.runner.writing(run, items, wrapper):
-            await self._add(run, items)
+        if context is None or saving.get():
+            return await self._add(run, items)
+        run.belongs_to = self.belongs_to.get(context)
+        if items and is_tools(items[0]) and result_ids(items[:1]):
+            # A run that resumes an approval first uses the session after its tools have run.
+            with run.saving_results():
+                run.calls = await StoredCalls.find(self.chat, items)
+        elif items:
+            with patience_for(run, items):
+                await run.bind()
+        await self._add(run, items)
+        self.belongs_to[context] = run.belongs_to
 
     async def _add(self, run: Run, items: list[Json]) -> None:
         waiting = run.last_events
@@ -156,6 +169,23 @@ class SessionLog:
         found = await convert.window_items(self.chat, window)
         return View(found, window["version"], window, is_finished=has_end and (is_reply(found) or not found))
 
+    async def clear(self, context: object = None) -> None:
+        """Clears the conversation. If a run's own override does so, its next write is a plain append.
+
+        That write usually restores a trimmed history, so rejecting it would lose the whole conversation.
+        """
+        run = saving.get()
+        run = run if run and run.chat is self.chat else None
+        of_context = None if context is None else self.belongs_to.get(context)
+        if version := run.belongs_to if run else of_context:
+            # A run of an earlier conversation must not replace the new one.
+            await self.store.run(self.chat.check_generation(version))
+        await self.store.run(self.chat.clear())
+        if run:
+            saving.set(None)
+        if context is not None:
+            self.belongs_to[context] = None
+
     async def pop(self) -> Json | None:
         for event in await convert.newest(self.chat, 1):
             items = await convert.to_items(self.chat, [event])
@@ -165,6 +195,11 @@ class SessionLog:
             if events:
                 return items[-1] if items and events[0]["seq"] == event["seq"] else convert.to_item(events[0], {})
         return None
+
+
+def patience_for(run: Run, items: list[Json]) -> AbstractContextManager[None]:
+    """Returns a context that retries requests through an outage if the items contain a tool's result."""
+    return run.saving_results() if any(map(convert.is_result, items)) else nullcontext()
 
 
 def ends_turn(items: list[Json]) -> bool:

@@ -11,7 +11,7 @@ import asyncio
 import contextvars
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from concurrent.futures import Future, InvalidStateError
-from contextlib import AbstractContextManager, aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -44,7 +44,6 @@ from ._guards import GuardRunner
 from ._input import AWAITS_MODEL, Input
 from ._items import call_id, identity, interrupted_result, is_hosted, is_item, is_result, to_item
 from ._log import SessionLog, View, is_final, saving
-from ._runner import Binding, inside
 
 if TYPE_CHECKING:
     from . import FastpacaSession
@@ -101,7 +100,6 @@ class AgentRun(RunHooks[Any]):
         self._log = log
         self._chat = log.chat
         self._chat.keeps_interrupted = True
-        self._inherited = log.runner.inherited
         self._outage = Outage()
         self._metadata = metadata
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
@@ -182,14 +180,6 @@ class AgentRun(RunHooks[Any]):
             self._mark_started(False)
             await await_session_mutation(self._end())
 
-    @property
-    def closed(self) -> bool:
-        return not self.is_running
-
-    def enclosing_runs(self) -> AbstractContextManager[object]:
-        """Returns a context for calling `Runner`, which ties the runs that a tool starts to this run's conversation."""
-        return inside(self, Binding(self._chat.address, self._run.belongs_to))
-
     async def _call(self, work: Work[T]) -> T:
         with self._outage.shared():
             return await self._log.store.run(work)
@@ -216,8 +206,6 @@ class AgentRun(RunHooks[Any]):
         view = self._log.view or View([])
         self._run.belongs_to = view.version
         await self._call(self._run.bind())
-        if self._inherited is not None:
-            await self._call(self._chat.check_generation(self._inherited))
         if not (view.is_finished or await await_session_mutation(self._close_round(new))):
             if await self._guards.before_run(new):
                 self._history = None
@@ -341,8 +329,7 @@ class AgentRun(RunHooks[Any]):
     @asynccontextmanager
     async def streamed(self, agent: Agent[Any], input: RunInput) -> AsyncIterator[RunResultStreaming]:
         async with self.holding_the_turn(input):
-            with self.enclosing_runs():
-                result = agents.Runner.run_streamed(agent, input, **self.options)
+            result = agents.Runner.run_streamed(agent, input, **self.options)
             try:
                 yield result
             finally:
