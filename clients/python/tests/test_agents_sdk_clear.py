@@ -1,13 +1,12 @@
-"""A chat is cleared while the Agents SDK's own `Runner` uses its session."""
+"""A chat is cleared during a run that uses a subclass of the Agents SDK's session."""
 
 import asyncio
 from contextlib import nullcontext
 
 import pytest
-from agents import Agent, RunConfig, RunHooks, Runner
+from agents import Agent, RunHooks, Runner
 from agents.testing import ScriptedModel, assistant_message
 from fastpaca import Refused
-from fastpaca._http.transport import Http
 from fastpaca.openai_agents import FastpacaSession
 from support import user
 
@@ -25,22 +24,6 @@ def test_a_session_that_drops_the_runs_context_warns_at_a_clear(fastpaca, caplog
     for kind in FastpacaSession, Dropping:
         asyncio.run(kind("chat", fastpaca).clear_session())
         assert ("lacks the parameter `wrapper`" in caplog.text) == (kind is Dropping)
-
-
-@pytest.mark.anyio
-@pytest.mark.parametrize("limit", [None, 1, 5])
-@pytest.mark.parametrize("input", [[], "More"])
-async def test_a_reply_to_the_history_that_a_run_has_read_stays_out(async_fastpaca, limit, input):
-    async def clear_from_outside(history, new):
-        await FastpacaSession("chat", async_fastpaca).clear_session()
-        return history + new
-
-    session = FastpacaSession("chat", async_fastpaca, session_settings={"limit": limit})
-    await session.add_items([user("Secret")])
-    config = RunConfig(session_input_callback=clear_from_outside)
-    with pytest.raises(Refused, match="erased"):
-        await Runner.run(replying(), input, session=session, run_config=config)
-    assert await session.messages() == []
 
 
 @pytest.mark.anyio
@@ -84,27 +67,38 @@ async def test_an_override_that_clears_its_own_run_keeps_the_history(async_fastp
 
 
 @pytest.mark.anyio
-async def test_the_override_of_a_late_run_leaves_the_new_chat_alone(async_fastpaca):
+@pytest.mark.parametrize("passes_context", [False, True])
+async def test_a_run_whose_override_has_trimmed_stays_out_after_a_users_clear(async_fastpaca, passes_context):
+    class Trimming(FastpacaSession):
+        async def add_items(self, items, wrapper=None):
+            await super().add_items(items, wrapper=wrapper)
+            if len(stored := await self.messages()) > 2:
+                await self.clear_session()
+                await super().add_items(stored[-2:], wrapper=wrapper if passes_context else None)
+
     class Clearing(RunHooks):
         async def on_llm_start(self, *arguments):
+            assert await session.messages() == [user("Second"), user("Secret")]
             await session.clear_session()
-            await session.add_items([user("New")])
 
-    session = Refilling("chat", async_fastpaca)
+    session = Trimming("chat", async_fastpaca)
+    await session.add_items([user("First"), user("Second")])
     with pytest.raises(Refused, match="erased"):
         await Runner.run(replying(), "Secret", session=session, hooks=Clearing())
-    assert await session.messages() == [user("New")]
+    assert await session.messages() == []
 
 
 @pytest.mark.anyio
-async def test_an_erasure_between_two_pages_of_a_transcript_raises(async_fastpaca, monkeypatch):
-    async def erase_before_later_page(http, request):
-        if "cursor" in request.url.params:
-            await async_fastpaca.erase("chat")
-        return await send(http, request)
+async def test_an_override_that_clears_without_refilling_ends_its_run(async_fastpaca):
+    class Forgetting(FastpacaSession):
+        async def add_items(self, items, wrapper=None):
+            if items == [user("/forget")]:
+                await self.clear_session(wrapper=wrapper)
+            else:
+                await super().add_items(items, wrapper=wrapper)
 
-    session, send = FastpacaSession("chat", async_fastpaca), Http._send
-    await session.add_items([user("Hi")] * 1_001)
-    monkeypatch.setattr(Http, "_send", erase_before_later_page)
-    with pytest.raises(Refused, match="not_found"):
-        await session.messages()
+    session = Forgetting("chat", async_fastpaca)
+    await session.add_items([user("Secret")])
+    with pytest.raises(Refused, match="erased"):
+        await Runner.run(replying(), "/forget", session=session)
+    assert await session.messages() == []

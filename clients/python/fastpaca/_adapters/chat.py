@@ -6,7 +6,7 @@ import copy
 import functools
 import re
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping
-from contextlib import aclosing, nullcontext
+from contextlib import aclosing
 from datetime import tzinfo
 from typing import Any, TypeVar
 
@@ -147,17 +147,14 @@ class Chat(AsyncConversation[Any]):
             return int((await self.get())["version"])
         return None
 
-    async def read_end(self, limit: int, cursor: int | None = None) -> tuple[Json, int | None]:
-        """Returns a page of the transcript, newest first, and the version if the response shows it.
-
-        A missing conversation has an empty first page and the version 0. A later page raises `not_found`.
-        """
-        query = {"order": "desc", "include_taken_back": False, "limit": limit, "cursor": cursor}
-        with ignoring("not_found") if cursor is None else nullcontext():
+    async def read_end(self) -> tuple[Json | None, int | None]:
+        """Returns the transcript's last event, and the version if the response shows it. A missing chat has 0."""
+        query = {"order": "desc", "include_taken_back": False, "limit": 1}
+        with ignoring("not_found"):
             page = await self._http.exchange("GET", path(self.id, "events"), None, query)
             found = ETAG.fullmatch(page.etag or "")
-            return page.body, int(found[1], 16) if found else None
-        return {"events": [], "has_more": False}, 0
+            return next(iter(page.body["events"]), None), int(found[1], 16) if found else None
+        return None, 0
 
     async def write(self, resource: str, body: Json) -> Json:
         """Posts a write, which creates the conversation if necessary."""

@@ -253,9 +253,9 @@ class Step(Run):
                 return True
             self.chat.stop_guessing()
         await self._note_version()
-        page, version = await self.chat.read_end(1)
+        last, version = await self.chat.read_end()
         await self.bind(version)
-        is_finished = all(map(ends_turn, page["events"]))
+        is_finished = last is None or ends_turn(last)
         return is_finished and bool(await self._append_if_new(to_event(asked), if_version=self._alone_since))
 
     async def _note_version(self) -> None:

@@ -12,7 +12,6 @@ import asyncio
 import functools
 import inspect
 import sys
-import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, TypedDict, cast
@@ -54,6 +53,7 @@ from .._types import ConversationOptions, Json, ReplyOptions
 from . import _items as convert
 from ._input import Input
 from ._log import SessionLog, saving
+from ._refill import note_clear, refilling_override
 from ._run import AgentRun, OnResult, RunInput, is_inside_a_tool
 
 if TYPE_CHECKING:
@@ -300,15 +300,13 @@ class FastpacaSession(SessionABC):
         """
         # In a resumed run, the SDK reads the newest items before it saves the results of the approved tools.
         precedes_results = limit is not None and wrapper is not None and wrapper.usage.requests > 0
-        own_limit = self.session_settings.limit if self.session_settings else None
-        limit = own_limit if limit is None else limit
+        if limit is None and self.session_settings:
+            limit = self.session_settings.limit
         with Run(self._log.chat).saving_results() if precedes_results else nullcontext():
             view = self._log.view = await self._store.run(self._log.read(limit))
         view.is_for_run = wrapper is not None
         if wrapper is not None:
-            # Any other read with a limit may come from an override that is about to clear the session and refill it.
-            begins_run = view.is_window or (type(self) is FastpacaSession and limit == own_limit)
-            self._log.belongs_to[wrapper] = view.version if begins_run else None
+            self._log.belongs_to[wrapper] = view.version
         view.saved_count = len(self._log.saved)
         self._log.stored.update(view.fingerprints)
         return cast(list[TResponseInputItem], clone(view.items))
@@ -329,6 +327,8 @@ class FastpacaSession(SessionABC):
         view = self._log.view
         if view and view.is_for_run and saving.get() is None and any(map(is_models, cast(list[Json], items))):
             self._log.chat.warn_of_references(view.items, "Use the session's `run`, `reply` or `run_config`.")
+        if override := refilling_override(self.session_id):
+            await self._log.follow_clear(wrapper or override.f_locals.get("wrapper"))
         await self._store.run(self._log.add(cast(list[Json], items), wrapper))
         self._log.stored.update(fingerprints := list(map(convert.fingerprint, cast(list[Json], items))))
         self._log.saved += fingerprints
@@ -353,13 +353,5 @@ class FastpacaSession(SessionABC):
         methods = (self.get_items, self.add_items, self.pop_item, self.clear_session)
         if not all("wrapper" in inspect.signature(method).parameters for method in methods):
             self._log.chat.warn_once("wrapper", WITHOUT_WRAPPER.format(type(self).__name__))
-        await self._log.clear(wrapper or context_of_override())
-
-
-def context_of_override() -> Wrapper:
-    """Returns the `wrapper` of the session method that is calling, since an override may pass it only to its write."""
-    for frame, _ in traceback.walk_stack(inspect.currentframe()):
-        if frame.f_code.co_name in ("get_items", "add_items", "pop_item"):
-            wrapper = frame.f_locals.get("wrapper")
-            return wrapper if isinstance(wrapper, RunContextWrapper) else None
-    return None
+        await self._store.run(self._log.chat.clear())
+        note_clear(self.session_id)

@@ -189,18 +189,14 @@ def is_item(event: Json) -> bool:
 
 async def newest(chat: Chat, limit: int) -> list[Json]:
     """Reads the newest `limit` events that represent SDK items, and returns them oldest first."""
-    return (await newest_and_version(chat, limit))[0]
-
-
-async def newest_and_version(chat: Chat, limit: int) -> tuple[list[Json], int | None]:
-    """Like `newest`, but also returns the version at which the read began, if the server has shown one."""
-    size = min(limit + 1, EVENTS_MAX)
-    page, version = await chat.read_end(size)
-    found = list(filter(is_item, page["events"]))
-    while len(found) < limit and page["has_more"]:
-        page, _ = await chat.read_end(size, page["next_cursor"])
-        found += filter(is_item, page["events"])
-    return found[:limit][::-1], version or None
+    found: list[Json] = []
+    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=min(limit + 1, EVENTS_MAX))) as log:
+        async for event in log:
+            if len(found) < limit and is_item(event):
+                found.append(event)
+            if len(found) == limit:
+                break
+    return found[::-1]
 
 
 async def to_items(chat: Chat, events: list[Json]) -> list[Json]:

@@ -33,17 +33,14 @@ class View:
     `is_finished` is true if the log ends with a run's final reply, so that no tool call or user message is waiting.
     """
 
-    def __init__(
-        self, found: convert.Found, version: int | None = None, window: Json | None = None, *, is_finished: bool = False
-    ) -> None:
+    def __init__(self, found: convert.Found, window: Json | None = None, *, is_finished: bool = False) -> None:
         self.found = found
         self.items = [item for _, item in found]
         self.fingerprints = convert.fingerprints(found)
         # The placeholders that the server inserts where the window omits messages. They look like user messages.
         self.markers = [item for event, item in found if event and "to_seq" in event and shared.is_marker(event)]
         self.layout = Layout.of(window or {})
-        self.version = version
-        self.is_window = window is not None
+        self.version: int | None = (window or {}).get("version")
         self.is_finished = is_finished
         # The length of `SessionLog.saved` at this read, and whether the SDK made the read to start a run.
         self.saved_count = 0
@@ -102,6 +99,13 @@ class SessionLog:
         await self._add(run, items)
         self.belongs_to[context] = run.belongs_to
 
+    async def follow_clear(self, context: object) -> None:
+        """Lets the calling run write to the conversation that its own override has just cleared."""
+        # The reply of the session's own `run` has ended with the clear, so the refill is a plain append.
+        saving.set(None)
+        if self.belongs_to.get(context):
+            self.belongs_to[context] = await self.store.run(Run(self.chat).bind())
+
     async def _add(self, run: Run, items: list[Json]) -> None:
         waiting = run.last_events
         if ends_turn(items):
@@ -144,11 +148,11 @@ class SessionLog:
             with ignoring("not_found"):
                 return await self._read_window()
             return View([])
-        events, version = await convert.newest_and_version(self.chat, limit)
+        events = await convert.newest(self.chat, limit)
         found = await convert.with_events(self.chat, events)
         if found and limit != sys.maxsize:
             found = convert.without_stale_ids(convert.with_results_after_calls(found), events[0]["seq"])
-        return View(found[-limit:], version, is_finished=is_reply(found))
+        return View(found[-limit:], is_finished=is_reply(found))
 
     async def _read_window(self) -> View:
         """Reads the window before a run. Ignores `over_budget`, which still refers to the previous turn.
@@ -167,24 +171,7 @@ class SessionLog:
         if not has_end and any(map(convert.is_opaque, await convert.newest(self.chat, 1))):
             return await self.read(sys.maxsize)
         found = await convert.window_items(self.chat, window)
-        return View(found, window["version"], window, is_finished=has_end and (is_reply(found) or not found))
-
-    async def clear(self, context: object = None) -> None:
-        """Clears the conversation. If a run's own override does so, its next write is a plain append.
-
-        That write usually restores a trimmed history, so rejecting it would lose the whole conversation.
-        """
-        run = saving.get()
-        run = run if run and run.chat is self.chat else None
-        of_context = None if context is None else self.belongs_to.get(context)
-        if version := run.belongs_to if run else of_context:
-            # A run of an earlier conversation must not replace the new one.
-            await self.store.run(self.chat.check_generation(version))
-        await self.store.run(self.chat.clear())
-        if run:
-            saving.set(None)
-        if context is not None:
-            self.belongs_to[context] = None
+        return View(found, window, is_finished=has_end and (is_reply(found) or not found))
 
     async def pop(self) -> Json | None:
         for event in await convert.newest(self.chat, 1):
