@@ -45,10 +45,13 @@ async def test_an_override_may_trim_by_clearing(async_fastpaca, passes_context, 
 
 class Refilling(FastpacaSession):
     clears_with_context = True
+    scratch = None
 
     async def add_items(self, items, wrapper=None):
         stored = await self.messages()
         await self.clear_session(wrapper=wrapper if self.clears_with_context else None)
+        if self.scratch:
+            await self.scratch.clear_session()
         await super().add_items(stored + items, wrapper=wrapper)
 
 
@@ -57,7 +60,7 @@ class Refilling(FastpacaSession):
 @pytest.mark.parametrize("clears_with_context", [False, True])
 async def test_an_override_that_clears_its_own_run_keeps_the_history(async_fastpaca, uses_runner, clears_with_context):
     session = Refilling("chat", async_fastpaca)
-    session.clears_with_context = clears_with_context
+    session.clears_with_context, session.scratch = clears_with_context, FastpacaSession("scratch", async_fastpaca)
     await session.add_items([user("Earlier")])
     # The session's own `run` holds a reply, which the clear ends.
     with nullcontext() if uses_runner else pytest.raises(Refused):

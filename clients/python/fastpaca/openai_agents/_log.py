@@ -103,7 +103,7 @@ class SessionLog:
         """Lets the calling run write to the conversation that its own override has just cleared."""
         # The reply of the session's own `run` has ended with the clear, so the refill is a plain append.
         saving.set(None)
-        if self.belongs_to.get(context):
+        if context is not None and self.belongs_to.get(context):
             self.belongs_to[context] = await self.store.run(Run(self.chat).bind())
 
     async def _add(self, run: Run, items: list[Json]) -> None:

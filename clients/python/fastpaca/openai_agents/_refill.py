@@ -9,34 +9,34 @@ from __future__ import annotations
 import contextvars
 import inspect
 import traceback
-from collections.abc import Iterator
-from types import FrameType
-from typing import NamedTuple
+from collections.abc import Mapping
+from types import FrameType, MappingProxyType
 
 METHODS = ("get_items", "add_items", "pop_item")
 
-
-class Clear(NamedTuple):
-    session_id: str
-    override: FrameType
-
-
-last_clear = contextvars.ContextVar[Clear | None]("fastpaca_agents_clear", default=None)
+# The overrides that have cleared a session and not written to it since, by the session's ID.
+clears = contextvars.ContextVar[Mapping[str, FrameType]]("fastpaca_agents_clears", default=MappingProxyType({}))
 
 
 def note_clear(session_id: str) -> None:
-    override = next(calling_methods(), None)
-    last_clear.set(Clear(session_id, override) if override else None)
+    if callers := calling_methods():
+        clears.set(unfinished_clears() | {session_id: callers[0]})
 
 
 def refilling_override(session_id: str) -> FrameType | None:
     """Returns the override that has cleared this session, if it is now making its first write."""
-    clear = last_clear.get()
-    if clear is None or clear.session_id != session_id:
+    if not clears.get():
         return None
-    last_clear.set(None)
-    return clear.override if clear.override in calling_methods() else None
+    unfinished = unfinished_clears()
+    override = unfinished.pop(session_id, None)
+    clears.set(unfinished)
+    return override
 
 
-def calling_methods() -> Iterator[FrameType]:
-    return (frame for frame, _ in traceback.walk_stack(inspect.currentframe()) if frame.f_code.co_name in METHODS)
+def unfinished_clears() -> dict[str, FrameType]:
+    callers = calling_methods()
+    return {id: override for id, override in clears.get().items() if override in callers}
+
+
+def calling_methods() -> list[FrameType]:
+    return [frame for frame, _ in traceback.walk_stack(inspect.currentframe()) if frame.f_code.co_name in METHODS]
