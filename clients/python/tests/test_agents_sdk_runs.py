@@ -534,3 +534,22 @@ async def test_a_rejected_cache_breakpoint_is_left_out_from_then_on(async_fastpa
         await FastpacaSession("chat", async_fastpaca, context_tokens=100_000).run(agent, "Hello.")
     # The turns before it were probes.
     assert marks == [False]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("streamed", [False, True])
+async def test_an_override_may_copy_a_runs_items_to_another_chat(async_fastpaca, streamed):
+    class Copying(FastpacaSession):
+        async def add_items(self, items):
+            await super().add_items(items)
+            await copy.add_items(items)
+
+    session, copy = Copying("chat", async_fastpaca), FastpacaSession("copy", async_fastpaca)
+    agent = Agent("shop", model=ScriptedModel([[assistant_message("Hi")]]))
+    if streamed:
+        async for _ in await session.reply(agent, "Hello"):
+            pass
+    else:
+        await session.run(agent, "Hello")
+    for each in session, copy:
+        assert [item["role"] for item in await each.messages()] == ["user", "assistant"]

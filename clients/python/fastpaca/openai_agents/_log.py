@@ -78,15 +78,21 @@ class SessionLog:
         # `Run.belongs_to` for each run that calls `Runner` directly, by the context that the SDK passes to the session.
         self.belongs_to = weakref.WeakKeyDictionary[object, int | None]()
 
+    @property
+    def saving_run(self) -> Run | None:
+        """The run whose items are being saved, unless an override is copying them here from another conversation."""
+        run = saving.get()
+        return run if run and run.chat.id == self.chat.id else None
+
     async def add(self, items: list[Json], context: object = None) -> None:
         if any(map(is_models, items)):
-            receipt = {} if saving.get() else self.receipt
+            receipt = {} if self.saving_run else self.receipt
             items = [with_receipt(item, receipt, None) if is_models(item) else item for item in items]
             self.receipt = {}
         # Append without a format. With one, the server would drop items with a known ID, and some providers give all
         # items the same ID.
-        run = saving.get() or Run(self.chat, format=None)
-        if context is None or saving.get():
+        run = self.saving_run or Run(self.chat, format=None)
+        if context is None or self.saving_run:
             return await self._add(run, items)
         run.belongs_to = self.belongs_to.get(context)
         if items and is_tools(items[0]) and result_ids(items[:1]):
@@ -101,8 +107,9 @@ class SessionLog:
 
     async def follow_clear(self, context: object) -> None:
         """Lets the calling run write to the conversation that its own override has just cleared."""
-        # The reply of the session's own `run` has ended with the clear, so the refill is a plain append.
-        saving.set(None)
+        if self.saving_run:
+            # The run's reply has ended with the clear, so the refill is a plain append.
+            saving.set(None)
         if context is not None and self.belongs_to.get(context):
             self.belongs_to[context] = await self.store.run(Run(self.chat).bind())
 
