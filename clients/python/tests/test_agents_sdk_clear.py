@@ -4,8 +4,8 @@ import asyncio
 from contextlib import nullcontext
 
 import pytest
-from agents import Agent, RunHooks, Runner
-from agents.testing import ScriptedModel, assistant_message
+from agents import Agent, RunHooks, Runner, function_tool
+from agents.testing import ScriptedModel, assistant_message, function_call
 from fastpaca import Refused
 from fastpaca.openai_agents import FastpacaSession
 from support import user
@@ -105,3 +105,31 @@ async def test_an_override_that_clears_without_refilling_ends_its_run(async_fast
     with pytest.raises(Refused, match="erased"):
         await Runner.run(replying(), "/forget", session=session)
     assert await session.messages() == []
+
+
+@pytest.mark.anyio
+async def test_a_refill_may_begin_with_a_tools_result(async_fastpaca):
+    class Newest(FastpacaSession):
+        async def add_items(self, items, wrapper=None):
+            stored = await self.messages() + items
+            await self.clear_session(wrapper=wrapper)
+            await super().add_items(stored[-2:], wrapper=wrapper)
+
+    model = ScriptedModel([[function_call("find", {}, call_id="1")], [assistant_message("Done")]])
+    agent = Agent("shop", model=model, tools=[function_tool(lambda: "Found", name_override="find")])
+    session = Newest("chat", async_fastpaca)
+    await Runner.run(agent, "Find", session=session)
+    assert [item["type"] for item in await session.messages()] == ["function_call_output", "message"]
+
+
+@pytest.mark.anyio
+async def test_an_override_may_use_the_name_wrapper_for_something_else(async_fastpaca):
+    class Summarising(FastpacaSession):
+        async def add_items(self, items):
+            wrapper = user("Summary")
+            await self.clear_session()
+            await super().add_items([wrapper, *items])
+
+    session = Summarising("chat", async_fastpaca)
+    await session.add_items([user("Hi")])
+    assert await session.messages() == [user("Summary"), user("Hi")]

@@ -53,7 +53,7 @@ from .._types import ConversationOptions, Json, ReplyOptions
 from . import _items as convert
 from ._input import Input
 from ._log import SessionLog, saving
-from ._refill import note_clear, refilling_override
+from ._refill import context_of, note_clear, refilling_override
 from ._run import AgentRun, OnResult, RunInput, is_inside_a_tool
 
 if TYPE_CHECKING:
@@ -328,8 +328,8 @@ class FastpacaSession(SessionABC):
         if view and view.is_for_run and saving.get() is None and any(map(is_models, cast(list[Json], items))):
             self._log.chat.warn_of_references(view.items, "Use the session's `run`, `reply` or `run_config`.")
         if override := refilling_override(self.session_id):
-            await self._log.follow_clear(wrapper or override.f_locals.get("wrapper"))
-        await self._store.run(self._log.add(cast(list[Json], items), wrapper))
+            await self._log.follow_clear(wrapper or context_of(override))
+        await self._store.run(self._log.add(cast(list[Json], items), wrapper, is_refill=bool(override)))
         self._log.stored.update(fingerprints := list(map(convert.fingerprint, cast(list[Json], items))))
         self._log.saved += fingerprints
 

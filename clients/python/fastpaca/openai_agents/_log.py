@@ -84,7 +84,7 @@ class SessionLog:
         run = saving.get()
         return run if run and run.chat.id == self.chat.id else None
 
-    async def add(self, items: list[Json], context: object = None) -> None:
+    async def add(self, items: list[Json], context: object = None, *, is_refill: bool = False) -> None:
         if any(map(is_models, items)):
             receipt = {} if self.saving_run else self.receipt
             items = [with_receipt(item, receipt, None) if is_models(item) else item for item in items]
@@ -95,7 +95,7 @@ class SessionLog:
         if context is None or self.saving_run:
             return await self._add(run, items)
         run.belongs_to = self.belongs_to.get(context)
-        if items and is_tools(items[0]) and result_ids(items[:1]):
+        if items and is_tools(items[0]) and result_ids(items[:1]) and not is_refill:
             # A run that resumes an approval first uses the session after its tools have run.
             with run.saving_results():
                 run.calls = await StoredCalls.find(self.chat, items)

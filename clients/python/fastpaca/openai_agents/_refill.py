@@ -11,6 +11,9 @@ import inspect
 import traceback
 from collections.abc import Mapping
 from types import FrameType, MappingProxyType
+from typing import Any
+
+from agents import RunContextWrapper
 
 METHODS = ("get_items", "add_items", "pop_item")
 
@@ -39,4 +42,17 @@ def unfinished_clears() -> dict[str, FrameType]:
 
 
 def calling_methods() -> list[FrameType]:
-    return [frame for frame, _ in traceback.walk_stack(inspect.currentframe()) if frame.f_code.co_name in METHODS]
+    return [frame for frame, _ in traceback.walk_stack(inspect.currentframe()) if is_session_method(frame)]
+
+
+def is_session_method(frame: FrameType) -> bool:
+    code = frame.f_code
+    if code.co_name not in METHODS or not code.co_argcount:
+        return False
+    return hasattr(type(frame.f_locals.get(code.co_varnames[0])), "clear_session")
+
+
+def context_of(override: FrameType) -> RunContextWrapper[Any] | None:
+    """Returns the run's context that the override has received, which it need not pass to its refill."""
+    wrapper = override.f_locals.get("wrapper")
+    return wrapper if isinstance(wrapper, RunContextWrapper) else None
