@@ -83,7 +83,8 @@ async fn conversations_are_sealed_once_they_are_idle() {
     }
     let before = client.everything(&conversations[0]).await;
     reclaims(&client, &mut process, RECLAIMED_MIN).await;
-    assert!(client.metric("fastpaca_sealed_message_bytes_total").await > 2e6);
+    // The first pass may run while only some of the conversations are idle.
+    until("2 MB are sealed", async || client.metric("fastpaca_sealed_message_bytes_total").await > 2e6).await;
     assert!((1.0..1e5).contains(&client.metric("fastpaca_sealed_disk_bytes").await));
     process.kill();
 
