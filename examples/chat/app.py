@@ -67,6 +67,8 @@ def sign_in(response: Response, chat_user: Annotated[str | None, Cookie(pattern=
 
 
 User = Annotated[str, Depends(sign_in)]
+# Names one attempt of the page to store a message. Its retries have the same key, so the message is stored once.
+Key = Annotated[str, Body()]
 Rating = Literal["good", "bad"]
 
 
@@ -148,6 +150,7 @@ async def switch(chat: Chat, seq: Annotated[int, Body(embed=True, ge=1)]) -> int
 @app.post("/chats/{name}/messages")
 async def send(
     chat: Chat,
+    key: Key,
     text: Annotated[str, Body()],
     photo: Annotated[str | None, Body()] = None,
     replaces: Annotated[int | None, Body(ge=1)] = None,
@@ -158,17 +161,21 @@ async def send(
         raise HTTPException(400, "The photo must be a data URL or a link to a stored file.")
     content: list[dict[str, Any]] = [{"type": "image_url", "image_url": {"url": photo}}] if photo else []
     content += [{"type": "text", "text": text}] if text else []
-    # With the version, the seq before the message is taken literally, even if an edit has moved the one that had it.
-    switched = await chat.switch(replaces, if_replying="stop") if replaces else None
     appended = await chat.append(
         {"role": "user", "content": content},
-        rewind_to=switched["seq"] - 1 if switched else None,
-        if_version=switched["version"] if switched else None,
+        idempotency_key=key,
+        rewind_to=replaces - 1 if replaces else None,
         metadata={"title": title} if title else None,
         if_replying="stop" if replaces else "queue",
     )
-    if "queued" not in appended:
+    if "queued" in appended:
+        return
+    if not appended.get("deduped"):
         await begin_reply(chat)
+        return
+    # This is rejected if an earlier attempt has begun the reply.
+    with suppress(Refused):
+        await begin_reply(chat, appended["version"])
 
 
 @app.post("/chats/{name}/sources")
@@ -183,9 +190,11 @@ async def withdraw(chat: Chat, queued: Annotated[int, Body(embed=True, ge=1)]) -
 
 
 @app.post("/chats/{name}/correction")
-async def correct(chat: Chat, seq: Annotated[int, Body(ge=1)], text: Annotated[str, Body(min_length=1)]) -> None:
+async def correct(
+    chat: Chat, key: Key, seq: Annotated[int, Body(ge=1)], text: Annotated[str, Body(min_length=1)]
+) -> None:
     """Changes the text of a reply, and keeps what followed it."""
-    await chat.edit(await switch(chat, seq), {"role": "assistant", "content": text}, if_replying="stop")
+    await chat.edit(seq, {"role": "assistant", "content": text}, idempotency_key=key, if_replying="stop")
 
 
 @app.post("/chats/{name}/regenerate")
@@ -243,13 +252,15 @@ async def label(chat: Chat, labels: Labels) -> None:
 
 
 @app.post("/chats/{name}/share")
-async def share(chat: Chat) -> str:
-    """Returns the secret of a link to the chat as it is now, which replaces any earlier link."""
-    now = await chat.get()
-    secret = secrets.token_hex(16)
-    snapshot = {"claims": await chat.fingerprint(), "title": now["metadata"].get("title")}
-    await chat.update(metadata={"share": secret, "snapshot": snapshot}, touch=False)
-    return secret
+async def share(chat: Chat) -> None:
+    """Makes a link to the chat as it is now. A chat that is shared already keeps its link."""
+    claims = await chat.fingerprint()
+
+    def with_link(now: dict[str, Any]) -> dict[str, Any]:
+        snapshot = {"claims": claims, "title": now["metadata"].get("title")}
+        return {"share": now["metadata"].get("share") or secrets.token_hex(16), "snapshot": snapshot}
+
+    await chat.revise_metadata(with_link, since=claims["at_version"])
 
 
 @app.post("/chats/{name}/unshare")

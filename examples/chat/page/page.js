@@ -4,21 +4,23 @@
 import { Fastpaca, Refused } from "fastpaca";
 
 import { backend } from "./backend.js";
+import { compose, onSend, openDraft } from "./composer.js";
 import { listChats } from "./list.js";
 import { reason } from "./reasons.js";
 import { forgetSources, sourcesOf } from "./sources.js";
-import { $, button, content, copy, isMessage, message, replaceMessages, shrink } from "./view.js";
+import { $, button, content, copy, isMessage, message, replaceMessages } from "./view.js";
 
 const { url, user } = await backend("/session");
-const fp = new Fastpaca(url, async () => (await backend("/session")).token);
+const connect = (url) => new Fastpaca(url, async () => (await backend("/session")).token);
+let fp = connect(url);
 
 const EMPTY = { events: [], replies: [] };
 let transcript = EMPTY;
 let watching = new AbortController();
 /** The seq that the arrows have stepped to, if any. */
 let branch;
-/** The photo in the composer, and the seq of the question that it replaces or of the reply that it corrects. */
-let draft = {};
+/** The name that the next new chat gets. A retry of its first message must not make a second chat. */
+let newName = crypto.randomUUID();
 
 /** The address is `#NAME`, or `#NAME/SEQ` for a message that a search has found. */
 const name = () => location.hash.slice(1).split("/")[0];
@@ -29,6 +31,16 @@ const post = (action, body, to = name()) => backend(`/chats/${to}/${action}`, bo
 function onConnection(isConnected) {
   if (isConnected && !$("offline").hidden) $("problem").textContent = "";
   $("offline").hidden = isConnected;
+  if (!isConnected) void followServer();
+}
+
+/** An embedded server has another address after each start of the backend. */
+async function followServer() {
+  const session = await backend("/session").catch(() => undefined);
+  if (!session || session.url === fp.url) return;
+  fp = connect(session.url);
+  onConnection(true);
+  void watch(branch);
 }
 
 /** Repeats a read until Fastpaca responds, as `watch` does. */
@@ -50,7 +62,8 @@ const showList = () => patiently(() => listChats(fp, user));
 
 function openChat() {
   const found = location.hash.split("/")[1];
-  compose();
+  if (name() === newName) newName = crypto.randomUUID();
+  openDraft(name() || newName);
   forgetSources();
   show(EMPTY);
   void showLabels();
@@ -93,14 +106,17 @@ async function regenerate(prompt, old) {
   if (failure) $("problem").textContent = `The previous reply is back. ${reason(failure)}`;
 }
 
-function arrows({ seq, versions }) {
-  if (!versions) return [];
-  const at = versions.indexOf(seq);
+/** Any step of a reply may have versions: its first search after a regenerate, and its text after a correction. */
+function arrows(steps) {
+  const forks = steps.filter(({ versions }) => versions);
+  if (forks.length === 0) return [];
+  const before = forks.flatMap(({ seq, versions }) => versions.slice(0, versions.indexOf(seq)));
+  const after = forks.reverse().flatMap(({ seq, versions }) => versions.slice(versions.indexOf(seq) + 1));
   const step = (label, name, to) => ({ label, name, act: to && (() => watch(to)) });
   return [
-    step("‹", "Previous version", versions[at - 1]),
-    `${at + 1}/${versions.length}`,
-    step("›", "Next version", versions[at + 1]),
+    step("‹", "Previous version", before.at(-1)),
+    `${before.length + 1}/${before.length + 1 + after.length}`,
+    step("›", "Next version", after[0]),
   ];
 }
 
@@ -109,13 +125,13 @@ function show(next) {
   const isIdle = replies.length === 0;
   const nodes = events.filter(isMessage).map((event, at, messages) => {
     const { seq, role, metadata } = event;
-    // A reply begins with its searches, and the first of those has its versions.
+    // A reply begins with its searches.
     const steps =
       role === "user" ? [event] : events.slice(events.indexOf(messages[at - 1]) + 1, events.indexOf(event) + 1);
     const shown = { ...content(event), sources: sourcesOf(fp, name(), steps, () => show(transcript)) };
     const actions =
       role === "user"
-        ? [{ label: "Edit", act: () => compose({ ...shown, replaces: seq }) }]
+        ? [{ label: "Edit", act: () => compose({ text: shown.text, photo: shown.photo, replaces: seq }) }]
         : [
             ["Good", "good"],
             ["Bad", "bad"],
@@ -127,7 +143,7 @@ function show(next) {
       actions.push({ label: "Regenerate", act: () => regenerate(messages[at - 1].seq, seq) });
     if (role !== "user" && isIdle)
       actions.push({ label: "Correct", act: () => compose({ text: shown.text, corrects: seq }) });
-    return message(seq, { ...shown, actions: [...actions, ...arrows(event.versions ? event : steps[0])] });
+    return message(seq, { ...shown, actions: [...actions, ...arrows(steps)] });
   });
   nodes.push(...replies.map(({ id, text }) => message(id, { role: "assistant", text, isOpen: true })));
   nodes.push(
@@ -178,53 +194,24 @@ async function showLabels() {
   $("link").href = `share.html#${share}`;
 }
 
-function compose({ text = "", photo, replaces, corrects } = {}) {
-  draft = { photo, replaces, corrects };
-  $("text").value = text;
-  $("editing").hidden = !replaces && !corrects;
-  $("attach").disabled = Boolean(corrects);
-  $("preview").hidden = !photo;
-  if (photo) $("preview").firstChild.src = photo;
-  $("text").focus();
+async function send(to, { text, photo, replaces, corrects, attempt }) {
+  const isNew = to === newName;
+  const edited = replaces ?? corrects;
+  $("problem").textContent = "";
+  // A retry must not switch again, which would undo the edit if only its response was lost.
+  if (edited) attempt.seq ??= await post("switch", { seq: edited }, to);
+  else if (otherBranch()) await post("switch", { seq: otherBranch() }, to);
+  if (branch && to === name()) void watch();
+  const { key, seq } = attempt;
+  if (corrects) return post("correction", { key, seq, text }, to);
+  const title = isNew ? Array.from(text).slice(0, 60).join("") || "Photo" : undefined;
+  await post("messages", { key, text, photo, replaces: seq, title }, to);
+  if (!isNew) return;
+  newName = crypto.randomUUID();
+  if (!name()) location.hash = to;
+  if (text) void post("title", { text }, to).then(showLabels);
 }
 
-$("composer").onsubmit = async (event) => {
-  event.preventDefault();
-  const text = $("text").value.trim();
-  if ($("send").disabled || (!text && !draft.photo)) return;
-  const from = name();
-  const sent = { text, ...draft };
-  const target = from || crypto.randomUUID();
-  const title = from ? undefined : Array.from(text).slice(0, 60).join("") || "Photo";
-  $("send").disabled = true;
-  $("problem").textContent = "";
-  compose();
-  try {
-    if (sent.corrects) return await post("correction", { seq: sent.corrects, text }).then(() => branch && void watch());
-    await keepBranch();
-    await post("messages", { ...sent, title }, target);
-    if (!from && !name()) location.hash = target;
-    if (!from && text) void post("title", { text }, target).then(showLabels);
-  } catch (error) {
-    compose(sent);
-    throw error;
-  } finally {
-    $("send").disabled = false;
-  }
-};
-$("text").onkeydown = (event) => {
-  if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
-  event.preventDefault();
-  $("composer").requestSubmit();
-};
-$("file").onchange = async () => {
-  const [file] = $("file").files;
-  $("file").value = "";
-  compose({ ...draft, photo: await shrink(file), text: $("text").value });
-};
-$("attach").onclick = () => $("file").click();
-$("preview").onclick = () => compose({ ...draft, photo: undefined, text: $("text").value });
-$("editing").onclick = () => compose();
 $("stop").onclick = () => chat().stop();
 $("choose").onclick = keepBranch;
 $("copy-link").onclick = (click) => copy($("link").href, click);
@@ -241,5 +228,5 @@ addEventListener("unhandledrejection", ({ reason }) => {
   else $("problem").textContent = reason instanceof TypeError ? "The server cannot be reached." : reason.message;
 });
 // The composer is disabled until here, because a message typed while the session was loading would be lost.
-$("text").disabled = $("send").disabled = false;
+onSend(send);
 openChat();

@@ -42,6 +42,10 @@ class Call:
         self.say(text)
         self.deltas.put(({}, finish))
 
+    def search(self, query):
+        function = {"name": "recall_other_chats", "arguments": json.dumps({"query": query})}
+        self.deltas.put(({"tool_calls": [{"index": 0, "id": f"call-{id(self)}", "function": function}]}, "tool_calls"))
+
 
 class Model(BaseHTTPRequestHandler):
     def do_POST(self):
@@ -91,17 +95,18 @@ def model():
     return server
 
 
-@contextmanager
-def run_backend(model, data, *options, **variables):
+def free_port():
     with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    env = {name: value for name, value in os.environ.items() if not name.startswith(("FASTPACA_", "OPENAI_"))}
-    env |= {"OPENAI_BASE_URL": f"http://127.0.0.1:{model.server_port}/v1", "no_proxy": "127.0.0.1"} | variables
-    options = [f"--port={port}", f"--data={data}", *options]
-    process = subprocess.Popen([sys.executable, "-B", Path(__file__).parents[1] / "app.py", *options], env=env)
+        return free.getsockname()[1]
+
+
+@contextmanager
+def listening(port, command, env):
+    """Runs a program until the block ends, and yields its URL."""
+    process = subprocess.Popen(command, env=env)
 
     def is_listening():
-        assert process.poll() is None, "the backend did not start"
+        assert process.poll() is None, f"{command} did not start"
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", port)) == 0
 
@@ -111,6 +116,14 @@ def run_backend(model, data, *options, **variables):
     finally:
         process.kill()
         process.wait()
+
+
+def run_backend(model, data, *options, port=None, **variables):
+    port = port or free_port()
+    env = {name: value for name, value in os.environ.items() if not name.startswith(("FASTPACA_", "OPENAI_"))}
+    env |= {"OPENAI_BASE_URL": f"http://127.0.0.1:{model.server_port}/v1", "no_proxy": "127.0.0.1"} | variables
+    options = [f"--port={port}", f"--data={data}", *options]
+    return listening(port, [sys.executable, "-B", Path(__file__).parents[1] / "app.py", *options], env)
 
 
 @pytest.fixture(scope="session")
@@ -128,13 +141,19 @@ def browser():
 
 
 @pytest.fixture
-def page(browser, backend):
-    """The page of a new user. An exception in it fails the test."""
-    errors = []
+def errors():
+    """The messages of the page's exceptions. The test fails unless it takes them out."""
+    messages = []
+    yield messages
+    assert messages == []
+
+
+@pytest.fixture
+def page(browser, backend, errors):
+    """The page of a new user."""
     with browser.new_context(base_url=backend, permissions=["clipboard-read", "clipboard-write"]) as context:
-        context.on("weberror", lambda error: errors.append(error.error))
+        context.on("weberror", lambda error: errors.append(error.error.message))
         page = context.new_page()
         page.goto("/")
         expect(page.locator("h1")).to_have_text("New chat")
         yield page
-    assert errors == []

@@ -1,10 +1,11 @@
 """What a user does on the page, and what the model gets."""
 
 import json
+import os
 import re
 import socket
 
-from conftest import PATIENCE, run_backend, until
+from conftest import PATIENCE, free_port, listening, run_backend, until
 from playwright.sync_api import expect
 
 
@@ -301,3 +302,167 @@ def test_a_message_that_cannot_be_stored_stays_in_the_composer(browser, model, t
             send(page, "Hello")
             expect(page.locator("#problem")).to_contain_text("cannot be reached right now")
             expect(page.get_by_label("Message")).to_have_value("Hello")
+
+
+def begin_chat(page, model, text, reply):
+    """Returns the new chat's address."""
+    page.get_by_role("link", name="New chat").click()
+    shows(page)
+    send(page, text)
+    model.next_call().end(reply)
+    shows(page, text, reply)
+    return page.url
+
+
+def send_twice(page, text, route="messages"):
+    """The backend handles the first attempt, but its response is lost."""
+    page.route(f"**/{route}", lambda route: (route.fetch(), route.abort()), times=1)
+    send(page, text)
+    expect(page.locator("#problem")).to_contain_text("cannot be reached")
+    expect(page.get_by_label("Message")).to_have_value(text)
+    with page.expect_response(f"**/{route}") as retry:
+        click(page, "Send")
+    assert retry.value.ok
+
+
+def test_every_version_of_a_reply_that_has_searched_can_be_reached(page, model):
+    begin_chat(page, model, "Where do I live?", "No idea")
+    click(page, "Regenerate")
+    model.next_call().search("home")
+    model.next_call().end("Bergen")
+    shows(page, "Where do I live?", "Bergen")
+    click(page, "Correct")
+    send(page, "Oslo")
+    shows(page, "Where do I live?", "Oslo")
+    expect(page.get_by_text("3/3")).to_be_visible()
+    for reply in ("Bergen", "No idea"):
+        click(page, "Previous version")
+        shows(page, "Where do I live?", reply)
+
+
+def test_a_draft_stays_with_its_chat(page, model):
+    held = []
+    page.route("**/messages", lambda route: held.append(route), times=1)
+    with page.expect_request("**/messages"):
+        send(page, "First")
+    composer = page.get_by_label("Message")
+    composer.fill("And also")
+    held[0].continue_()
+    model.next_call().end("One")
+    shows(page, "First", "One")
+    expect(composer).to_have_value("And also")
+
+    page.get_by_role("link", name="New chat").click()
+    expect(composer).to_have_value("")
+    composer.fill("Something else")
+    page.go_back()
+    expect(composer).to_have_value("And also")
+    page.go_forward()
+    expect(composer).to_have_value("Something else")
+
+
+def test_a_failed_edit_stays_with_its_chat(page, model, errors):
+    other = begin_chat(page, model, "Other", "Fine")
+    own = begin_chat(page, model, "Own", "Good")
+    held = []
+    page.route("**/messages", lambda route: held.append(route), times=1)
+    click(page, "Edit")
+    with page.expect_request("**/messages"):
+        send(page, "Edited")
+    page.goto(other)
+    shows(page, "Other", "Fine")
+    held[0].abort()
+    expect(page.locator("#problem")).to_contain_text("cannot be reached")
+    expect(page.get_by_label("Message")).to_have_value("")
+    expect(page.locator("#editing")).to_be_hidden()
+
+    page.goto(own)
+    expect(page.get_by_label("Message")).to_have_value("Edited")
+    click(page, "Send")
+    model.next_call().end("Better")
+    shows(page, "Edited", "Better")
+    assert errors.pop() == "Failed to fetch"
+
+
+def test_a_retry_after_a_lost_response_is_stored_once(page, model, errors):
+    send_twice(page, "First")
+    model.next_call().end("One")
+    shows(page, "First", "One")
+    expect(page.locator("#chats a")).to_have_count(1)
+    send_twice(page, "Second")
+    model.next_call().end("Two")
+    shows(page, "First", "One", "Second", "Two")
+
+    for text in ("Edited", "Edited again"):
+        click(page, "Edit")
+        send_twice(page, text)
+        model.next_call().end("Three")
+        shows(page, "First", "One", text, "Three")
+    click(page, "Correct")
+    send_twice(page, "Four", "correction")
+    shows(page, "First", "One", "Edited again", "Four")
+    expect(page.locator("footer span")).to_have_text(["3/3", "2/2"])
+    assert model.calls.empty()
+    assert [errors.pop() for _ in range(5)] == ["Failed to fetch"] * 5
+
+
+def test_sharing_again_keeps_the_link(page, model):
+    begin_chat(page, model, "Hello", "Hi")
+    click(page, "Share")
+    link = page.get_by_role("link", name="this link").evaluate("link => link.href")
+    send(page, "More")
+    model.next_call().end("Sure")
+    shows(page, "Hello", "Hi", "More", "Sure")
+    with page.expect_response("**/share"):
+        click(page, "Share")
+    page.goto(link)
+    expect(page.locator(".text")).to_have_text(["Hello", "Hi", "More", "Sure"])
+
+
+def test_an_open_tab_survives_a_restart_of_the_backend(browser, model, tmp_path):
+    port = free_port()
+    with browser.new_page() as page:
+        with run_backend(model, tmp_path, "--model=scripted", port=port) as url:
+            page.goto(url)
+            begin_chat(page, model, "Hello", "Hi")
+            page.get_by_label("Message").fill("Still there?")
+        expect(page.locator("#offline")).to_be_visible()
+        with run_backend(model, tmp_path, "--model=scripted", port=port):
+            expect(page.locator("#offline")).to_be_hidden()
+            click(page, "Send")
+            model.next_call().end("Yes")
+            shows(page, "Hello", "Hi", "Still there?", "Yes")
+
+
+def test_the_example_works_with_a_separate_server(browser, model, tmp_path):
+    port, server_port, secret = free_port(), free_port(), "s" * 32
+    (tmp_path / "keys.toml").write_text(f'[web]\nsecret = "{secret}"\nrights = ["write"]\n')
+    settings = {
+        "PATH": os.environ["PATH"],
+        "FASTPACA_LISTEN": f"127.0.0.1:{server_port}",
+        "FASTPACA_DATA_DIR": tmp_path / "data",
+        "FASTPACA_API_KEY": "a" * 32,
+        "FASTPACA_KEYS_FILE": tmp_path / "keys.toml",
+        "FASTPACA_CORS_ORIGINS": f"http://127.0.0.1:{port}",
+        "FASTPACA_INDEXED_METADATA": "user,share",
+        "FASTPACA_SEGMENT_BYTES": "16MiB",
+        "FASTPACA_PIN_WORKERS": "false",
+    }
+    options = ["--model=scripted", "--key-name=web"]
+    with (
+        listening(server_port, ["fastpaca", "serve"], settings) as server,
+        run_backend(
+            model, tmp_path / "unused", *options, port=port, FASTPACA_URL=server, FASTPACA_API_KEY=secret
+        ) as url,
+        browser.new_page() as page,
+    ):
+        page.goto(url)
+        send(page, "Tell a story")
+        model.next_call().say("Once")
+        shows(page, "Tell a story", "Once", replying=True)
+        click(page, "Stop")
+        shows(page, "Tell a story", "Once")
+        click(page, "Share")
+        page.goto(page.get_by_role("link", name="this link").evaluate("link => link.href"))
+        expect(page.locator(".text")).to_have_text(["Tell a story", "Once"])
+    assert not (tmp_path / "unused").exists()
