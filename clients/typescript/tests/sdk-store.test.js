@@ -122,3 +122,20 @@ timed("Vue follows its options, and a tool's result reaches the chat in which th
   await sleep(20_000);
   assert.equal(tab.requests.length + second.requests, count);
 });
+
+timed("a stop is JSON, because SvelteKit rejects a request that may be a form", async () => {
+  const site = new Site([says("One", new Pause())]);
+  const stops = [];
+  const fetch = (url, init) => {
+    if (init.method === "DELETE") stops.push([init.headers["content-type"], JSON.parse(init.body)]);
+    return site.fetch(url, init);
+  };
+  const { getState, open } = await site.store({ fetch });
+  const close = open();
+  void getState().sendMessage({ text: "Count" });
+  await soon(() => getState().status === "streaming");
+  await getState().stop();
+  await site.settled();
+  assert.deepEqual(stops, [["application/json", {}]]);
+  close();
+});

@@ -6,11 +6,12 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import * as ai from "ai";
-import { history, resume } from "fastpaca/ai-sdk";
+import { Fastpaca } from "fastpaca";
+import { history, resume, serveChat } from "fastpaca/ai-sdk";
 import { z } from "zod";
 
 import { App, calls, Pause, says, texts, thinks, use, words } from "./sdk-app.js";
-import { before, fp } from "./support.js";
+import { before, fp, KEY, proxy, until } from "./support.js";
 
 async function open(script, setup, init) {
   const app = new App(script, setup);
@@ -441,4 +442,25 @@ test("after a regenerate that failed, a reload finds the earlier reply", async (
   const { messages, details } = await history(fp, app.id, { versions: true });
   await fp.switch(app.id, details[messages[0].id].next_versions[0]);
   assert.deepEqual(texts(await app.stored()), ["Hello", "Good"]);
+});
+
+test("a reader who leaves frees its connection, even if the framework does not cancel the response", async (t) => {
+  const pause = new Pause();
+  const app = new App([says("One", pause)]);
+  const asked = (await app.page()).ask("Count");
+  await pause.reached;
+  let open = 0;
+  const relay = await proxy(t, ({ url, socket }) => {
+    if (!url.includes("/stream")) return;
+    open++;
+    socket.once("close", () => open--);
+  });
+  const left = new AbortController();
+  const request = new Request(`http://localhost/?last=${(await app.stored())[0].id}`, { signal: left.signal });
+  const response = await serveChat(new Fastpaca(relay.url, KEY), app.id, request);
+  assert.deepEqual([response.status, open], [200, 1]);
+  left.abort();
+  await until(() => open === 0);
+  pause.release();
+  await asked;
 });

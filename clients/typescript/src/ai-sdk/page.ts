@@ -240,21 +240,31 @@ export async function resume(
   lastMessageId?: string | null,
   options: OwnerOptions = {},
 ): Promise<Response> {
-  return resumeFor(owned(client, id, options), id, afterVersion, lastMessageId, false);
+  return resumeFor(owned(client, id, options), id, afterVersion, lastMessageId);
 }
 
 /**
- * Implements `resume`. With `namesRequester`, the stream includes a chunk with the random token of the request that
- * began the reply. Only `useStoredChat` understands that chunk.
+ * Implements `resume`.
+ *
+ * @param request The request of `useStoredChat`, whose signal ends the stream. If it has the parameter `requester`, the
+ *   stream includes a chunk with the random token of the request that began the reply.
  */
 export async function resumeFor(
   client: Fastpaca,
   id: string,
   afterVersion: number | string | null | undefined,
   lastMessageId: string | null | undefined,
-  namesRequester: boolean,
+  request?: Request,
 ): Promise<Response> {
   const connection = new AbortController();
+  // The stream keeps this function, and so the request. In Node, a signal stops working once its request is collected.
+  const close = () => {
+    request?.signal.removeEventListener("abort", close);
+    connection.abort();
+  };
+  request?.signal.addEventListener("abort", close);
+  if (request?.signal.aborted) close();
+  const namesRequester = request && new URL(request.url).searchParams.has("requester");
   const stored = untilErased(followed(client.http, id, afterVersion ?? undefined, connection.signal));
   const chunks = withoutAutoSend(forInstalledVersion(forPage(namesRequester ? withRequester(stored) : stored)));
   // Wait for the first chunk before responding. `useChat` stays `ready` until the response begins, so an empty reply
@@ -263,11 +273,11 @@ export async function resumeFor(
   const fits =
     !first.done &&
     (await belongsOnPage(client, id, first.value.messageId, afterVersion, lastMessageId).catch((error) => {
-      connection.abort();
+      close();
       throw error;
     }));
   if (!fits) {
-    connection.abort();
+    close();
     return new Response(null, { status: 204 });
   }
   const headers = {
@@ -276,10 +286,7 @@ export async function resumeFor(
     "x-accel-buffering": "no",
     "x-vercel-ai-ui-message-stream": "v1",
   };
-  return new Response(
-    readable(asEvents(first.value, chunks), () => connection.abort()),
-    { headers },
-  );
+  return new Response(readable(asEvents(first.value, chunks), close), { headers });
 }
 
 /**

@@ -58,8 +58,7 @@ export async function serveChat(
       const outcomes = await client.conversation(id).stop().catch(ifAbsent([]));
       return json({ stopped: outcomes.length });
     }
-    if (query.has("last"))
-      return await resumeFor(client, id, query.get("version"), query.get("last"), query.has("requester"));
+    if (query.has("last")) return await resumeFor(client, id, query.get("version"), query.get("last"), request);
     if (query.has("before")) return json({ older: await read({ cursor: Number(query.get("before")) }) });
     if (query.has("streaming")) {
       const replies = await repliesOf(client, id);
@@ -180,6 +179,7 @@ async function untilChanged(
   seconds: number,
   left: AbortSignal,
 ): Promise<void> {
+  if (left.aborted) return;
   const waiting = new AbortController();
   const end = () => waiting.abort();
   const timer = setTimeout(end, 1000 * seconds);

@@ -9,6 +9,11 @@ import { lastUserMessage } from "./messages.js";
 import { pause } from "./poll-scheduler.js";
 import { jsonWithin } from "./routes.js";
 
+/**
+ * The request is JSON, because SvelteKit takes one without a content type for a form, and rejects it behind a proxy. It
+ * has a body, because other frameworks reject empty JSON.
+ */
+const STOP = { method: "DELETE", headers: { "content-type": "application/json" }, body: "{}" };
 const REQUEST_MAX_MS = 10_000;
 /**
  * The interval at which a stop request is repeated while the message is still uploading, and so there is no reply to
@@ -72,7 +77,7 @@ export class Stop<Message extends UIMessage> {
   private async sendUntilInTime(): Promise<void> {
     const { routes, ledger, openRequests } = this.context;
     const covered = [...openRequests];
-    const send = (signal: AbortSignal) => routes.request({}, { method: "DELETE", signal });
+    const send = (signal: AbortSignal) => routes.request({}, { ...STOP, signal });
     for (; ; await pause(OVERTAKEN_POLL_MS)) {
       const mayBeEarly = covered.some((request) => request.isUploading);
       const { stopped } = await jsonWithin<{ stopped: number }>(REQUEST_MAX_MS, send);

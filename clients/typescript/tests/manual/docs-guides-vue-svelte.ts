@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { EventEmitter } from "node:events";
 
 import { anthropic } from "./providers.js";
 
@@ -6,13 +7,20 @@ const model = anthropic("claude-sonnet-5-5");
 const tools = {};
 
 // Nuxt
-type H3Event = { request: Request; id: string; user: string | undefined; waitUntil(job: Promise<void>): void };
+type H3Event = {
+  request: Request;
+  method: string;
+  node: { res: EventEmitter };
+  id: string;
+  user: string | undefined;
+  waitUntil(job: Promise<void>): void;
+};
 type Handler = (event: H3Event) => Promise<Response>;
 const handlers: Handler[] = [];
 const defineEventHandler = (handler: Handler) => handlers.push(handler);
 const getRouterParam = (event: H3Event, _name: "id", _options: { decode: boolean }) => event.id;
 const readBody = (event: H3Event): Promise<any> => event.request.json();
-const toWebRequest = (event: H3Event) => event.request;
+const getRequestURL = (event: H3Event) => event.request.url;
 const currentUser = async (event: H3Event) => event.user;
 
 // The page's examples.
@@ -24,7 +32,8 @@ const body = JSON.stringify({ id, messages: [{ id: "m1", role: "user", parts: [{
 
 function call(handler: Handler, user: string | undefined): Promise<Response> {
   const request = new Request(`http://localhost/api/chat/${id}`, handler === post ? { method: "POST", body } : {});
-  return handler({ request, id, user, waitUntil: (job) => void jobs.push(job) });
+  const node = { res: new EventEmitter() };
+  return handler({ request, method: request.method, node, id, user, waitUntil: (job) => void jobs.push(job) });
 }
 const read = async (handler: Handler, user = "42"): Promise<any> => (await call(handler, user)).json();
 
