@@ -170,7 +170,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::api::dialect::Dialect;
     use crate::api::wire::request::Append;
 
     fn body_parser() -> BodyParser {
@@ -200,7 +199,7 @@ mod tests {
         let parser = body_parser();
         let is_put_off = |event: Value| {
             let body = json!({"event": event}).to_string();
-            let append = Append::parse(body.as_bytes(), Dialect::Conversations, 1 << 20);
+            let append = Append::parse(body.as_bytes(), 1 << 20);
             let messages = append.unwrap_or_else(|error| panic!("{error:?}")).messages;
             matches!(parser.counter(false).count(messages, None), Err(NotParsed::TooLong))
         };

@@ -64,7 +64,7 @@ impl FromRequestParts<Scope> for Id {
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<Id, ApiError> {
         let Some(id) = scope.param(head.uri.path(), "id") else {
-            return Err(ApiError::invalid_id(scope.dialect, "must be UTF-8 once percent-decoded"));
+            return Err(ApiError::invalid_id("must be UTF-8 once percent-decoded"));
         };
         scope.principal.check_id(&id)?;
         ConversationId::parse(&id).map(Id).map_err(|error| {
@@ -75,7 +75,7 @@ impl FromRequestParts<Scope> for Id {
                     format!("must not contain the control character {character:?}")
                 }
             };
-            ApiError::invalid_id(scope.dialect, why)
+            ApiError::invalid_id(why)
         })
     }
 }

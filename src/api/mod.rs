@@ -3,8 +3,7 @@
 //!
 //! Reading order: `routes::table`, a handler (`handlers::append`), `extract` for what handlers take from a
 //! request, `wire` for the bytes, `error` for the table of errors, `access` for who may do what,
-//! `app::middleware` for what happens around every handler, `serve` for connections. Both dialects have the
-//! same handlers.
+//! `app::middleware` for what happens around every handler, `serve` for connections.
 //!
 //! There are no accounts and no sessions, and no state that would have to survive a restart.
 
@@ -12,7 +11,6 @@ mod access;
 mod app;
 mod body_parser;
 mod console;
-mod dialect;
 mod error;
 mod extract;
 mod frames;

@@ -150,9 +150,7 @@ impl Preconditions {
         self.if_match.get_or_insert(Revisions::Any);
         match self.propose(scope, id, if_version, action).await {
             Ok(Outcome::Rejected(Rejection::PreconditionFailed { current: None }))
-            | Err(ApiError::PreconditionFailed { current: None }) => {
-                Err(ApiError::invalid_id(scope.dialect, fault))
-            }
+            | Err(ApiError::PreconditionFailed { current: None }) => Err(ApiError::invalid_id(fault)),
             result => result,
         }
     }
@@ -167,7 +165,7 @@ impl Preconditions {
         at_seq: u64,
     ) -> Result<Outcome, ApiError> {
         if let Some(fault) = id.new_id_fault() {
-            return Err(ApiError::invalid_id(scope.dialect, fault));
+            return Err(ApiError::invalid_id(fault));
         }
         Ok(scope.app.shards.fork(id, self.guard(if_version)?, source, at_seq).await?)
     }

@@ -98,8 +98,8 @@ pub(super) async fn without_patches(
     let Some(text) = text_with(&body, &INSERTED_AT).filter(|text| get_field(text, "format").is_some()) else {
         return Ok(body);
     };
-    let batch = get_field(text, scope.dialect.events()).into_iter().flat_map(items).take(BATCH_MAX);
-    let messages: Vec<&str> = get_field(text, scope.dialect.event()).into_iter().chain(batch).collect();
+    let batch = get_field(text, "events").into_iter().flat_map(items).take(BATCH_MAX);
+    let messages: Vec<&str> = get_field(text, "event").into_iter().chain(batch).collect();
     let mut found = Vec::new();
     for message in messages {
         let [seq, own_id, Some(sent)] = ["seq", "id", "metadata"].map(|name| get_field(message, name)) else {

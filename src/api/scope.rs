@@ -1,4 +1,4 @@
-//! What handlers work with: the state of the node, the dialect of the response, and the permits for streams.
+//! What handlers work with: the state of the node, the caller, and the permits for streams.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -10,7 +10,6 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 use super::access::{Access, CallerStream, CursorSeal, Principal, Slot, Slots};
 use super::body_parser::BodyParser;
-use super::dialect::Dialect;
 use super::error::ApiError;
 use super::frames::Followed;
 use super::history::History;
@@ -34,12 +33,11 @@ use crate::tokens::Estimator;
 /// response is built.
 const DECODED_FILES_MAX: usize = 16;
 
-/// What a handler gets: the node's state, the caller, and the dialect of the response.
+/// What a handler gets: the node's state, and the caller.
 #[derive(Clone)]
 pub(crate) struct Scope {
     pub app: Arc<AppState>,
     pub principal: Principal,
-    pub dialect: Dialect,
     pub(super) template: Template,
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, TestServer, fresh, shared};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer, fresh, shared};
 
 #[tokio::test]
 async fn a_conversation_is_created_with_defaults_then_updated() {
@@ -45,23 +45,6 @@ async fn the_body_of_a_put_may_be_absent() {
     let client = Client::shared(CONVERSATIONS);
     let response = client.request(Method::PUT, &fresh("bare")).send().await.unwrap();
     assert_eq!(response.status(), 201);
-}
-
-#[tokio::test]
-async fn both_dialects_see_the_same_conversation_in_their_own_words() {
-    let id = fresh("shared");
-    let [one, other] = DIALECTS.map(Client::shared);
-    one.create(&id).await;
-    one.say(&id, "hello", 3).await;
-    let in_one = one.get(&one.log(&id)).await.expect(200).json;
-    let in_other = other.get(&other.log(&id)).await.expect(200).json;
-    assert_eq!(in_one["events"], in_other["messages"]);
-    assert!(in_one.get("messages").is_none() && in_other.get("events").is_none());
-    let missing = other.get("absent").await;
-    assert_eq!(missing.fails(404, "not_found"), "Context not found");
-    assert_eq!(one.get("absent").await.fails(404, "not_found"), "Conversation not found");
-    let wrong = other.post(&id, json!({"message": {"role": 1}})).await.fails(400, "invalid_request");
-    assert_eq!(wrong, "message.role must be a non-empty string");
 }
 
 #[tokio::test]
@@ -225,7 +208,7 @@ async fn deleting_tombstones() {
 
 #[tokio::test]
 async fn metadata_is_merged() {
-    let client = Client::shared(CONTEXTS);
+    let client = Client::shared(CONVERSATIONS);
     let id = fresh("metadata");
     let path = format!("{id}/metadata");
     client.send(Method::PATCH, &path, json!({"a": 1})).await.fails(404, "not_found");
@@ -240,28 +223,26 @@ async fn metadata_is_merged() {
     }
 }
 
-/// Requests from the documentation of earlier servers with this name.
 #[tokio::test]
-async fn the_first_clients_are_understood() {
-    let client = Client::shared(MIXED);
+async fn the_long_forms_of_requests_are_understood() {
+    let client = Client::shared(CONVERSATIONS);
     let id = fresh("first");
     let policy = json!({"strategy": "last_n", "config": {"limit": 400, "trigger_ratio": 0.7}});
     client.put(&id, json!({"token_budget": 1_000_000, "policy": policy})).await.expect(201);
     let parts = json!([{"type": "text", "text": "Checking now"}]);
     let message = json!({"role": "assistant", "parts": parts, "metadata": {"reasoning": "asked"}});
-    let body = json!({"message": message, "idempotency_key": "msg-045", "if_version": 0});
+    let body = json!({"event": message, "idempotency_key": "msg-045", "if_version": 0});
     let appended = client.post(&id, body).await.expect(201).json;
     assert_eq!((&appended["seq"], &appended["version"]), (&json!(1), &json!(1)));
-    let page = client.get(&format!("{id}/messages?from_seq=-100")).await.expect(200).json;
+    let page = client.get(&format!("{id}/events?from_seq=-100")).await.expect(200).json;
     assert_eq!(client.entries(&page)[0]["parts"], parts);
-    let window =
-        client.get(&format!("{id}/context?budget_tokens=500000&if_version=1")).await.expect(200).json;
+    let window = client.get(&format!("{id}/window?budget_tokens=500000&if_version=1")).await.expect(200).json;
     assert_eq!(window["messages"][0]["parts"], parts);
     let customer = json!({"customer": "acme-corp", "priority": "gold"});
     let patch = json!({"metadata": customer});
     let patched = client.send(Method::PATCH, &format!("{id}/metadata"), patch).await.expect(200).json;
     assert_eq!(patched["metadata"], customer);
-    let missing = client.get("absent/context").await.fails(404, "not_found");
+    let missing = client.get("absent/window").await.fails(404, "not_found");
     assert_eq!(missing, "Conversation not found");
 }
 
@@ -342,7 +323,7 @@ async fn listing_pages_in_id_order_with_filters() {
 #[tokio::test]
 async fn the_newest_conversations_come_first() {
     let indexed = TestServer::start(|config| config.indexed_metadata = vec!["user".into()]);
-    for (words, address) in [(CONVERSATIONS, indexed.address), (CONTEXTS, shared())] {
+    for (words, address) in [(CONVERSATIONS, indexed.address), (CONVERSATIONS, shared())] {
         let client = Client::new(words, address);
         let prefix = fresh("newest");
         for n in 0..12 {

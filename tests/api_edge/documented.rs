@@ -34,7 +34,6 @@ pub(crate) async fn check_response(client: &Client, method: &Method, path: &str,
             && template.split('/').zip(&segments).all(|(part, it)| part == *it || part.starts_with('{'))
     };
     let paths = document["paths"].as_object().unwrap();
-    // The document has only one spelling of the paths that mix the dialects.
     let Some(template) = paths.keys().filter(fits).min_by_key(|it| it.matches('{').count()) else { return };
     let documented =
         &paths[template][method.as_str().to_lowercase()]["responses"][response.status.to_string()];

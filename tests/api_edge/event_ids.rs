@@ -9,7 +9,7 @@ use support::client::Response;
 use support::messages::{ui, user};
 use support::process::Node;
 
-use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
 async fn append(client: &Client, id: &str, message: &Value) -> Response {
     client.post(id, json!({client.words.event: message, "format": "ai-sdk"})).await
@@ -101,7 +101,7 @@ async fn a_version_is_required_only_for_new_messages() {
 
 #[tokio::test]
 async fn an_event_is_found_by_its_own_id() {
-    for words in [CONVERSATIONS, CONTEXTS, MIXED] {
+    for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("found");
         client.create(&id).await;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use support::client::Response;
 use support::messages::user;
 
-use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
 #[tokio::test]
 async fn an_append_is_acknowledged_and_read_back_as_it_was_sent() {
@@ -343,7 +343,7 @@ async fn the_tail_pages_backwards() {
 
 #[tokio::test]
 async fn a_tail_page_cut_by_its_size_keeps_the_newest() {
-    let client = Client::shared(CONTEXTS);
+    let client = Client::shared(CONVERSATIONS);
     let id = fresh("large-tail");
     client.create(&id).await;
     for n in 0..12 {

@@ -99,16 +99,7 @@ pub(crate) const CONVERSATIONS: Words = Words {
     window: "window",
     include: "includeEvents",
 };
-pub(crate) const CONTEXTS: Words = Words {
-    resources: "contexts",
-    event: "message",
-    events: "messages",
-    window: "context",
-    include: "include_messages",
-};
-/// The first clients use conversations that have messages.
-pub(crate) const MIXED: Words = Words { resources: "conversations", ..CONTEXTS };
-pub(crate) const DIALECTS: [Words; 2] = [CONVERSATIONS, CONTEXTS];
+pub(crate) const DIALECTS: [Words; 1] = [CONVERSATIONS];
 
 /// A client of one server that uses one dialect.
 #[derive(Clone)]

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
 
 #[tokio::test]
 async fn unknown_paths_and_methods_are_json_errors() {
@@ -35,13 +35,19 @@ async fn unknown_paths_and_methods_are_json_errors() {
 }
 
 #[tokio::test]
-async fn contexts_do_not_have_the_paths_of_conversations() {
-    let client = Client::shared(CONTEXTS);
-    let id = fresh("mixed");
+async fn a_removed_alias_names_its_replacement() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("alias");
     client.create(&id).await;
-    for path in ["events", "window"] {
-        client.get(&format!("{id}/{path}")).await.fails(404, "not_found");
+    let paths = ["/v1/contexts".to_owned(), format!("/v1/contexts/{id}/tail")];
+    let mixed = ["messages", "messages/1", "context"].map(|path| format!("/v1/conversations/{id}/{path}"));
+    for path in paths.into_iter().chain(mixed) {
+        let why = Response::of(client.raw(Method::GET, &path)).await.fails(400, "invalid_request");
+        assert!(why.contains("use conversations in place of contexts"), "{path}: {why}");
     }
+    let stream = client.request(Method::GET, &format!("{id}/stream?include_messages=false"));
+    let why = Response::of(stream.header("accept", "text/event-stream")).await.fails(400, "invalid_request");
+    assert!(why.contains("includeEvents"), "{why}");
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::documented;
-use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
 
 #[tokio::test]
 async fn everything_but_health_needs_a_key() {
@@ -27,9 +27,7 @@ async fn everything_but_health_needs_a_key() {
     });
     for words in DIALECTS {
         let client = Client::new(words, server.address);
-        for path in
-            ["/v1/conversations/a", "/v1/contexts/a", "/v1/cluster", "/openapi.json", "/metrics", "/nowhere"]
-        {
+        for path in ["/v1/conversations/a", "/v1/cluster", "/openapi.json", "/metrics", "/nowhere"] {
             let rejected = Response::of(client.raw(Method::GET, path)).await;
             rejected.fails(401, "unauthorized");
             assert_eq!(rejected.header("www-authenticate"), "Bearer");
@@ -57,7 +55,7 @@ async fn metrics_are_public_by_default() {
 #[tokio::test]
 async fn health_and_the_cluster_are_described() {
     let server = TestServer::start(|_| {});
-    let client = Client::new(CONTEXTS, server.address);
+    let client = Client::new(CONVERSATIONS, server.address);
     let get = async |path: &str| Response::of(client.raw(Method::GET, path)).await;
     assert_eq!(get("/health/live").await.expect(200).json, json!({"status": "ok"}));
     assert_eq!(get("/health/ready").await.expect(200).json, json!({"status": "ok"}));
@@ -81,7 +79,7 @@ async fn health_and_the_cluster_are_described() {
 #[tokio::test]
 async fn a_node_alone_is_drained_by_rejecting_writes() {
     let server = TestServer::start(|_| {});
-    let client = Client::new(CONTEXTS, server.address);
+    let client = Client::new(CONVERSATIONS, server.address);
     let get = async |path: &str| Response::of(client.raw(Method::GET, path)).await;
     let post = async |path: &str| Response::of(client.raw(Method::POST, path)).await;
     client.create("a").await;
@@ -91,7 +89,7 @@ async fn a_node_alone_is_drained_by_rejecting_writes() {
     let unready = get("/health/ready").await.expect(503).json;
     assert_eq!(unready["status"], "draining");
     assert!(unready["reason"].is_string());
-    let rejected = client.post("a", json!({"message": {"role": "user", "content": "x"}})).await;
+    let rejected = client.post("a", json!({"event": {"role": "user", "content": "x"}})).await;
     rejected.fails(503, "draining");
     assert_eq!(rejected.header("retry-after"), "1");
     client.get("a").await.expect(200);
@@ -284,8 +282,7 @@ async fn responses_have_the_documented_shape() {
         check_shape(&document, "#/components/schemas/Message", &event);
         let listing =
             Response::of(client.raw(Method::GET, &format!("/v1/{}?limit=3", words.resources))).await.json;
-        let name = if words == CONTEXTS { "ContextList" } else { "ConversationList" };
-        check_shape(&document, &format!("#/components/schemas/{name}"), &listing);
+        check_shape(&document, "#/components/schemas/ConversationList", &listing);
     }
     let cluster = Response::of(client.raw(Method::GET, "/v1/cluster")).await.expect(200).json;
     check_shape(&document, "#/components/schemas/Cluster", &cluster);

@@ -18,7 +18,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
 use crate::browser::Browser;
-use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, PATIENCE, TestServer, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
 
 /// A websocket that returns the frames of a stream.
 pub(crate) struct Socket(pub(crate) WebSocketStream<MaybeTlsStream<TcpStream>>);
@@ -129,7 +129,7 @@ async fn replay_then_live_without_a_seam() {
     }
 }
 
-/// Streams share what one of them has read. Each gets it once, in its own words.
+/// Streams share what one of them has read. Each gets it once.
 #[tokio::test]
 async fn each_of_many_streams_gets_every_change_once() {
     let client = Client::shared(CONVERSATIONS);
@@ -137,7 +137,7 @@ async fn each_of_many_streams_gets_every_change_once() {
     client.create(&id).await;
     client.say(&id, "1", 1).await;
     let mut streams = Vec::new();
-    for words in [CONVERSATIONS, CONTEXTS, MIXED].into_iter().cycle().take(12) {
+    for words in DIALECTS.into_iter().cycle().take(12) {
         let query = format!("?{}=true", words.include);
         streams.push((words, Socket::open(&Client::shared(words), &id, &query).await));
     }
@@ -232,7 +232,7 @@ async fn news_is_followed_by_the_size_of_the_window() {
 
 #[tokio::test]
 async fn every_version_yields_a_frame() {
-    let client = Client::shared(CONTEXTS);
+    let client = Client::shared(CONVERSATIONS);
     let id = fresh("versions");
     client.create(&id).await;
     client.say(&id, "a", 1).await;
@@ -245,14 +245,8 @@ async fn every_version_yields_a_frame() {
         .expect(200);
     client.say(&id, "b", 1).await;
     client.request(Method::DELETE, &id).send().await.unwrap();
-    let expected = [
-        ("message", 1),
-        ("context", 2),
-        ("context", 3),
-        ("compaction", 4),
-        ("message", 5),
-        ("tombstoned", 6),
-    ];
+    let expected =
+        [("event", 1), ("window", 2), ("window", 3), ("compaction", 4), ("event", 5), ("tombstoned", 6)];
     let mut socket = Socket::open(&client, &id, "?cursor=0").await;
     for (kind, version) in expected {
         let frame = socket.next().await.unwrap();
@@ -337,7 +331,7 @@ async fn a_cursor_of_another_history_is_reset() {
 
 #[tokio::test]
 async fn events_can_be_left_out() {
-    for words in DIALECTS.into_iter().chain([MIXED]) {
+    for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("sizes-only");
         client.create(&id).await;

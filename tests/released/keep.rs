@@ -189,7 +189,6 @@ async fn keep_this_version() {
     let mut paths = vec!["/v1/conversations?prefix=kept&limit=1000".to_owned()];
     for id in ids {
         paths.extend(READS.map(|read| format!("/v1/conversations/{id}{read}")));
-        paths.push(format!("/v1/contexts/{id}/context"));
     }
     for id in with_ids {
         let reads = [

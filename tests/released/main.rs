@@ -114,7 +114,8 @@ async fn check_responses(server: &Process, version: &Path, adjust: fn(&mut Value
     for line in responses.lines() {
         let mut asked: Value = serde_json::from_str(&line.unwrap()).unwrap();
         let path = asked["path"].as_str().unwrap().to_owned();
-        if corrected.iter().any(|part| path.contains(part)) {
+        // The alias was removed. Each of its recorded reads repeats that of a window.
+        if path.starts_with("/v1/contexts/") || corrected.iter().any(|part| path.contains(part)) {
             continue;
         }
         let request = match asked.get("body") {

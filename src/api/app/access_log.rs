@@ -79,7 +79,7 @@ impl AccessLog {
             target: ACCESS_TARGET,
             event = "request",
             method = method.get(..METHOD_BYTES_MAX).unwrap_or(method),
-            path = route.map(|route| if may_name { served.path.to_owned() } else { route.path() }),
+            path = route.map(|route| if may_name { served.path } else { route.path() }),
             conversation_id = conversation_id.as_deref(),
             status = status.as_u16(),
             error_code = served.error_code,

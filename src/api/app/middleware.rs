@@ -78,7 +78,7 @@ impl App {
             }
         }
         let named_id = || found.nearest()?.template.param(uri.path(), "id");
-        let error = render(&mut response, found.dialect(), &request_id);
+        let error = render(&mut response, &request_id);
         if let Some(error) = &error {
             log_error(error, named_id().as_deref(), &request_id);
         }
@@ -124,7 +124,7 @@ impl App {
             let has_erased = response.status() == StatusCode::ACCEPTED;
             let is_nameless = has_erased || error.as_ref().is_some_and(|error| error.has_no_conversation());
             let route = found.nearest().filter(|_| is_nameless).map(|route| route.path());
-            describe(span, &method, route.as_deref().unwrap_or(uri.path()), status, &request_id);
+            describe(span, &method, route.unwrap_or(uri.path()), status, &request_id);
         }
         if let Some(log) = &inner.access_log {
             log.write(&Served {

@@ -21,7 +21,6 @@ use tower_http::cors::CorsLayer;
 use self::access_log::AccessLog;
 use self::admission_control::AdmissionControl;
 use self::request_ids::RequestIds;
-use super::dialect::Dialect;
 use super::error::{ApiError, render};
 use super::origin::Origins;
 use super::replies::MessageAssembler;
@@ -134,7 +133,7 @@ impl App {
             None => self.0.peer_upgrades.respond(request, peer, connection),
         };
         let mut response = accepted.unwrap_or_else(IntoResponse::into_response);
-        render(&mut response, Dialect::Conversations, &request_id);
+        render(&mut response, &request_id);
         self.metrics().requests(response.status().as_u16());
         response
     }

@@ -1,8 +1,8 @@
 //! The one table that maps every error to its response.
 //!
-//! A handler returns [`ApiError`]. The body is written in one place, by [`render`], where the dialect and the
-//! request id are known. Every error response is JSON: `{"error": CODE, "message": TEXT, ...}`. Details of
-//! internal errors stay in the log, under the request id that the client gets.
+//! A handler returns [`ApiError`]. The body is written in one place, by [`render`], where the request id is
+//! known. Every error response is JSON: `{"error": CODE, "message": TEXT, ...}`. Details of internal errors
+//! stay in the log, under the request id that the client gets.
 
 pub(super) mod body;
 
@@ -14,7 +14,6 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use self::body::Error;
-use super::dialect::Dialect;
 use crate::conversation::{
     MAX_CHECKPOINT_ENTRIES, MAX_METADATA_BYTES, Outcome, QueueRejection, Rejection, ReplyId, ReplyStatus,
 };
@@ -185,8 +184,8 @@ pub(crate) enum MovedOn {
 
 impl ApiError {
     /// The rejection of a conversation's id. `why` follows the noun: "must not be empty".
-    pub(crate) fn invalid_id(dialect: Dialect, why: impl Display) -> ApiError {
-        ApiError::InvalidId(format!("A {} id {why}", dialect.resource()))
+    pub(crate) fn invalid_id(why: impl Display) -> ApiError {
+        ApiError::InvalidId(format!("A conversation id {why}"))
     }
 
     /// Converts an outcome that the handler did not expect: a rejection to its error, and any other outcome
@@ -287,8 +286,7 @@ impl ApiError {
         )
     }
 
-    fn message(&self, dialect: Dialect) -> String {
-        let subject = dialect.resource_capitalised();
+    fn message(&self) -> String {
         match self {
             ApiError::InvalidJson(text)
             | ApiError::InvalidRequest(text)
@@ -311,9 +309,9 @@ impl ApiError {
                     "Web pages of {origin} may not use this node: FASTPACA_CORS_ORIGINS names those that may"
                 )
             }
-            ApiError::NotFound => format!("{subject} not found"),
-            ApiError::NoSuchFile => format!("The {} has no such file", dialect.event()),
-            ApiError::NoSuchEvent => format!("{subject} has no such {}", dialect.event()),
+            ApiError::NotFound => "Conversation not found".into(),
+            ApiError::NoSuchFile => "The event has no such file".into(),
+            ApiError::NoSuchEvent => "Conversation has no such event".into(),
             ApiError::NoSuchErasure => {
                 "There was no such erasure, or it was done so long ago that it is forgotten".into()
             }
@@ -324,15 +322,15 @@ impl ApiError {
             | ApiError::UnsupportedMediaType(text) => (*text).into(),
             ApiError::RequestTimeout => "The request body did not arrive in time".into(),
             ApiError::Conflict { expected, current } => {
-                format!("{subject} version changed (expected {expected}, found {current})")
+                format!("Conversation version changed (expected {expected}, found {current})")
             }
             ApiError::PreconditionFailed { current: Some(current) } => {
                 format!(
-                    "{subject} exists and is at version {current}, which the request's condition rules out"
+                    "Conversation exists and is at version {current}, which the request's condition rules out"
                 )
             }
             ApiError::PreconditionFailed { current: None } => {
-                format!("{subject} does not exist, which the request's condition rules out")
+                "Conversation does not exist, which the request's condition rules out".into()
             }
             ApiError::OverBudget { seq, token_count, budget_tokens } => format!(
                 "Message {seq} must be in the request and has {token_count} tokens, for which a budget of {budget_tokens} \
@@ -341,12 +339,12 @@ impl ApiError {
             ApiError::AwaitingResults(ids) => {
                 format!("These tool calls have no result yet: {}", ids.join(", "))
             }
-            ApiError::Tombstoned => format!("{subject} was deleted and takes no more writes"),
+            ApiError::Tombstoned => "Conversation was deleted and takes no more writes".into(),
             ApiError::Erased { .. } => {
-                format!("{subject} was erased a moment ago: only PUT creates it again")
+                "Conversation was erased a moment ago: only PUT creates it again".into()
             }
             ApiError::EventIdTaken { seq } => {
-                format!("This id belongs to {} {seq}, which has another content", dialect.event())
+                format!("This id belongs to event {seq}, which has another content")
             }
             ApiError::StaleCheckpoints => "The checkpoints have changed since cursor: read them again".into(),
             ApiError::TooManyCheckpoints => {
@@ -356,10 +354,10 @@ impl ApiError {
                 "The range was rewound, redacted, summarised or erased since read_version: plan again".into()
             }
             ApiError::MovedOn { why: MovedOn::Erased, .. } => format!(
-                "{subject} was erased since base_version: send base_count, so that its messages do not return"
+                "Conversation was erased since base_version: send base_count, so that its messages do not return"
             ),
             ApiError::MovedOn { why: MovedOn::UnknownBase, .. } => format!(
-                "{subject} does not have the history of base_version, which a restore or an import may have lost: \
+                "Conversation does not have the history of base_version, which a restore or an import may have lost: \
                  send the whole list without a base"
             ),
             ApiError::MovedOn { why: MovedOn::History(why), .. } => why.to_string(),
@@ -367,9 +365,9 @@ impl ApiError {
                 "A sync compares at most {limit} messages and {limit_bytes} bytes of the log: send only the new \
                  messages with base_version and partial, or begin the list at a later message with an id"
             ),
-            ApiError::Exists => format!("{subject} exists, and is another one"),
+            ApiError::Exists => "Conversation exists, and is another one".into(),
             ApiError::IdempotencyConflict => "idempotency_key was used before with another body".into(),
-            ApiError::NoSuchReply => format!("{subject} has no such reply, or it has ended too long ago"),
+            ApiError::NoSuchReply => "Conversation has no such reply, or it has ended too long ago".into(),
             ApiError::Replying(replies) => format!(
                 "A reply is open ({}): wait for its end, stop it, or set if_replying. That field cannot stop a \
                  reply which continues a message that this request keeps",
@@ -384,9 +382,8 @@ impl ApiError {
                 format!("{what} is larger than {limit_bytes} bytes{setting}")
             }
             ApiError::WindowTooLarge { limit_bytes } => format!(
-                "The {} takes more than {limit_bytes} bytes: ask for less by budget_tokens, set a lower limit in the \
-                 policy, or compact",
-                dialect.window()
+                "The window takes more than {limit_bytes} bytes: ask for less by budget_tokens, set a lower limit in \
+                 the policy, or compact"
             ),
             ApiError::ForkTooLarge { limit_bytes } => format!(
                 "The summaries and message records that this fork starts with take more than {limit_bytes} \
@@ -397,8 +394,7 @@ impl ApiError {
             ApiError::Internal(_) => "Internal error; the log has the details under this request_id".into(),
             ApiError::Unavailable(why) => format!("{SAFE_TO_RETRY}{why}"),
             ApiError::ArchiveUnavailable(why) => {
-                let events = dialect.events();
-                format!("Some of these {events} are only in the archive, which cannot be read now: {why}")
+                format!("Some of these events are only in the archive, which cannot be read now: {why}")
             }
             ApiError::UnknownOutcome(why) => format!(
                 "May or may not have been applied ({why}): retry with the same idempotency_key or if_version"
@@ -411,8 +407,8 @@ impl ApiError {
     }
 
     /// The code, the message, and the fields that this kind of error has.
-    fn body(&self, dialect: Dialect, request_id: &str) -> Error {
-        let mut body = Error { error: self.code(), message: self.message(dialect), ..Error::default() };
+    fn body(&self, request_id: &str) -> Error {
+        let mut body = Error { error: self.code(), message: self.message(), ..Error::default() };
         match self {
             ApiError::Conflict { expected, current } => {
                 body.expected_version = Some(*expected);
@@ -602,9 +598,9 @@ impl IntoResponse for ApiError {
 }
 
 /// Writes the body of an error response. Other responses stay as they are. Returns the error, for the log.
-pub(crate) fn render(response: &mut Response, dialect: Dialect, request_id: &str) -> Option<ApiError> {
+pub(crate) fn render(response: &mut Response, request_id: &str) -> Option<ApiError> {
     let error = response.extensions_mut().remove::<ApiError>()?;
-    let body = serde_json::to_vec(&error.body(dialect, request_id)).unwrap_or_default();
+    let body = serde_json::to_vec(&error.body(request_id)).unwrap_or_default();
     *response.status_mut() = error.status();
     error.headers(response.headers_mut());
     response.headers_mut().remove(header::CONTENT_LENGTH);

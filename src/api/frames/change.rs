@@ -1,6 +1,5 @@
 //! A change of a conversation as its streams send it, with its frame.
 
-use crate::api::dialect::Dialect;
 use crate::api::frames::Frame;
 use crate::api::transport::response_budget::StreamMemory;
 use crate::api::wire::viewed::Viewer;
@@ -30,19 +29,14 @@ pub(crate) enum Kind {
 }
 
 impl FramedChange {
-    pub(crate) fn new(
-        change: StreamedVersion,
-        dialect: Dialect,
-        viewer: &Viewer,
-        include_events: bool,
-    ) -> FramedChange {
+    pub(crate) fn new(change: StreamedVersion, viewer: &Viewer, include_events: bool) -> FramedChange {
         let content = |frame: Frame| (frame.version, Kind::Content(Some(frame)));
         let mut seq = None;
         let (version, kind) = match change {
             StreamedVersion::Event { version, event } => {
                 seq = Some(event.seq);
                 let visible = include_events.then(|| viewer.event(&event)).flatten();
-                (version, Kind::Content(visible.map(|event| Frame::event(dialect, version, &event))))
+                (version, Kind::Content(visible.map(|event| Frame::event(version, &event))))
             }
             StreamedVersion::Compaction { version, removed: false, .. }
             | StreamedVersion::Settings { version }

@@ -1,11 +1,10 @@
-//! The frames that a stream sends: JSON objects with a `type` and a `version`, in the dialect's words.
+//! The frames that a stream sends: JSON objects with a `type` and a `version`.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::api::dialect::Dialect;
 use crate::api::transport::response_budget::{SMALL_BYTES_MAX, StreamMemory};
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::viewed::Viewed;
@@ -22,15 +21,15 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    pub(crate) fn event(dialect: Dialect, version: u64, event: &Viewed<'_>) -> Frame {
-        Frame::new(dialect.event(), version, event.body.len() + 256, |json| {
+    pub(crate) fn event(version: u64, event: &Viewed<'_>) -> Frame {
+        Frame::new("event", version, event.body.len() + 256, |json| {
             json.raw(r#","seq":"#).number(event.seq);
-            json.raw(r#",""#).raw(dialect.event()).raw(r#"":"#).event_on_one_line(event);
+            json.raw(r#","event":"#).event_on_one_line(event);
         })
     }
 
-    pub(crate) fn window(dialect: Dialect, version: u64, usage: Usage) -> Frame {
-        Frame::new(dialect.window(), version, 128, |json| {
+    pub(crate) fn window(version: u64, usage: Usage) -> Frame {
+        Frame::new("window", version, 128, |json| {
             json.raw(r#","used_tokens":"#).number(usage.used_tokens);
             json.raw(r#","needs_compaction":"#).bool(usage.needs_compaction);
         })
@@ -207,25 +206,23 @@ mod tests {
     use crate::shards::StoredEvent;
 
     #[test]
-    fn each_dialect_has_its_words() {
+    fn frames_of_an_event_and_a_window() {
         let body = "\"role\":\"user\",\n\"parts\":[],\"metadata\":{}".into();
         let stored = StoredEvent { seq: 7, body, token_count: 3, ..StoredEvent::default() };
         let event = Viewer::ALL.event(&stored).unwrap();
         assert_eq!(
-            Frame::event(Dialect::Conversations, 9, &event).text,
+            Frame::event(9, &event).text,
             r#"{"type":"event","version":9,"seq":7,"event":{"seq":7,"role":"user", "parts":[],"metadata":{},"token_count":3,"inserted_at":"1970-01-01T00:00:00.000Z"}}"#
         );
-        let message = Frame::event(Dialect::Contexts, 9, &event).text;
-        assert!(message.starts_with(br#"{"type":"message","version":9,"seq":7,"message":{"#));
         let usage = Usage { used_tokens: 5, needs_compaction: false };
         assert_eq!(
-            Frame::window(Dialect::Contexts, 2, usage).text,
-            r#"{"type":"context","version":2,"used_tokens":5,"needs_compaction":false}"#
+            Frame::window(2, usage).text,
+            r#"{"type":"window","version":2,"used_tokens":5,"needs_compaction":false}"#
         );
     }
 
     #[test]
-    fn frames_without_words_of_a_dialect() {
+    fn frames_of_changes() {
         let text = |frame: Frame| frame.text;
         assert_eq!(
             text(Frame::compaction(5, 1, 4, false)),

@@ -15,7 +15,6 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::waves::Waves;
-use crate::api::dialect::Dialect;
 use crate::api::frames::Frame;
 use crate::api::frames::FramedChange;
 use crate::api::wire::viewed::Viewer;
@@ -24,9 +23,8 @@ use crate::conversation::ConversationId;
 /// The maximum number of `window` frames that an audience keeps.
 const WINDOWS_MAX: usize = 16;
 
-/// Streams share frames if they follow the same conversation, in the same dialect, see it alike, and want the
-/// same frames.
-pub(crate) type Audience = (ConversationId, Dialect, Viewer, Wanted);
+/// Streams share frames if they follow the same conversation, see it alike, and want the same frames.
+pub(crate) type Audience = (ConversationId, Viewer, Wanted);
 
 /// Which of the optional frames a stream sends.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -130,12 +128,7 @@ mod tests {
     use crate::shards::Usage;
 
     fn audience(id: &str) -> Audience {
-        (
-            ConversationId::parse(id).unwrap(),
-            Dialect::Conversations,
-            Viewer::ALL,
-            Wanted { events: true, rewrites: false },
-        )
+        (ConversationId::parse(id).unwrap(), Viewer::ALL, Wanted { events: true, rewrites: false })
     }
 
     fn change(version: u64) -> FramedChange {
@@ -162,9 +155,7 @@ mod tests {
     #[test]
     fn window_frames_of_the_last_versions_are_found_whatever_has_changed_since() {
         let newest = Followed::default().join(audience("a"));
-        let window = |version| {
-            Frame::window(Dialect::Conversations, version, Usage { used_tokens: 7, needs_compaction: false })
-        };
+        let window = |version| Frame::window(version, Usage { used_tokens: 7, needs_compaction: false });
         for version in 1..=20 {
             newest.set_changes(version - 1, &[change(version)]);
             newest.set_window(window(version));

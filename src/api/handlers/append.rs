@@ -12,7 +12,6 @@ use utoipa::ToSchema;
 
 use super::queue;
 use crate::api::body_parser::Counter;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, MessageBytes, PacedBody};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -124,12 +123,12 @@ pub(crate) async fn append(
     Ok(response::json(if deduped { StatusCode::OK } else { StatusCode::CREATED }, &appended))
 }
 
-pub(crate) fn append_doc(dialect: Dialect) -> Operation {
-    describe(&format!("append_{}", dialect.events()), &format!("Append one {0} or a batch", dialect.event()))
+pub(crate) fn append_doc() -> Operation {
+    describe("append_events", "Append one event or a batch")
         .id()
         .guarded()
         .takes_copies()
-        .takes(dialect.pick(body::<schema::AppendEvents>(), body::<schema::AppendMessages>()), true)
+        .takes(body::<schema::AppendEvents>(), true)
         .responds(201, "Appended.", body::<Appended>())
         .responds(
             202,
@@ -149,10 +148,8 @@ async fn parse(
     body: &Received,
     one_bytes_max: usize,
 ) -> Result<(Vec<NewMessage>, AppendOptions), ApiError> {
-    let dialect = scope.dialect;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
-        let request::Append { messages, estimator, options } =
-            request::Append::parse(bytes, dialect, one_bytes_max)?;
+        let request::Append { messages, estimator, options } = request::Append::parse(bytes, one_bytes_max)?;
         Ok((counter.count(messages, estimator)?, options))
     };
     scope.app.body_parser.parse(body, read).await

@@ -8,7 +8,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -91,8 +90,8 @@ fn text_of(CheckpointCursor { epoch, number }: CheckpointCursor) -> String {
     format!("{epoch:016x}-{number}")
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    describe(&format!("read_{}_checkpoints", dialect.resource()), "Read the checkpoints of a graph")
+pub(crate) fn read_doc() -> Operation {
+    describe("read_conversation_checkpoints", "Read the checkpoints of a graph")
         .id()
         .query(
             "cursor",
@@ -108,8 +107,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-pub(crate) fn write_doc(dialect: Dialect) -> Operation {
-    describe(&format!("write_{}_checkpoints", dialect.resource()), "Add or prune the checkpoints of a graph")
+pub(crate) fn write_doc() -> Operation {
+    describe("write_conversation_checkpoints", "Add or prune the checkpoints of a graph")
         .id()
         .guarded()
         .takes(body::<schema::WriteCheckpoints>(), true)

@@ -10,7 +10,6 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::cluster_status::Cluster;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, JsonBody, NodeName};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -35,7 +34,7 @@ pub(crate) async fn status(
     Ok(response::json(StatusCode::OK, &Cluster::new(&scope.app.config.node_name, status)))
 }
 
-pub(crate) fn status_doc(_: Dialect) -> Operation {
+pub(crate) fn status_doc() -> Operation {
     describe("cluster", "Nodes, groups and leaders")
         .responds(200, "The cluster as this node sees it.", body::<Cluster>())
         .fails(&[])
@@ -62,7 +61,7 @@ pub(crate) async fn drain(
     status_response(&scope, control).await
 }
 
-pub(crate) fn drain_doc(_: Dialect) -> Operation {
+pub(crate) fn drain_doc() -> Operation {
     describe("drain", "Move a node's replicas to other nodes. It becomes unready, but goes on serving")
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
         .takes(body::<schema::NodeName>(), false)
@@ -81,7 +80,7 @@ pub(crate) async fn undrain(
     status_response(&scope, control).await
 }
 
-pub(crate) fn undrain_doc(_: Dialect) -> Operation {
+pub(crate) fn undrain_doc() -> Operation {
     describe("undrain", "Cancel a drain")
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
         .takes(body::<schema::NodeName>(), false)
@@ -99,7 +98,7 @@ pub(crate) async fn demote(
     status_response(&scope, control).await
 }
 
-pub(crate) fn demote_doc(_: Dialect) -> Operation {
+pub(crate) fn demote_doc() -> Operation {
     describe("demote", "Move a node's leaderships to other nodes. It keeps its replicas, and stays ready")
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
         .takes(body::<schema::NodeName>(), false)
@@ -117,7 +116,7 @@ pub(crate) async fn undemote(
     status_response(&scope, control).await
 }
 
-pub(crate) fn undemote_doc(_: Dialect) -> Operation {
+pub(crate) fn undemote_doc() -> Operation {
     describe("undemote", "End a node's demotion")
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
         .takes(body::<schema::NodeName>(), false)
@@ -134,7 +133,7 @@ pub(crate) async fn remove_node(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(crate) fn remove_node_doc(_: Dialect) -> Operation {
+pub(crate) fn remove_node_doc() -> Operation {
     describe("remove_node", "Remove a node for good, after it was drained or lost")
         .path("name", Kind::Text, "The name of the node.")
         .empty(204, "Removed.")

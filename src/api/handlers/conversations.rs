@@ -7,7 +7,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::shared_copy;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -50,8 +49,8 @@ pub(crate) async fn put(
     settled(&scope, &id, outcome)
 }
 
-pub(crate) fn put_doc(dialect: Dialect) -> Operation {
-    describe(&format!("put_{}", dialect.resource()), &format!("Create or update a {}", dialect.resource()))
+pub(crate) fn put_doc() -> Operation {
+    describe("put_conversation", "Create or update a conversation")
         .id()
         .guarded()
         .header("If-None-Match", "`*`: only create, never update.")
@@ -83,22 +82,19 @@ impl FromQuery for Touch {
     }
 }
 
-pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
-    describe(
-        &format!("patch_metadata_of_{}", dialect.resource()),
-        "Merge top-level keys into the metadata; `null` removes a key",
-    )
-    .id()
-    .query(
-        "touch",
-        Kind::Flag,
-        "`false` keeps `updated_at`, the position in listings and the expiry. True by default.",
-    )
-    .if_version()
-    .guarded()
-    .takes_any_object()
-    .responds(200, "Merged.", body::<schema::Conversation>())
-    .fails(&[400, 404, 408, 409, 413, 415])
+pub(crate) fn patch_metadata_doc() -> Operation {
+    describe("patch_metadata_of_conversation", "Merge top-level keys into the metadata; `null` removes a key")
+        .id()
+        .query(
+            "touch",
+            Kind::Flag,
+            "`false` keeps `updated_at`, the position in listings and the expiry. True by default.",
+        )
+        .if_version()
+        .guarded()
+        .takes_any_object()
+        .responds(200, "Merged.", body::<schema::Conversation>())
+        .fails(&[400, 404, 408, 409, 413, 415])
 }
 
 pub(super) fn settled(scope: &Scope, id: &ConversationId, reply: Outcome) -> Result<Response, ApiError> {
@@ -127,8 +123,8 @@ pub(crate) async fn get(
         .with_etag(response::conversation(&scope.principal, StatusCode::OK, &id, &description), revision))
 }
 
-pub(crate) fn get_doc(dialect: Dialect) -> Operation {
-    describe(&format!("get_{}", dialect.resource()), &format!("Describe a {}", dialect.resource()))
+pub(crate) fn get_doc() -> Operation {
+    describe("get_conversation", "Describe a conversation")
         .id()
         .freshness()
         .conditional()
@@ -153,22 +149,23 @@ pub(crate) async fn delete(
     }
 }
 
-pub(crate) fn delete_doc(dialect: Dialect) -> Operation {
-    describe(
-        &format!("delete_{}", dialect.resource()),
-        "Delete (it can still be read, but rejects writes), or erase",
-    )
-    .id()
-    .if_version()
-    .query("erase", Kind::Flag, "Removes all of the conversation's data, and frees its ID. False by default.")
-    .guarded()
-    .empty(204, "Deleted, by this request or before.")
-    .responds(
-        202,
-        "The conversation can no longer be read, and is being removed from all files and the archive.",
-        body::<Erasing>(),
-    )
-    .fails(&[400, 404, 409])
+pub(crate) fn delete_doc() -> Operation {
+    describe("delete_conversation", "Delete (it can still be read, but rejects writes), or erase")
+        .id()
+        .if_version()
+        .query(
+            "erase",
+            Kind::Flag,
+            "Removes all of the conversation's data, and frees its ID. False by default.",
+        )
+        .guarded()
+        .empty(204, "Deleted, by this request or before.")
+        .responds(
+            202,
+            "The conversation can no longer be read, and is being removed from all files and the archive.",
+            body::<Erasing>(),
+        )
+        .fails(&[400, 404, 409])
 }
 
 /// The parameters of a deletion.

@@ -7,7 +7,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, ErasureNumber};
 use crate::api::openapi::{Kind, Operation, body, describe};
@@ -95,7 +94,7 @@ pub(crate) async fn read(
     Ok(response::json(StatusCode::OK, &erasure))
 }
 
-pub(crate) fn read_doc(_: Dialect) -> Operation {
+pub(crate) fn read_doc() -> Operation {
     describe("erasure", "Get the progress of an erasure")
         .path(
             "erasure",

@@ -8,7 +8,6 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::one_event::{at_least, named};
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, EventName, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe};
@@ -85,14 +84,13 @@ pub(crate) async fn patch(
     Ok(response::json(StatusCode::OK, &PatchedMessage { version, seq, metadata }))
 }
 
-pub(crate) fn patch_doc(dialect: Dialect) -> Operation {
-    let event = dialect.event();
+pub(crate) fn patch_doc() -> Operation {
     describe(
-        &format!("patch_metadata_of_{event}"),
-        &format!("Merge top-level keys into the metadata of one {event}; `null` removes a key"),
+        "patch_metadata_of_event",
+        "Merge top-level keys into the metadata of one event; `null` removes a key",
     )
     .id()
-    .seq(event)
+    .seq()
     .if_version()
     .guarded()
     .takes_any_object()

@@ -9,7 +9,6 @@ use tokio::time::timeout;
 
 use super::one_event::named;
 use crate::api::access::LINK_PARAMETER;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{EventName, Id};
 use crate::api::openapi::{Kind, Operation, describe};
@@ -67,11 +66,10 @@ pub(crate) async fn read(
         .ok_or(ApiError::NoSuchFile)
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    let event = dialect.event();
-    describe(&format!("read_file_of_{event}"), "Read a file that `media=link` has replaced by its path")
+pub(crate) fn read_doc() -> Operation {
+    describe("read_file_of_event", "Read a file that `media=link` has replaced by its path")
         .id()
-        .seq(event)
+        .seq()
         .path("file", Kind::Text, "The digest of the file, as the link has it.")
         .query(LINK_PARAMETER, Kind::Text, "The signature of the link. Replaces `Authorization`.")
         .header("Range", "One range of bytes.")

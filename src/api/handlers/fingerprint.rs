@@ -6,7 +6,6 @@ use http::{StatusCode, Uri};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id};
 use crate::api::openapi::{Kind, Operation, body, describe};
@@ -41,8 +40,8 @@ pub(crate) async fn read(
     Ok(response::json(StatusCode::OK, &SharedVersion { at_version, fingerprint: fingerprint.to_string() }))
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    describe(&format!("fingerprint_of_{}", dialect.resource()), "Get the claims for a share token")
+pub(crate) fn read_doc() -> Operation {
+    describe("fingerprint_of_conversation", "Get the claims for a share token")
         .id()
         .query("at_version", Kind::Number, "The version to share. The default is the current version.")
         .responds(200, "Claims for the token.", body::<SharedVersion>())

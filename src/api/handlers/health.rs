@@ -6,7 +6,6 @@ use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::openapi::{Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::response;
@@ -24,7 +23,7 @@ pub(crate) async fn live() -> Response {
     response::json(StatusCode::OK, &Health { status: "ok", reason: None })
 }
 
-pub(crate) fn live_doc(_: Dialect) -> Operation {
+pub(crate) fn live_doc() -> Operation {
     describe("live", "Check that the process is running")
         .responds(200, "The process is running.", body::<Health>())
         .done()
@@ -35,7 +34,7 @@ pub(crate) async fn ready(State(scope): State<Scope>) -> Response {
     response::json(code, &Health { status, reason: (status != "ok").then_some(reason) })
 }
 
-pub(crate) fn ready_doc(_: Dialect) -> Operation {
+pub(crate) fn ready_doc() -> Operation {
     describe("ready", "Whether this node should get traffic")
         .responds(
             200,
@@ -67,7 +66,7 @@ pub(crate) async fn metrics(State(scope): State<Scope>) -> Response {
     ([(header::CONTENT_TYPE, media)], text).into_response()
 }
 
-pub(crate) fn metrics_doc(_: Dialect) -> Operation {
+pub(crate) fn metrics_doc() -> Operation {
     describe("metrics", "Prometheus metrics; public unless configured otherwise")
         .streams(200, "text/plain", "Text exposition format 0.0.4.")
         .done()

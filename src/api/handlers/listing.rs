@@ -8,7 +8,6 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use tokio::time::{Instant, sleep_until};
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::AcceptsJson;
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -123,7 +122,7 @@ impl Page {
     fn of(scope: &Scope, page: &ListPage) -> Page {
         let ListPage { order, conversations, next_cursor } = page;
         let rows = conversations.iter().map(|(id, description)| (id, description, None));
-        let (rows, count) = response::listing(scope.dialect, &scope.principal, rows);
+        let (rows, count) = response::listing(&scope.principal, rows);
         let cut_after = if count < conversations.len() { conversations[..count].last() } else { None };
         let next = cut_after.map(|(id, last)| order.position_of(id, last)).or(next_cursor.clone());
         Page { rows, order: *order, next_cursor: next.map(|position| cursor::after(*order, &position)) }
@@ -147,7 +146,7 @@ pub(super) fn respond(scope: &Scope, page: &ListPage) -> Result<Response, ApiErr
 
 fn respond_with_hits(scope: &Scope, order: ListOrder, page: SearchPage) -> Result<Response, ApiError> {
     let rows = page.hits.iter().map(|(id, description, hit)| (id, description, Some(hit)));
-    let (mut json, count) = response::listing(scope.dialect, &scope.principal, rows);
+    let (mut json, count) = response::listing(&scope.principal, rows);
     let cut_after = if count < page.hits.len() { page.hits[..count].last() } else { None };
     let next = cut_after.map(|(id, last, _)| (Some(order.position_of(id, last)), None)).or(page.next);
     if page.has_skipped_trimmed {
@@ -180,9 +179,8 @@ fn finish(
     Ok(response::respond(StatusCode::OK, json))
 }
 
-pub(crate) fn list_doc(dialect: Dialect) -> Operation {
-    let plural = dialect.resources();
-    describe(&format!("list_{plural}"), &format!("List {plural} by id, or the newest first"))
+pub(crate) fn list_doc() -> Operation {
+    describe("list_conversations", "List conversations by id, or the newest first")
         .query(
             "order",
             Kind::OneOf(&["id", "updated", "created"]),
@@ -216,7 +214,7 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
         .responds(
             200,
             "A page. An empty page may have a `next_cursor`.",
-            dialect.pick(body::<schema::ConversationList>(), body::<schema::ContextList>()),
+            body::<schema::ConversationList>(),
         )
         .fails(&[400])
 }

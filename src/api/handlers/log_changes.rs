@@ -7,7 +7,6 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -108,8 +107,8 @@ pub(crate) async fn read(
     Ok(response::json(StatusCode::OK, &EditList { version, has_ids, edits }))
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    describe(&format!("read_{}_edits", dialect.resource()), "List rewinds, summaries and redactions")
+pub(crate) fn read_doc() -> Operation {
+    describe("read_conversation_edits", "List rewinds, summaries and redactions")
         .id()
         .query("at_version", Kind::Number, "Lists only the edits up to this version. By default, lists all.")
         .query("copy", Kind::Flag, "Adds the `part_tokens` that an exact copy needs to the summaries.")
@@ -150,9 +149,9 @@ pub(crate) async fn relate(
     }
 }
 
-pub(crate) fn relate_doc(dialect: Dialect) -> Operation {
+pub(crate) fn relate_doc() -> Operation {
     let summary = "In a copy of a log, declare messages as copies or alternatives of earlier ones";
-    describe(&format!("repeat_{}_edit", dialect.resource()), summary)
+    describe("repeat_conversation_edit", summary)
         .id()
         .guarded()
         .takes(body::<schema::Relation>(), true)

@@ -9,7 +9,6 @@ use http::request::Parts as Head;
 use tokio::time::timeout;
 
 use super::{export, one_event};
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -53,10 +52,10 @@ pub(crate) async fn read(
     }
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
+pub(crate) fn read_doc() -> Operation {
     let lines = "The whole range, as lines of JSON. The header `Fastpaca-First-Version` is the version at \
                  which the conversation began.";
-    describe(&format!("read_{}", dialect.events()), "Read the log by range or cursor; long poll; export")
+    describe("read_events", "Read the log by range or cursor; long poll; export")
         .id()
         .query(
             "from_seq",
@@ -93,7 +92,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .for_chats()
         .freshness()
         .conditional()
-        .responds(200, "A page.", dialect.pick(body::<schema::EventPage>(), body::<schema::MessagePage>()))
+        .responds(200, "A page.", body::<schema::EventPage>())
         .streams(200, media_type::NDJSON, lines)
         .may_be_trimmed()
         .fails(&[400, 404])
@@ -117,14 +116,8 @@ async fn page(
     let (page, is_past_the_end) = first_page(&scope.app.shards, id, &mut query, options).await?;
     let reset = is_reset || is_past_the_end;
     one_event::check_generation(&page, found_at)?;
-    let response = response::event_page(
-        scope.dialect,
-        &scope.viewer(id, links),
-        format,
-        &page,
-        next_cursor(&query, &page),
-        reset,
-    );
+    let response =
+        response::event_page(&scope.viewer(id, links), format, &page, next_cursor(&query, &page), reset);
     Ok(with_etag(cached, response, revision(scope, id, page.version).await))
 }
 
@@ -197,14 +190,8 @@ async fn poll(
     if let Some(revision) = revision.filter(|revision| !is_reset && cached.has(*revision)) {
         return Ok(cached.not_modified(revision));
     }
-    let response = response::event_page(
-        scope.dialect,
-        &scope.viewer(id, links),
-        format,
-        &page,
-        next_cursor(&query, &page),
-        reset,
-    );
+    let response =
+        response::event_page(&scope.viewer(id, links), format, &page, next_cursor(&query, &page), reset);
     Ok(hold_until_sent(with_etag(cached, response, revision), permit))
 }
 
@@ -263,12 +250,12 @@ pub(crate) async fn tail(
         page.events.first().is_some_and(|event| event.seq > 1)
     };
     let next_offset = is_older_left.then_some(offset.saturating_add(page.events.len() as u64));
-    let response = response::event_tail(scope.dialect, &scope.viewer(&id, links), format, &page, next_offset);
+    let response = response::event_tail(&scope.viewer(&id, links), format, &page, next_offset);
     Ok(with_etag(&cached, response, revision(&scope, &id, page.version).await))
 }
 
-pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
-    describe(&format!("tail_{}", dialect.events()), "Read pages from the newest backwards, each in order")
+pub(crate) fn tail_doc() -> Operation {
+    describe("tail_events", "Read pages from the newest backwards, each in order")
         .id()
         .query("offset", Kind::Number, "How many of the newest messages to skip. 0 by default.")
         .limit()
@@ -277,11 +264,7 @@ pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
         .for_chats()
         .freshness()
         .conditional()
-        .responds(
-            200,
-            "A page. It is empty if all messages are skipped.",
-            dialect.pick(body::<schema::EventTail>(), body::<schema::MessageTail>()),
-        )
+        .responds(200, "A page. It is empty if all messages are skipped.", body::<schema::EventTail>())
         .may_be_trimmed()
         .fails(&[400, 404])
 }

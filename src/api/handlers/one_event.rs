@@ -12,7 +12,6 @@ use utoipa::ToSchema;
 
 use super::log_pages::{revision, unchanged, with_etag};
 use super::queue;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::error::body::Range;
 use crate::api::extract::{AcceptsJson, EventName, Id, Params, VersionInBody};
@@ -58,11 +57,10 @@ pub(crate) async fn read(
     Ok(with_etag(&cached, response::event(format, &event), revision(&scope, &id, version).await))
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    let event = dialect.event();
-    describe(&format!("read_{event}"), &format!("Read one {event}"))
+pub(crate) fn read_doc() -> Operation {
+    describe("read_event", "Read one event")
         .id()
-        .seq(event)
+        .seq()
         .in_format()
         .for_chats()
         .freshness()
@@ -184,11 +182,10 @@ pub(super) fn at_least(version: u64) -> ReadOptions {
     ReadOptions { consistency: Consistency::Local, min_version: Some(version) }
 }
 
-pub(crate) fn redact_doc(dialect: Dialect) -> Operation {
-    let event = dialect.event();
-    describe(&format!("erase_{event}"), &format!("Redact one {event}; it keeps its seq"))
+pub(crate) fn redact_doc() -> Operation {
+    describe("erase_event", "Redact one event; it keeps its seq")
         .id()
-        .seq(event)
+        .seq()
         .if_version()
         .guarded()
         .responds(202, "The message's content can no longer be read.", body::<Redaction>())

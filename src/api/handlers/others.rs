@@ -13,7 +13,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params};
 use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe};
@@ -255,7 +254,7 @@ impl Wanted {
     }
 }
 
-pub(crate) fn search_doc(_: Dialect) -> Operation {
+pub(crate) fn search_doc() -> Operation {
     with_scope(describe("search_other_chats", "Search the user's other chats for a model"))
         .query(
             "q",
@@ -280,7 +279,7 @@ pub(crate) fn search_doc(_: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-pub(crate) fn expand_doc(_: Dialect) -> Operation {
+pub(crate) fn expand_doc() -> Operation {
     with_scope(describe("expand_references", "Read the excerpts that references stand for"))
         .takes(body::<References>(), true)
         .responds(200, "The excerpts, as far as their sources still exist.", body::<OthersExpanded>())

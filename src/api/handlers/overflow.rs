@@ -6,7 +6,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -105,14 +104,11 @@ pub(super) async fn record(
     }
 }
 
-pub(crate) fn report_doc(dialect: Dialect) -> Operation {
-    describe(
-        &format!("report_{}_overflow", dialect.resource()),
-        "Report that a request was too long for the model",
-    )
-    .id()
-    .guarded()
-    .takes(body::<schema::OverflowReport>(), true)
-    .responds(200, "Recorded. Read the window again.", body::<OverflowRecorded>())
-    .fails(&[400, 404, 408, 409, 413, 415])
+pub(crate) fn report_doc() -> Operation {
+    describe("report_conversation_overflow", "Report that a request was too long for the model")
+        .id()
+        .guarded()
+        .takes(body::<schema::OverflowReport>(), true)
+        .responds(200, "Recorded. Read the window again.", body::<OverflowRecorded>())
+        .fails(&[400, 404, 408, 409, 413, 415])
 }

@@ -6,7 +6,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id, Params};
 use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe, schema};
@@ -89,14 +88,14 @@ async fn respond(
     Ok(response::respond(StatusCode::OK, serde_json::json!(plan).to_string()))
 }
 
-pub(crate) fn plan_doc(dialect: Dialect) -> Operation {
-    let plan = describe(&format!("plan_{}_compaction", dialect.resource()), "Plan the next summary");
+pub(crate) fn plan_doc() -> Operation {
+    let plan = describe("plan_conversation_compaction", "Plan the next summary");
     compaction_doc(plan).fails(&[400, 404])
 }
 
-pub(crate) fn plan_to_fit_doc(dialect: Dialect) -> Operation {
+pub(crate) fn plan_to_fit_doc() -> Operation {
     let summary = "Plan the next summary for a model's context, instructions, tools and output";
-    compaction_doc(describe(&format!("plan_{}_compaction_to_fit", dialect.resource()), summary))
+    compaction_doc(describe("plan_conversation_compaction_to_fit", summary))
         .query("format", Kind::FORMAT, "The format in which windows are read.")
         .takes(body::<schema::ModelCall>(), false)
         .fails(&[400, 404, 408, 413, 415])

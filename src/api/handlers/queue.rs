@@ -6,7 +6,6 @@ use http::{StatusCode, Uri};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params, VersionInBody};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -99,8 +98,8 @@ pub(crate) async fn read(
     Ok(response::respond(StatusCode::OK, json))
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    describe(&format!("read_queue_of_{}", dialect.resource()), "List the queued messages")
+pub(crate) fn read_doc() -> Operation {
+    describe("read_queue_of_conversation", "List the queued messages")
         .id()
         .in_format()
         .freshness()
@@ -138,27 +137,24 @@ pub(crate) async fn take(
     }
 }
 
-pub(crate) fn take_doc(dialect: Dialect) -> Operation {
-    describe(
-        &format!("take_queue_of_{}", dialect.resource()),
-        "Let the queued messages join the transcript now",
-    )
-    .id()
-    .query(
-        "reply",
-        Kind::Text,
-        "The ID of an open reply that takes the messages between two rounds of tool calls.",
-    )
-    .query("writer", Kind::Text, "The `writer` of the open reply. Required with `reply`.")
-    .query(
-        "interrupt",
-        Kind::Flag,
-        "Stops waiting for the results of unfinished tool calls. False by default.",
-    )
-    .if_version()
-    .guarded()
-    .responds(200, "The queue is empty.", body::<QueueTaken>())
-    .fails(&[400, 404, 409])
+pub(crate) fn take_doc() -> Operation {
+    describe("take_queue_of_conversation", "Let the queued messages join the transcript now")
+        .id()
+        .query(
+            "reply",
+            Kind::Text,
+            "The ID of an open reply that takes the messages between two rounds of tool calls.",
+        )
+        .query("writer", Kind::Text, "The `writer` of the open reply. Required with `reply`.")
+        .query(
+            "interrupt",
+            Kind::Flag,
+            "Stops waiting for the results of unfinished tool calls. False by default.",
+        )
+        .if_version()
+        .guarded()
+        .responds(200, "The queue is empty.", body::<QueueTaken>())
+        .fails(&[400, 404, 409])
 }
 
 pub(crate) async fn withdraw(
@@ -200,15 +196,12 @@ pub(super) async fn withdraw_by_id(
     Ok(is_still_queued)
 }
 
-pub(crate) fn withdraw_doc(dialect: Dialect) -> Operation {
-    describe(
-        &format!("withdraw_from_queue_of_{}", dialect.resource()),
-        "Withdraw the messages of a queued append",
-    )
-    .id()
-    .path("queued", Kind::Number, "The number that the append returned.")
-    .if_version()
-    .guarded()
-    .responds(200, "Withdrawn, by this request or an earlier one.", body::<QueueChanged>())
-    .fails(&[400, 404, 409])
+pub(crate) fn withdraw_doc() -> Operation {
+    describe("withdraw_from_queue_of_conversation", "Withdraw the messages of a queued append")
+        .id()
+        .path("queued", Kind::Number, "The number that the append returned.")
+        .if_version()
+        .guarded()
+        .responds(200, "Withdrawn, by this request or an earlier one.", body::<QueueChanged>())
+        .fails(&[400, 404, 409])
 }

@@ -9,7 +9,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
@@ -135,8 +134,8 @@ fn internal(error: impl ToString) -> ApiError {
     ApiError::Internal(error.to_string())
 }
 
-pub(crate) fn recall_doc(dialect: Dialect) -> Operation {
-    describe(&format!("recall_from_{}", dialect.resource()), "Search or read the transcript for a model")
+pub(crate) fn recall_doc() -> Operation {
+    describe("recall_from_conversation", "Search or read the transcript for a model")
         .id()
         .query("q", Kind::Text, "Words to search for. The passages that suit them best come first.")
         .query("before", Kind::Number, "Search only the messages before this seq.")

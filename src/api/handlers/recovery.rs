@@ -7,7 +7,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::overflow::{self, OverflowRecorded};
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -168,7 +167,7 @@ fn position(labels: &[&str], label: &str) -> usize {
     labels.iter().position(|known| *known == label).unwrap_or_default()
 }
 
-pub(crate) fn report_doc(_: Dialect) -> Operation {
+pub(crate) fn report_doc() -> Operation {
     describe(
         "recover_conversation",
         "Report the outcome of a model call, announce a probe, or reset the fallback",

@@ -8,7 +8,6 @@ use utoipa::ToSchema;
 
 use super::one_event::named;
 use crate::api::body_parser::Counter;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, EventName, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -50,12 +49,11 @@ pub(crate) async fn edit(
         EventName::Id(id) => id,
     };
     let (seq, was_rewound, was_redacted) = (old.seq, old.rewound, is_redacted(&old.body));
-    let dialect = scope.dialect;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
         counter.may_read(old.body.len())?;
-        let request = Edit::parse(bytes, dialect, &name)?;
-        let json = replacing(&old, &request, dialect)?;
-        let message = request.read(&json, dialect)?;
+        let request = Edit::parse(bytes, &name)?;
+        let json = replacing(&old, &request)?;
+        let message = request.read(&json)?;
         let content = message.event_id.map_or(1, |own| own.content);
         let message = counter.count(vec![message], request.estimator)?.remove(0);
         let idempotency = request.idempotency;
@@ -91,7 +89,7 @@ pub(crate) async fn edit(
 
 /// Returns the JSON of the message that replaces `old`. Fails if the new message omits something that an edit
 /// must keep.
-fn replacing(old: &StoredEvent, request: &Edit<'_>, dialect: Dialect) -> Result<String, ApiError> {
+fn replacing(old: &StoredEvent, request: &Edit<'_>) -> Result<String, ApiError> {
     let unreadable = || ApiError::Internal(format!("event {} cannot be read", old.seq));
     let old_json = format!("{{{}}}", String::from_utf8_lossy(&old.body));
     let stored = Stored::read(&old_json).ok_or_else(unreadable)?;
@@ -99,20 +97,19 @@ fn replacing(old: &StoredEvent, request: &Edit<'_>, dialect: Dialect) -> Result<
     // The edit of a redacted message is rejected later, unless it is a retry.
     if !stored.is_redacted {
         let old = Message::read(&old_json, None).map_err(|_| unreadable())?;
-        if let Some(lost) = lost(&old, &request.read(&json, dialect)?) {
+        if let Some(lost) = lost(&old, &request.read(&json)?) {
             return Err(ApiError::InvalidRequest(format!("an edit must keep the message's {lost}")));
         }
     }
     Ok(json)
 }
 
-pub(crate) fn edit_doc(dialect: Dialect) -> Operation {
-    let event = dialect.event();
-    describe(&format!("edit_{event}"), &format!("Replace one {event}, and keep the later ones"))
+pub(crate) fn edit_doc() -> Operation {
+    describe("edit_event", "Replace one event, and keep the later ones")
         .id()
-        .seq(event)
+        .seq()
         .guarded()
-        .takes(dialect.pick(body::<schema::EditEvent>(), body::<schema::EditMessage>()), true)
+        .takes(body::<schema::EditEvent>(), true)
         .responds(200, "The transcript has the new content.", body::<Edited>())
         .may_be_trimmed()
         .fails(&[400, 404, 408, 409, 413, 415])

@@ -5,7 +5,6 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
 use super::conversations::settled;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -36,7 +35,7 @@ pub(crate) async fn cancel(
     }
 }
 
-pub(crate) fn set_doc(_: Dialect) -> Operation {
+pub(crate) fn set_doc() -> Operation {
     describe(
         "set_retention",
         "Make a conversation expire after a retention period, and keep its `updated_at`",
@@ -52,7 +51,7 @@ pub(crate) fn set_doc(_: Dialect) -> Operation {
     .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-pub(crate) fn cancel_doc(_: Dialect) -> Operation {
+pub(crate) fn cancel_doc() -> Operation {
     describe("cancel_retention", "Cancel the retention period of a conversation")
         .id()
         .guarded()

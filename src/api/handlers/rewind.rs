@@ -4,7 +4,6 @@ use axum::extract::State;
 use axum::response::Response;
 
 use super::log_pages::{PAGE_BYTES_MAX, PAGE_MAX};
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -33,9 +32,8 @@ pub(crate) async fn rewind(
         return Err(ApiError::unexpected(outcome));
     };
     let rewound = read(&scope, &id, version, (from_seq, to_seq), &earlier).await;
-    let respond = |rewound: Option<&EventPage>| {
-        response::rewound(scope.dialect, format, version, from_seq..=to_seq, rewound)
-    };
+    let respond =
+        |rewound: Option<&EventPage>| response::rewound(format, version, from_seq..=to_seq, rewound);
     let response = respond(rewound.as_ref());
     // The client must learn that the rewind succeeded. If there is no memory for the rewound events, the
     // response omits them, and the client reads them later.
@@ -46,16 +44,12 @@ pub(crate) async fn rewind(
     })
 }
 
-pub(crate) fn rewind_doc(dialect: Dialect) -> Operation {
-    describe(&format!("rewind_{}", dialect.resource()), "Rewind the newest messages; the log keeps them")
+pub(crate) fn rewind_doc() -> Operation {
+    describe("rewind_conversation", "Rewind the newest messages; the log keeps them")
         .id()
         .guarded()
         .takes(body::<schema::Rewind>(), true)
-        .responds(
-            200,
-            "The messages that were rewound.",
-            dialect.pick(body::<schema::RewoundEvents>(), body::<schema::RewoundMessages>()),
-        )
+        .responds(200, "The messages that were rewound.", body::<schema::RewoundEvents>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 

@@ -6,7 +6,6 @@ use http::{HeaderMap, StatusCode, header};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::openapi::{Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::{media_type, response};
@@ -47,7 +46,7 @@ pub(crate) async fn read(State(scope): State<Scope>, headers: HeaderMap) -> Resp
     ([(header::VARY, "accept")], response).into_response()
 }
 
-pub(crate) fn read_doc(_: Dialect) -> Operation {
+pub(crate) fn read_doc() -> Operation {
     describe("get_root", "The server's version, and links to its parts")
         .responds(200, "The version and the links.", body::<Root>())
         .empty(303, "A browser is sent to the console.")

@@ -9,7 +9,6 @@ use utoipa::ToSchema;
 
 use super::log_pages::{PAGE_BYTES_MAX, PAGE_MAX};
 use super::one_event::{at_least, named};
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, EventName, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -206,10 +205,10 @@ pub(crate) async fn read(
     Ok(response::json(StatusCode::OK, &sent))
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
+pub(crate) fn read_doc() -> Operation {
     describe("read_what_was_sent", "Read which messages a reply's model was sent")
         .id()
-        .seq(dialect.event())
+        .seq()
         .query("cursor", Kind::Number, "The `next_cursor` of the previous page.")
         .query(
             "limit",

@@ -7,7 +7,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::api::body_parser::Counter;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id, MessageBytes, Params};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -58,8 +57,8 @@ pub(crate) async fn compact(
     }
 }
 
-pub(crate) fn compact_doc(dialect: Dialect) -> Operation {
-    describe(&format!("compact_{}", dialect.resource()), "Replace a range of the window by a summary")
+pub(crate) fn compact_doc() -> Operation {
+    describe("compact_conversation", "Replace a range of the window by a summary")
         .id()
         .guarded()
         .takes_copies()

@@ -6,7 +6,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};
 use crate::api::openapi::{Operation, body, describe, schema};
@@ -50,15 +49,12 @@ pub(crate) async fn switch(
     }
 }
 
-pub(crate) fn switch_doc(dialect: Dialect) -> Operation {
-    describe(
-        &format!("switch_{}", dialect.resource()),
-        "Switch the transcript to the branch that contains a message",
-    )
-    .id()
-    .guarded()
-    .takes(body::<schema::Switch>(), true)
-    .responds(200, "The branch is the transcript.", body::<Switched>())
-    .may_be_trimmed()
-    .fails(&[400, 404, 408, 409, 413, 415])
+pub(crate) fn switch_doc() -> Operation {
+    describe("switch_conversation", "Switch the transcript to the branch that contains a message")
+        .id()
+        .guarded()
+        .takes(body::<schema::Switch>(), true)
+        .responds(200, "The branch is the transcript.", body::<Switched>())
+        .may_be_trimmed()
+        .fails(&[400, 404, 408, 409, 413, 415])
 }

@@ -13,7 +13,6 @@ use utoipa::ToSchema;
 
 use super::one_event::at_least;
 use crate::api::body_parser::{Counter, NotParsed};
-use crate::api::dialect::Dialect;
 use crate::api::error::body::Range;
 use crate::api::error::{ApiError, MovedOn};
 use crate::api::extract::{AcceptsJson, BatchBody, Id};
@@ -129,8 +128,8 @@ pub(crate) async fn sync(
     Err(ApiError::Unavailable("other writes keep changing the log".into()))
 }
 
-pub(crate) fn sync_doc(dialect: Dialect) -> Operation {
-    describe(&format!("sync_{}", dialect.resource()), "Make the transcript end with a list of messages")
+pub(crate) fn sync_doc() -> Operation {
+    describe("sync_conversation", "Make the transcript end with a list of messages")
         .id()
         .guarded()
         .takes(body::<schema::SyncMessages>(), true)

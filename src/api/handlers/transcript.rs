@@ -4,7 +4,6 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -40,19 +39,16 @@ pub(crate) async fn read(
     Ok(response::respond(StatusCode::OK, json))
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    describe(
-        &format!("transcript_of_{}", dialect.resource()),
-        "Translate the transcript into a provider's format",
-    )
-    .id()
-    .query("from_seq", Kind::Number, "The first seq to return, 1 by default.")
-    .query("to_seq", Kind::Number, "The last seq to return. The default is the newest.")
-    .in_format()
-    .freshness()
-    .responds(200, "The messages that were not rewound.", body::<schema::Transcript>())
-    .may_be_trimmed()
-    .fails(&[400, 404, 413])
+pub(crate) fn read_doc() -> Operation {
+    describe("transcript_of_conversation", "Translate the transcript into a provider's format")
+        .id()
+        .query("from_seq", Kind::Number, "The first seq to return, 1 by default.")
+        .query("to_seq", Kind::Number, "The last seq to return. The default is the newest.")
+        .in_format()
+        .freshness()
+        .responds(200, "The messages that were not rewound.", body::<schema::Transcript>())
+        .may_be_trimmed()
+        .fails(&[400, 404, 413])
 }
 
 fn translated(page: &EventPage, format: Format) -> Result<Vec<u8>, ApiError> {

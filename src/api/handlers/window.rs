@@ -9,7 +9,6 @@ use axum::response::Response;
 use http::StatusCode;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id, Params};
 use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe, schema};
@@ -132,14 +131,14 @@ fn log_truncation(
     }
 }
 
-pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    let read = describe(&format!("read_{}_to_send", dialect.window()), "Read what to send to a model");
+pub(crate) fn read_doc() -> Operation {
+    let read = describe("read_window_to_send", "Read what to send to a model");
     window_doc(read).conditional().fails(&[400, 404, 408, 409, 413])
 }
 
-pub(crate) fn fit_doc(dialect: Dialect) -> Operation {
+pub(crate) fn fit_doc() -> Operation {
     let summary = "Read what fits into a model's context alongside its instructions, tools and output";
-    window_doc(describe(&format!("fit_{}_to_send", dialect.window()), summary))
+    window_doc(describe("fit_window_to_send", summary))
         .takes(body::<schema::ModelCall>(), false)
         .fails(&[400, 404, 408, 409, 413, 415])
 }

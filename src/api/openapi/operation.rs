@@ -72,10 +72,10 @@ impl OperationDraft {
         self.path("id", Kind::Id, text)
     }
 
-    /// The path parameter that names an event. `event` is what the dialect calls it.
-    pub(crate) fn seq(self, event: &str) -> OperationDraft {
-        let text = format!("The seq of the {event}, or its own id, percent-encoded. Digits are a seq.");
-        self.path("seq", Kind::Text, &text).query(
+    /// The path parameter that names an event.
+    pub(crate) fn seq(self) -> OperationDraft {
+        let text = "The seq of the event, or its own id, percent-encoded. Digits are a seq.";
+        self.path("seq", Kind::Text, text).query(
             "id",
             Kind::Text,
             "The message's ID, if the path has `by-id` in place of the seq. Use it for an ID of only digits.",

@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep, timeout};
 use utoipa::ToSchema;
 
 use super::{RETRY_PAUSE, ReplyName, find};
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
@@ -150,8 +149,8 @@ pub(crate) async fn list(
     Ok(response::json(StatusCode::OK, &OpenReplies { replies: open.collect(), last }))
 }
 
-pub(crate) fn list_doc(dialect: Dialect) -> Operation {
-    describe(&format!("list_replies_of_{}", dialect.resource()), "List the open replies")
+pub(crate) fn list_doc() -> Operation {
+    describe("list_replies_of_conversation", "List the open replies")
         .id()
         .freshness()
         .responds(200, "The open replies, and the last one if it left no message.", body::<OpenReplies>())
@@ -177,8 +176,8 @@ pub(crate) async fn get(
     respond(&scope, &id, &state).await
 }
 
-pub(crate) fn get_doc(dialect: Dialect) -> Operation {
-    describe(&format!("get_reply_of_{}", dialect.resource()), "Get the status of a reply, or its outcome")
+pub(crate) fn get_doc() -> Operation {
+    describe("get_reply_of_conversation", "Get the status of a reply, or its outcome")
         .id()
         .reply()
         .query(

@@ -19,7 +19,6 @@ use tokio::time::Interval;
 
 use super::lens::{Focus, Lens};
 use super::{CURRENT, ReplyName, find, read};
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::Id;
 use crate::api::openapi::{Kind, Operation, describe};
@@ -94,9 +93,9 @@ pub(crate) async fn open(
     Ok(response)
 }
 
-pub(crate) fn open_doc(dialect: Dialect) -> Operation {
+pub(crate) fn open_doc() -> Operation {
     let summary = "Replay the chunks of a reply and follow it; `current` is the newest open one";
-    describe(&format!("stream_reply_of_{}", dialect.resource()), summary)
+    describe("stream_reply_of_conversation", summary)
         .id()
         .reply()
         .query("from", Kind::Number, "The number of the first chunk, 0 by default.")

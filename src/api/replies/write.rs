@@ -13,7 +13,6 @@ use super::assembler::{error_signal, report_of_failure};
 use super::writer::Writer;
 use super::{ReplyName, find, pipe, read};
 use crate::api::body_parser::Counter;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id, JsonBody, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
@@ -104,8 +103,8 @@ pub(crate) async fn begin(
     Ok(response::json(code, &ReplyBegun { writer, next: reply.next, status }))
 }
 
-pub(crate) fn begin_doc(dialect: Dialect) -> Operation {
-    describe(&format!("begin_reply_of_{}", dialect.resource()), "Begin a reply, or take it over")
+pub(crate) fn begin_doc() -> Operation {
+    describe("begin_reply_of_conversation", "Begin a reply, or take it over")
         .id()
         .reply()
         .guarded()
@@ -157,10 +156,10 @@ pub(crate) async fn chunks(
     Ok(response::json(StatusCode::OK, &commit(&scope, &id, &reply, writer, from, &chunks).await?))
 }
 
-pub(crate) fn chunks_doc(dialect: Dialect) -> Operation {
+pub(crate) fn chunks_doc() -> Operation {
     let summary =
         "Add chunks. With `Content-Type: text/event-stream`, pipe a provider's stream and end the reply";
-    describe(&format!("write_reply_of_{}", dialect.resource()), summary)
+    describe("write_reply_of_conversation", summary)
         .id()
         .reply()
         .query("writer", Kind::Text, WRITER)
@@ -269,8 +268,8 @@ pub(crate) async fn end(
     read::respond(&scope, &id, &ended).await
 }
 
-pub(crate) fn end_doc(dialect: Dialect) -> Operation {
-    describe(&format!("end_reply_of_{}", dialect.resource()), "End a reply and append its message")
+pub(crate) fn end_doc() -> Operation {
+    describe("end_reply_of_conversation", "End a reply and append its message")
         .id()
         .reply()
         .query("writer", Kind::Text, WRITER)
@@ -288,8 +287,8 @@ pub(crate) async fn stop(
     read::respond(&scope, &id, &scope.app.shards.stop_reply(&id, &reply).await?).await
 }
 
-pub(crate) fn stop_doc(dialect: Dialect) -> Operation {
-    describe(&format!("stop_reply_of_{}", dialect.resource()), "Stop a reply and append its text so far")
+pub(crate) fn stop_doc() -> Operation {
+    describe("stop_reply_of_conversation", "Stop a reply and append its text so far")
         .id()
         .reply()
         .responds(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())

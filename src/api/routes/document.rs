@@ -13,7 +13,6 @@ use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement
 use utoipa::openapi::{Info, OpenApi};
 
 use crate::api::access::Right;
-use crate::api::dialect::Dialect;
 use crate::api::extract::AcceptsJson;
 use crate::api::openapi::{Operation, describe};
 use crate::api::routes;
@@ -25,7 +24,6 @@ const SECURITY: &str = "api_key";
 static JSON: LazyLock<Bytes> = LazyLock::new(|| {
     let mut json = serde_json::to_value(document()).unwrap_or_default();
     open(&mut json);
-    list_aliases_last(&mut json["paths"]);
     Bytes::from(json.to_string())
 });
 
@@ -33,7 +31,7 @@ pub(super) async fn read(_: AcceptsJson) -> Response {
     response::respond(StatusCode::OK, JSON.clone())
 }
 
-pub(super) fn read_doc(_: Dialect) -> Operation {
+pub(super) fn read_doc() -> Operation {
     describe("openapi", "This document").any_json(200, "OpenAPI.").fails(&[])
 }
 
@@ -55,16 +53,6 @@ fn open(json: &mut Value) {
     }
 }
 
-/// Moves the paths under `/v1/contexts` to the end, so that readers meet the main routes first. utoipa sorts
-/// paths by name.
-fn list_aliases_last(paths: &mut Value) {
-    let Value::Object(paths) = paths else { return };
-    let prefix = Dialect::Contexts.path("/v1/conversations");
-    let mut sorted: Vec<_> = std::mem::take(paths).into_iter().collect();
-    sorted.sort_by_key(|(path, _)| path.starts_with(&prefix));
-    paths.extend(sorted);
-}
-
 /// Whether the `type` of a schema admits objects.
 fn is_object(kind: &Value) -> bool {
     kind == "object" || kind.as_array().is_some_and(|kinds| kinds.iter().any(|kind| kind == "object"))
@@ -73,10 +61,9 @@ fn is_object(kind: &Value) -> bool {
 fn document() -> OpenApi {
     let mut paths = Paths::new();
     let mut components = Components::new();
-    // The mixed dialect is left out: the document already has each of its routes twice.
-    for route in routes::api().filter(|route| route.dialect != Dialect::Mixed) {
+    for route in routes::api() {
         let Some(doc) = route.doc else { continue };
-        let Operation { spec: mut operation, schemas } = doc(route.dialect);
+        let Operation { spec: mut operation, schemas } = doc();
         components.schemas.extend(schemas);
         if !matches!(route.right, Right::Public | Right::Metrics) {
             operation.security = Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>(SECURITY, [])]);
@@ -231,37 +218,8 @@ mod tests {
             }
         }
         let is_for_clients = |route: &routes::Route| !route.path().starts_with("/internal/");
-        let registered =
-            routes::api().filter(|route| route.dialect != Dialect::Mixed && is_for_clients(route));
+        let registered = routes::api().filter(is_for_clients);
         let registered = registered.map(|route| format!("{} {}", route.method, route.path()));
         assert_eq!(documented, registered.collect::<BTreeSet<_>>());
-    }
-
-    #[test]
-    fn the_main_routes_come_before_their_aliases() {
-        let json = json();
-        let paths = json["paths"].as_object().expect("paths").keys();
-        let mut are_aliases: Vec<bool> = paths.map(|path| path.starts_with("/v1/contexts")).collect();
-        are_aliases.dedup();
-        assert_eq!(are_aliases, [false, true]);
-    }
-
-    /// A dialect's entries use its own words alone.
-    #[test]
-    fn dialects_do_not_mix() {
-        let json = json();
-        for (path, item) in json["paths"].as_object().expect("paths") {
-            let of_protocols = ["text/event-stream", "last-event-id", "server-sent event"];
-            let text = item.to_string().to_lowercase();
-            let text = of_protocols.iter().fold(text, |text, of_protocol| text.replace(of_protocol, ""));
-            let foreign: &[&str] = match path {
-                path if path.starts_with("/v1/contexts") => &["conversations/", "event", "a window"],
-                path if path.starts_with("/v1/conversations") => &["contexts/", "_messages", "_context"],
-                _ => &[],
-            };
-            for word in foreign {
-                assert!(!text.contains(word), "{path} says {word:?}: {text}");
-            }
-        }
     }
 }

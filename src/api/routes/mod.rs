@@ -18,25 +18,24 @@ use http::{HeaderValue, Method, header};
 use http_body::Body as _;
 
 use super::access::{Principal, Right};
-use super::dialect::Dialect;
 use super::error::ApiError;
 use super::openapi::Operation;
 use super::scope::{AppState, Scope};
 use super::wire::template::Template;
 use crate::config::Config;
 
+const ALIASES_REMOVED: &str = "This path was removed: use conversations in place of contexts, events in place of \
+                               messages, and window in place of context";
+
 /// One method of one path.
-#[derive(Clone)]
 pub(super) struct Route {
     pub method: Method,
     pub template: Template,
-    pub dialect: Dialect,
     pub right: Right,
     pub class: Class,
     /// `None` if the route is not in the API document.
-    pub doc: Option<fn(Dialect) -> Operation>,
-    has_aliases: bool,
-    handler: Arc<dyn Fn(Request, Scope) -> BoxFuture<'static, Response> + Send + Sync>,
+    pub doc: Option<fn() -> Operation>,
+    handler: Box<dyn Fn(Request, Scope) -> BoxFuture<'static, Response> + Send + Sync>,
 }
 
 /// Which limits a request counts against.
@@ -60,36 +59,25 @@ fn route<H, T>(method: Method, path: &'static str, right: Right, class: Class, h
 where
     H: Handler<T, Scope, Future = BoxFuture<'static, Response>>,
 {
-    let handler = Arc::new(move |request, scope| handler.clone().call(request, scope));
+    let handler = Box::new(move |request, scope| handler.clone().call(request, scope));
     let template = Template(path);
-    let dialect = Dialect::Conversations;
-    Route { method, template, dialect, right, class, doc: None, has_aliases: true, handler }
+    Route { method, template, right, class, doc: None, handler }
 }
 
 impl Route {
-    fn doc(self, doc: fn(Dialect) -> Operation) -> Route {
+    fn doc(self, doc: fn() -> Operation) -> Route {
         Route { doc: Some(doc), ..self }
     }
 
-    /// The other dialects are kept for older programs, so newer routes are not served in them.
-    fn without_aliases(self) -> Route {
-        Route { has_aliases: false, ..self }
-    }
-
-    /// The path with `{parameters}`, in the words of the route's dialect.
-    pub(super) fn path(&self) -> String {
-        self.dialect.path(self.template.0)
+    /// The path with `{parameters}`.
+    pub(super) fn path(&self) -> &'static str {
+        self.template.0
     }
 }
 
-/// Every route but those of the console, once for each dialect in which its path differs.
+/// Every route but those of the console.
 pub(super) fn api() -> impl Iterator<Item = Route> {
-    table::api().into_iter().flat_map(|route| {
-        let others = [Dialect::Contexts, Dialect::Mixed].map(|dialect| Route { dialect, ..route.clone() });
-        let primary = route.template.0;
-        std::iter::once(route)
-            .chain(others.into_iter().filter(move |other| other.has_aliases && other.path() != primary))
-    })
+    table::api().into_iter()
 }
 
 /// The method and path of every route, so that tests can check that they leave none out.
@@ -102,7 +90,7 @@ pub(super) struct Routes(matchit::Router<Vec<Route>>);
 
 impl Routes {
     pub(super) fn new(config: &Config) -> Routes {
-        let mut by_path = BTreeMap::<String, Vec<Route>>::new();
+        let mut by_path = BTreeMap::<&str, Vec<Route>>::new();
         for mut route in api().chain(table::console().filter(|_| config.console)) {
             if route.right == Right::Metrics {
                 route.right = if config.metrics_public { Right::Public } else { Right::Operate };
@@ -148,15 +136,11 @@ impl<'r> Found<'r> {
         self.nearest().map_or(Class::Work, |route| route.class)
     }
 
-    pub(super) fn dialect(self) -> Dialect {
-        self.nearest().map_or(Dialect::Conversations, |route| route.dialect)
-    }
-
     /// Runs the handler of an admitted request.
     pub(super) async fn call(self, request: Request, app: &Arc<AppState>, principal: Principal) -> Response {
-        let Some(route) = self.route else { return self.no_route() };
+        let Some(route) = self.route else { return self.no_route(request.uri().path()) };
         let is_head = request.method() == Method::HEAD;
-        let scope = Scope { app: app.clone(), dialect: route.dialect, template: route.template, principal };
+        let scope = Scope { app: app.clone(), template: route.template, principal };
         let mut response = (route.handler)(request, scope).await;
         if let Some(bytes) = response.body().size_hint().exact() {
             let length = || if bytes == 0 { HeaderValue::from_static("0") } else { bytes.into() };
@@ -168,9 +152,19 @@ impl<'r> Found<'r> {
         response
     }
 
-    fn no_route(self) -> Response {
+    fn no_route(self, path: &str) -> Response {
         if self.at_path.is_empty() {
-            return ApiError::NoRoute.into_response();
+            // A `404` would read as a missing conversation.
+            let was_alias = matches!(
+                Vec::from_iter(path.split('/').take(5))[..],
+                ["", "v1", "contexts", ..] | ["", "v1", "conversations", _, "messages" | "context"]
+            );
+            return if was_alias {
+                ApiError::InvalidRequest(ALIASES_REMOVED.into())
+            } else {
+                ApiError::NoRoute
+            }
+            .into_response();
         }
         let name =
             |route: &'r Route| if route.method == Method::GET { "GET,HEAD" } else { route.method.as_str() };
@@ -184,19 +178,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_path_decides_the_dialect_and_the_conversation() {
+    fn the_path_decides_the_conversation() {
         let routes = Routes::new(&Config::for_test("unused"));
-        for (path, dialect, id) in [
-            ("/v1/contexts", Dialect::Contexts, None),
-            ("/v1/contexts/chat%2D2/messages", Dialect::Contexts, Some("chat-2")),
-            ("/v1/conversations/contexts", Dialect::Conversations, Some("contexts")),
-            ("/v1/conversations/Zo%C3%AB%2F1/events/7", Dialect::Conversations, Some("Zoë/1")),
-            ("/v1/conversations/%ff", Dialect::Conversations, None),
-            ("/v1/conversations/a/messages", Dialect::Mixed, Some("a")),
-            ("/internal/conversations", Dialect::Conversations, None),
+        for (path, id) in [
+            ("/v1/conversations", None),
+            ("/v1/conversations/chat%2D2/events", Some("chat-2")),
+            ("/v1/conversations/Zo%C3%AB%2F1/events/7", Some("Zoë/1")),
+            ("/v1/conversations/%ff", None),
+            ("/v1/conversations/a/replies/current/stream", Some("a")),
+            ("/internal/conversations", None),
         ] {
             let route = routes.find(&Method::HEAD, path).route.expect(path);
-            assert_eq!((route.dialect, route.template.param(path, "id").as_deref()), (dialect, id), "{path}");
+            assert_eq!(route.template.param(path, "id").as_deref(), id, "{path}");
         }
         for path in ["/v1/contextsx", "/v1/contexts/a/events", "/internal/contexts", "/console/../v1/cluster"]
         {

@@ -1,6 +1,4 @@
 //! Every route of the server: who may call it, how it is admitted, its handler and its OpenAPI operation.
-//!
-//! Paths below `/v1/conversations` are also served in the words of the other dialects.
 
 use http::Method;
 
@@ -54,11 +52,9 @@ pub(super) fn api() -> Vec<Route> {
         route(PATCH, "/v1/conversations/{id}/metadata", Write, Work, conversations::patch_metadata)
             .doc(conversations::patch_metadata_doc),
         route(PUT, "/v1/conversations/{id}/retention", Write, Work, retention::set)
-            .doc(retention::set_doc)
-            .without_aliases(),
+            .doc(retention::set_doc),
         route(DELETE, "/v1/conversations/{id}/retention", Write, Work, retention::cancel)
-            .doc(retention::cancel_doc)
-            .without_aliases(),
+            .doc(retention::cancel_doc),
         route(POST, "/v1/conversations/{id}/events", Write, Work, append::append).doc(append::append_doc),
         route(GET, "/v1/conversations/{id}/events", Shared, LastingIf(log_pages::waits), log_pages::read)
             .doc(log_pages::read_doc),
@@ -71,15 +67,12 @@ pub(super) fn api() -> Vec<Route> {
         route(POST, "/v1/conversations/{id}/window", Inspect, Work, window::fit).doc(window::fit_doc),
         route(POST, "/v1/conversations/{id}/overflow", Write, Work, overflow::report).doc(overflow::report_doc),
         route(POST, "/v1/conversations/{id}/recovery", Write, Work, recovery::report)
-            .doc(recovery::report_doc)
-            .without_aliases(),
+            .doc(recovery::report_doc),
         route(GET, "/v1/conversations/{id}/recall", Inspect, Work, recall::recall).doc(recall::recall_doc),
         route(GET, "/v1/conversations/{id}/others", Read, Work, others::search)
-            .doc(others::search_doc)
-            .without_aliases(),
+            .doc(others::search_doc),
         route(POST, "/v1/conversations/{id}/others/expand", Read, Work, others::expand)
-            .doc(others::expand_doc)
-            .without_aliases(),
+            .doc(others::expand_doc),
         route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, plan_summary::plan)
             .doc(plan_summary::plan_doc),
         route(POST, "/v1/conversations/{id}/compaction", Inspect, Work, plan_summary::plan_to_fit)
@@ -99,8 +92,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/events/{seq}/files/{file}", File, Work, files::read)
             .doc(files::read_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}/sent", Inspect, Work, sent::read)
-            .doc(sent::read_doc)
-            .without_aliases(),
+            .doc(sent::read_doc),
         route(GET, "/v1/conversations/{id}/checkpoints", Read, Work, checkpoints::read)
             .doc(checkpoints::read_doc),
         route(POST, "/v1/conversations/{id}/checkpoints", Write, Work, checkpoints::write)

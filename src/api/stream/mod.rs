@@ -16,7 +16,6 @@ use http::{HeaderMap, StatusCode, header};
 
 use self::replies::Replies;
 use self::source::{Cursor, Source};
-use super::dialect::Dialect;
 use super::error::ApiError;
 use super::extract::Id;
 use super::frames::Wanted;
@@ -27,21 +26,18 @@ use super::wire::media_type;
 use super::wire::query::{Query, whole_number};
 
 pub(super) async fn open(
-    State(mut scope): State<Scope>,
+    State(scope): State<Scope>,
     Id(id): Id,
     request: Request,
 ) -> Result<Response, ApiError> {
     let head = request.map(drop);
     let transport = Transport::of(head.headers())?;
     let params = Query::new(head.uri().query());
-    // A client that sends `include_messages`, as the earliest clients did, gets frames in the mixed dialect.
-    if scope.dialect == Dialect::Conversations && params.text(Dialect::Mixed.include_flag())?.is_some() {
-        scope.dialect = Dialect::Mixed;
+    if params.text("include_messages")?.is_some() {
+        return Err(ApiError::InvalidRequest("include_messages was removed: use includeEvents".into()));
     }
-    let wanted = Wanted {
-        events: params.flag(scope.dialect.include_flag(), true)?,
-        rewrites: params.flag("rewrites", false)?,
-    };
+    let wanted =
+        Wanted { events: params.flag("includeEvents", true)?, rewrites: params.flag("rewrites", false)? };
     let lens =
         params.flag("replies", false)?.then(|| Lens::new(scope.principal.view(), &params)).transpose()?;
     let from_query =
@@ -70,9 +66,9 @@ pub(super) async fn open(
     }
 }
 
-pub(super) fn open_doc(dialect: Dialect) -> Operation {
+pub(super) fn open_doc() -> Operation {
     describe(
-        &format!("stream_{}", dialect.resource()),
+        "stream_conversation",
         "Replay and follow, by websocket or server-sent events",
     )
     .id()
@@ -96,7 +92,7 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
     )
     .query("as", Kind::OneOf(&["text"]), "With `replies`: only the text of each chunk, or `null`.")
     .query(
-        dialect.include_flag(),
+        "includeEvents",
         Kind::Flag,
         "`false` leaves out the frames of messages. `true` by default.",
     )

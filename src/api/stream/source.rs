@@ -20,7 +20,6 @@ use prometheus::IntCounter;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::replies::Replies;
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::frames::{Frame, FramedChange, Kind, Newest, Wanted};
 use crate::api::history::History;
@@ -52,7 +51,6 @@ pub(super) struct Cursor<'a> {
 pub(super) struct Source {
     shards: Shards,
     id: ConversationId,
-    dialect: Dialect,
     viewer: Viewer,
     watcher: Watcher,
     /// The version at which the conversation began. It differs if the id is erased and created again.
@@ -111,11 +109,10 @@ impl Source {
         // 0 is the beginning of any generation and any history.
         let valid = cursor.filter(|cursor| *cursor == 0 || !is_replaced);
         let position = valid.unwrap_or(current).clamp(first_version, current);
-        let newest = scope.app.followed.join((id.clone(), scope.dialect, viewer.clone(), wanted));
+        let newest = scope.app.followed.join((id.clone(), viewer.clone(), wanted));
         let mut source = Source {
             shards,
             id,
-            dialect: scope.dialect,
             viewer,
             watcher,
             first_version,
@@ -274,7 +271,7 @@ impl Source {
         else {
             return Ok(());
         };
-        let encode = |change| FramedChange::new(change, self.dialect, &self.viewer, self.wanted.events);
+        let encode = |change| FramedChange::new(change, &self.viewer, self.wanted.events);
         let changes = changes.into_iter().map(encode).chain(rewrite.map(FramedChange::rewrite));
         let changes = changes.map(|change| change.held(&mut self.memory));
         let Some(changes) = changes.collect::<Option<Vec<_>>>() else { return Ok(()) };
@@ -400,7 +397,7 @@ impl Source {
             self.on_erased();
             return Ok(None);
         };
-        let window = Frame::window(self.dialect, version, usage);
+        let window = Frame::window(version, usage);
         if !self.is_alone() {
             self.newest.set_window(window.clone());
         }

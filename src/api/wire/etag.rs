@@ -1,8 +1,8 @@
 //! ETags: `W/"VERSION-GENERATION-REQUEST"`. They depend on the conversation and on the request.
 //!
 //! VERSION and GENERATION are those of a [`Revision`]. REQUEST is a hash of path and query as they were sent,
-//! which covers the dialect too, and of a token's view. ETags are weak because a compressed response has
-//! other bytes; RFC 9110 (13.1.2) compares `If-None-Match` weakly anyway.
+//! and of a token's view. ETags are weak because a compressed response has other bytes; RFC 9110 (13.1.2)
+//! compares `If-None-Match` weakly anyway.
 //!
 //! A listing has no revision, so its ETag is a digest of its content: see [`ListingEtag`].
 
@@ -167,7 +167,7 @@ mod tests {
         assert!(!known(etag, uri, Revision { version: 43, ..NOW }));
         assert!(!known(etag, uri, Revision { generation: 8, ..NOW }), "of another generation");
         assert!(!known(etag, "/v1/conversations/a/window?budget_tokens=6", NOW));
-        assert!(!known(etag, "/v1/contexts/a/context?budget_tokens=5", NOW));
+        assert!(!known(etag, "/v1/conversations/a/tail?budget_tokens=5", NOW));
         let listed = revisions(&headers(&format!("\"other\", {etag}")), header::IF_NONE_MATCH);
         assert_eq!(listed, Some(Revisions::These(vec![NOW])));
     }

@@ -13,7 +13,6 @@ use super::json_writer::Json;
 use super::media_type;
 use super::viewed::{Viewed, Viewer};
 use crate::api::access::Principal;
-use crate::api::dialect::Dialect;
 use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment, patched};
 use crate::formats::Format;
 use crate::formats::fallback::Fallback;
@@ -318,13 +317,12 @@ pub(crate) fn conversation(
 
 /// The rows of a listing, and how many of them fit. The JSON object is left open, for more fields after them.
 pub(crate) fn listing<'a>(
-    dialect: Dialect,
     caller: &Principal,
     rows: impl ExactSizeIterator<Item = (&'a ConversationId, &'a Description, Option<&'a Hit>)>,
 ) -> (Json, usize) {
     let mut json = Json::with_capacity(rows.len() * 512 + 64);
     let mut count = 0;
-    json.raw(r#"{""#).raw(dialect.resources()).raw(r#"":["#);
+    json.raw(r#"{"conversations":["#);
     for (id, description, hit) in rows {
         if json.len() > LISTING_BYTES_MAX {
             break;
@@ -365,14 +363,13 @@ pub(crate) fn event(format: Option<Format>, event: &Viewed<'_>) -> Response {
 /// A page of the log. `next_cursor` is where the next page begins. `reset` says that the id has a new
 /// generation, so the client must discard the events that it has.
 pub(crate) fn event_page(
-    dialect: Dialect,
     viewer: &Viewer,
     format: Option<Format>,
     page: &EventPage,
     next_cursor: Option<u64>,
     reset: bool,
 ) -> Response {
-    let mut json = events(dialect, viewer, format, &page.events);
+    let mut json = events(viewer, format, &page.events);
     json.raw(r#","next_cursor":"#).optional(next_cursor);
     json.raw(r#","has_more":"#).bool(page.has_more);
     if page.scan.is_some_and(|scan| scan.has_skipped_trimmed) {
@@ -390,13 +387,12 @@ pub(crate) fn event_page(
 
 /// A page counted from the end of the log. `next_offset` is where the page before it begins, if there is one.
 pub(crate) fn event_tail(
-    dialect: Dialect,
     viewer: &Viewer,
     format: Option<Format>,
     page: &EventPage,
     next_offset: Option<u64>,
 ) -> Response {
-    let mut json = events(dialect, viewer, format, &page.events);
+    let mut json = events(viewer, format, &page.events);
     json.raw(r#","next_offset":"#).optional(next_offset);
     json.raw(r#","has_more":"#).bool(next_offset.is_some()).raw("}");
     respond(StatusCode::OK, json)
@@ -404,25 +400,24 @@ pub(crate) fn event_tail(
 
 /// The rewound events. `page` is `None` if they were not read.
 pub(crate) fn rewound(
-    dialect: Dialect,
     format: Option<Format>,
     version: u64,
     range: RangeInclusive<u64>,
     page: Option<&EventPage>,
 ) -> Response {
     let has_more = page.map_or(!range.is_empty(), |page| page.has_more);
-    let mut json = events(dialect, &Viewer::ALL, format, page.map_or(&[][..], |page| page.events.as_slice()));
+    let mut json = events(&Viewer::ALL, format, page.map_or(&[][..], |page| page.events.as_slice()));
     json.raw(r#","version":"#).number(version).raw(",").range(range);
     json.raw(r#","has_more":"#).bool(has_more).raw("}");
     respond(StatusCode::OK, json)
 }
 
-/// The visible events under the dialect's key. The JSON object is left open, for more fields after the list.
-fn events(dialect: Dialect, viewer: &Viewer, format: Option<Format>, events: &[StoredEvent]) -> Json {
+/// The visible events. The JSON object is left open, for more fields after the list.
+fn events(viewer: &Viewer, format: Option<Format>, events: &[StoredEvent]) -> Json {
     let bodies: usize = events.iter().map(|event| event.body.len() + STAMPS_BYTES).sum();
     let mut json = Json::with_capacity(bodies + 128);
     let visible = events.iter().filter_map(|event| viewer.event(event));
-    json.raw(r#"{""#).raw(dialect.events()).raw(r#"":"#).list(visible, |json, event| {
+    json.raw(r#"{"events":"#).list(visible, |json, event| {
         json.event_in(format, &event);
     });
     json

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
-/// A path with `{parameters}`, in the words of the primary dialect.
+/// A path with `{parameters}`.
 #[derive(Clone, Copy)]
 pub(crate) struct Template(pub &'static str);
 

@@ -115,16 +115,7 @@ const LOOKALIKES: [&str; 6] = [
 
 /// A route as [`ROWS`] names it.
 fn row_of(route: &str) -> String {
-    if route.starts_with("GET /console/") {
-        return "GET /console".into();
-    }
-    let words = route.split('/').map(|word| match word {
-        "contexts" => "conversations",
-        "messages" => "events",
-        "context" => "window",
-        other => other,
-    });
-    words.collect::<Vec<_>>().join("/")
+    if route.starts_with("GET /console/") { "GET /console".into() } else { route.into() }
 }
 
 /// A request that changes nothing even if it is admitted: what it names does not exist, or its body is

@@ -153,9 +153,9 @@ async fn everything(id: &str, format: &str, view: &str) -> String {
     let path = in_path(id);
     let token = token("acme", json!({"prefix": prefix, "see": view, "metadata": ["title"]}));
     let page = client(token.clone());
-    let mut seen = whole(&get(&page, "/v1/contexts?order=updated").await.expect(200));
+    let mut seen = whole(&get(&page, "/v1/conversations?order=updated").await.expect(200));
     let reads =
-        ["", "/events", "/messages?order=desc", "/events?cursor=0&wait=0", "/tail", "/window", "/compaction"];
+        ["", "/events", "/events?order=desc", "/events?cursor=0&wait=0", "/tail", "/window", "/compaction"];
     let more = ["/events?versions=true&branch=2", "/tail?versions=true&media=link", "/events?q=§&q_in=all"];
     let reads =
         reads.into_iter().chain(more).map(str::to_owned).chain((1..8).map(|seq| format!("/events/{seq}")));

@@ -241,26 +241,19 @@ pub(crate) struct PolicyConfig {
 #[schema(min_length = 1)]
 pub(crate) struct SkipKind(String);
 
-macro_rules! list {
-    ($name:ident { $conversations:ident }) => {
-        #[derive(ToSchema)]
-        pub(crate) struct $name {
-            $conversations: Vec<Conversation>,
-            /// The `cursor` of the next page. Null if there is none. An empty page may have one.
-            #[schema(required)]
-            next_cursor: Option<String>,
-            /// Present (`true`) if a search has left out messages that are only in the archive.
-            #[schema(nullable = false)]
-            trimmed: Option<bool>,
-            /// Present (`true`) if a search has left out messages that are damaged on all replicas.
-            #[schema(nullable = false)]
-            damaged: Option<bool>,
-        }
-    };
+#[derive(ToSchema)]
+pub(crate) struct ConversationList {
+    conversations: Vec<Conversation>,
+    /// The `cursor` of the next page. Null if there is none. An empty page may have one.
+    #[schema(required)]
+    next_cursor: Option<String>,
+    /// Present (`true`) if a search has left out messages that are only in the archive.
+    #[schema(nullable = false)]
+    trimmed: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are damaged on all replicas.
+    #[schema(nullable = false)]
+    damaged: Option<bool>,
 }
-
-list!(ConversationList { conversations });
-list!(ContextList { contexts });
 
 /// Removes entries of a graph's checkpoints and adds others, in one step.
 #[derive(ToSchema)]

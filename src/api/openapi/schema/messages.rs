@@ -28,81 +28,67 @@ pub(crate) enum Format {
     AiSdk,
 }
 
-macro_rules! append {
-    ($name:ident { $event:ident | $events:ident }) => {
-        /// One message, or several, which are appended together or not at all.
-        #[derive(ToSchema)]
-        pub(crate) struct $name {
-            /// One message to append. Give either this field or the list.
-            $event: Option<NewMessage>,
-            /// 1 to 1,000 messages to append atomically.
-            #[schema(min_items = 1, max_items = 1000)]
-            $events: Option<Vec<NewMessage>>,
-            /// The provider format of the messages. By default, the server recognises it by their fields.
-            format: Option<Format>,
-            /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default
-            /// is the node's estimator.
-            #[schema(example = "anthropic:claude-sonnet-4-5")]
-            estimator: Option<String>,
-            /// Makes the request safe to retry: a repetition with the same key changes nothing. 1 to 128
-            /// bytes. None by default.
-            #[schema(min_length = 1, max_length = 128)]
-            idempotency_key: Option<String>,
-            /// The request fails with `409 conflict` unless the conversation is at this version. Not checked
-            /// by default.
-            if_version: Option<u64>,
-            /// Creates the conversation with these settings if it does not exist. By default, a missing
-            /// conversation is a `404`.
-            create: Option<Settings>,
-            /// Keys to merge into the conversation's metadata. `null` removes a key. None by default.
-            metadata: Option<Map<String, Value>>,
-            /// Deletes the conversation after the append, which makes it read-only. False by default.
-            close: Option<bool>,
-            /// Rewinds all messages after this seq before appending. `-N` rewinds the newest N messages. By
-            /// default, nothing is rewound.
-            rewind_to: Option<i64>,
-            /// With `format`: if a message has the ID of a stored one but other content, rewinds the stored
-            /// message and all later ones before appending. False by default.
-            replace: Option<bool>,
-            /// For copying a log: appends every message without deduplication, and records its ID even
-            /// without `format`. False by default.
-            keep_ids: Option<bool>,
-            /// What to do if a reply is open. The default is `reject`.
-            if_replying: Option<IfReplyingOrQueue>,
-        }
-    };
+/// One message, or several, which are appended together or not at all.
+#[derive(ToSchema)]
+pub(crate) struct AppendEvents {
+    /// One message to append. Give either this field or the list.
+    event: Option<NewMessage>,
+    /// 1 to 1,000 messages to append atomically.
+    #[schema(min_items = 1, max_items = 1000)]
+    events: Option<Vec<NewMessage>>,
+    /// The provider format of the messages. By default, the server recognises it by their fields.
+    format: Option<Format>,
+    /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default
+    /// is the node's estimator.
+    #[schema(example = "anthropic:claude-sonnet-4-5")]
+    estimator: Option<String>,
+    /// Makes the request safe to retry: a repetition with the same key changes nothing. 1 to 128
+    /// bytes. None by default.
+    #[schema(min_length = 1, max_length = 128)]
+    idempotency_key: Option<String>,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked
+    /// by default.
+    if_version: Option<u64>,
+    /// Creates the conversation with these settings if it does not exist. By default, a missing
+    /// conversation is a `404`.
+    create: Option<Settings>,
+    /// Keys to merge into the conversation's metadata. `null` removes a key. None by default.
+    metadata: Option<Map<String, Value>>,
+    /// Deletes the conversation after the append, which makes it read-only. False by default.
+    close: Option<bool>,
+    /// Rewinds all messages after this seq before appending. `-N` rewinds the newest N messages. By
+    /// default, nothing is rewound.
+    rewind_to: Option<i64>,
+    /// With `format`: if a message has the ID of a stored one but other content, rewinds the stored
+    /// message and all later ones before appending. False by default.
+    replace: Option<bool>,
+    /// For copying a log: appends every message without deduplication, and records its ID even
+    /// without `format`. False by default.
+    keep_ids: Option<bool>,
+    /// What to do if a reply is open. The default is `reject`.
+    if_replying: Option<IfReplyingOrQueue>,
 }
 
-append!(AppendEvents { event | events });
-append!(AppendMessages { message | messages });
-
-macro_rules! edit {
-    ($name:ident { $one:ident }) => {
-        /// The new content of a message. It keeps its ID, and its date and metadata unless it brings its own.
-        #[derive(ToSchema)]
-        pub(crate) struct $name {
-            /// The message that replaces the old one.
-            $one: NewMessage,
-            /// The provider format of the messages. By default, the server recognises it by their fields.
-            format: Option<Format>,
-            /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default
-            /// is the node's estimator.
-            estimator: Option<String>,
-            /// Makes the request safe to retry: a repetition with the same key changes nothing. 1 to 128
-            /// bytes. None by default.
-            #[schema(min_length = 1, max_length = 128)]
-            idempotency_key: Option<String>,
-            /// The request fails with `409 conflict` unless the conversation is at this version. Not checked
-            /// by default.
-            if_version: Option<u64>,
-            /// What to do if a reply is open. The default is `reject`.
-            if_replying: Option<IfReplying>,
-        }
-    };
+/// The new content of a message. It keeps its ID, and its date and metadata unless it brings its own.
+#[derive(ToSchema)]
+pub(crate) struct EditEvent {
+    /// The message that replaces the old one.
+    event: NewMessage,
+    /// The provider format of the messages. By default, the server recognises it by their fields.
+    format: Option<Format>,
+    /// The token estimator for the new messages, such as `anthropic:claude-sonnet-4-5`. The default
+    /// is the node's estimator.
+    estimator: Option<String>,
+    /// Makes the request safe to retry: a repetition with the same key changes nothing. 1 to 128
+    /// bytes. None by default.
+    #[schema(min_length = 1, max_length = 128)]
+    idempotency_key: Option<String>,
+    /// The request fails with `409 conflict` unless the conversation is at this version. Not checked
+    /// by default.
+    if_version: Option<u64>,
+    /// What to do if a reply is open. The default is `reject`.
+    if_replying: Option<IfReplying>,
 }
-
-edit!(EditEvent { event });
-edit!(EditMessage { message });
 
 /// A list of messages that the caller holds. The server changes the transcript so that it ends with this
 /// list.
@@ -212,46 +198,29 @@ pub(crate) struct Message {
     inserted_at: String,
 }
 
-macro_rules! page {
-    ($name:ident { $events:ident }) => {
-        #[derive(ToSchema)]
-        pub(crate) struct $name {
-            /// The messages.
-            $events: Vec<Message>,
-            /// The `cursor` of the next page. Null if a page in descending order is empty.
-            #[schema(required)]
-            next_cursor: Option<u64>,
-            /// Whether another page follows.
-            has_more: bool,
-            /// Present (`true`) if the cursor belongs to a conversation that was erased. This is then the
-            /// first page of the new one.
-            reset: Option<bool>,
-            /// Present (`true`) if a search has left out messages that are only in the archive.
-            #[schema(nullable = false)]
-            trimmed: Option<bool>,
-            /// Present (`true`) if a search has left out messages that are damaged on all replicas.
-            #[schema(nullable = false)]
-            damaged: Option<bool>,
-        }
-    };
+#[derive(ToSchema)]
+pub(crate) struct EventPage {
+    /// The messages.
+    events: Vec<Message>,
+    /// The `cursor` of the next page. Null if a page in descending order is empty.
+    #[schema(required)]
+    next_cursor: Option<u64>,
+    /// Whether another page follows.
+    has_more: bool,
+    /// Present (`true`) if the cursor belongs to a conversation that was erased. This is then the
+    /// first page of the new one.
+    reset: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are only in the archive.
+    #[schema(nullable = false)]
+    trimmed: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are damaged on all replicas.
+    #[schema(nullable = false)]
+    damaged: Option<bool>,
 }
-
-page!(EventPage { events });
-page!(MessagePage { messages });
 
 #[derive(ToSchema)]
 pub(crate) struct EventTail {
     events: Vec<Message>,
-    /// The `offset` of the next older page. Null at the beginning of the log.
-    #[schema(required)]
-    next_offset: Option<u64>,
-    /// Whether another page follows.
-    has_more: bool,
-}
-
-#[derive(ToSchema)]
-pub(crate) struct MessageTail {
-    messages: Vec<Message>,
     /// The `offset` of the next older page. Null at the beginning of the log.
     #[schema(required)]
     next_offset: Option<u64>,
@@ -312,25 +281,18 @@ pub(crate) struct Rewind {
     if_replying: Option<IfReplying>,
 }
 
-macro_rules! rewound {
-    ($name:ident { $events:ident }) => {
-        /// The messages that were rewound, without those that had been rewound before.
-        #[derive(ToSchema)]
-        pub(crate) struct $name {
-            /// The conversation's version.
-            version: u64,
-            /// The first seq of the range.
-            from_seq: u64,
-            /// The last seq that was rewound. It is below `from_seq` if there was nothing to rewind, and the
-            /// version is then unchanged.
-            to_seq: u64,
-            /// The messages.
-            $events: Vec<Message>,
-            /// Whether more messages were rewound than are listed here. The log still has them.
-            has_more: bool,
-        }
-    };
+/// The messages that were rewound, without those that had been rewound before.
+#[derive(ToSchema)]
+pub(crate) struct RewoundEvents {
+    /// The conversation's version.
+    version: u64,
+    /// The first seq of the range.
+    from_seq: u64,
+    /// The last seq that was rewound. It is below `from_seq` if there was nothing to rewind, and the
+    /// version is then unchanged.
+    to_seq: u64,
+    /// The messages.
+    events: Vec<Message>,
+    /// Whether more messages were rewound than are listed here. The log still has them.
+    has_more: bool,
 }
-
-rewound!(RewoundEvents { events });
-rewound!(RewoundMessages { messages });

@@ -4,10 +4,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
-    ALONE, Location, Message, digest, if_replying, key_digest, named_estimator, named_format,
-    optional_number, parse_fields,
+    ALONE, Message, digest, if_replying, key_digest, named_estimator, named_format, optional_number,
+    parse_fields,
 };
-use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::conversation::{Idempotency, IfReplying};
 use crate::formats::{Format, timed};
@@ -26,12 +25,11 @@ pub(crate) struct Edit<'a> {
 
 impl<'a> Edit<'a> {
     /// `name` is the seq or the ID in the path.
-    pub(crate) fn parse(bytes: &'a [u8], dialect: Dialect, name: &str) -> Result<Edit<'a>, ApiError> {
+    pub(crate) fn parse(bytes: &'a [u8], name: &str) -> Result<Edit<'a>, ApiError> {
         #[derive(Deserialize)]
         struct Fields<'a> {
             #[serde(borrow)]
             event: Option<&'a RawValue>,
-            message: Option<&'a RawValue>,
             format: Option<&'a RawValue>,
             estimator: Option<&'a RawValue>,
             idempotency_key: Option<&'a RawValue>,
@@ -39,8 +37,8 @@ impl<'a> Edit<'a> {
             if_replying: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'a>, _) = parse_fields(bytes, ALONE)?;
-        let required = || ApiError::InvalidRequest(format!("{} is required", dialect.event()));
-        let message = dialect.pick(fields.event, fields.message).ok_or_else(required)?.get();
+        let required = || ApiError::InvalidRequest("event is required".into());
+        let message = fields.event.ok_or_else(required)?.get();
         let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
             let message = timed::without_date(message);
             let request = format!("edit {name:?} {:x}", xxhash_rust::xxh3::xxh3_128(message.as_bytes()));
@@ -57,9 +55,9 @@ impl<'a> Edit<'a> {
     }
 
     /// Reads the completed message, with its ID.
-    pub(crate) fn read<'m>(&self, json: &'m str, dialect: Dialect) -> Result<Message<'m>, ApiError> {
+    pub(crate) fn read<'m>(&self, json: &'m str) -> Result<Message<'m>, ApiError> {
         let mut message = Message::read(json, self.format)
-            .map_err(|why| ApiError::InvalidRequest(format!("{}{why}", Location::One(dialect.event()))))?;
+            .map_err(|why| ApiError::InvalidRequest(format!("event{why}")))?;
         message.find_id();
         Ok(message)
     }

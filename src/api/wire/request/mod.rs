@@ -39,7 +39,6 @@ pub(crate) use self::sync::{Batch, SyncRequest, batches, check_history};
 pub(crate) use self::tree::{Switch, relation};
 use super::names::in_snake_case;
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
-use crate::api::dialect::Dialect;
 use crate::api::error::{ApiError, BODY_SETTING};
 use crate::api::wire::time;
 use crate::conversation::{
@@ -118,18 +117,12 @@ pub(crate) struct Extras {
 
 impl<'a> Append<'a> {
     /// `one_bytes_max` limits a body with a single event, and each event of a batch.
-    pub(crate) fn parse(
-        bytes: &'a [u8],
-        dialect: Dialect,
-        one_bytes_max: usize,
-    ) -> Result<Append<'a>, ApiError> {
+    pub(crate) fn parse(bytes: &'a [u8], one_bytes_max: usize) -> Result<Append<'a>, ApiError> {
         #[derive(Deserialize)]
         struct Fields<'a> {
             #[serde(borrow)]
             event: Option<&'a RawValue>,
             events: Option<Messages<'a>>,
-            message: Option<&'a RawValue>,
-            messages: Option<Messages<'a>>,
             format: Option<&'a RawValue>,
             estimator: Option<&'a RawValue>,
             idempotency_key: Option<&'a RawValue>,
@@ -143,19 +136,13 @@ impl<'a> Append<'a> {
             keep_ids: Option<&'a RawValue>,
         }
         let (fields, depth): (Fields<'a>, _) = parse_fields(bytes, IN_LIST)?;
-        let (one, many) = match dialect {
-            Dialect::Conversations => (fields.event, fields.events),
-            Dialect::Contexts | Dialect::Mixed => (fields.message, fields.messages),
-        };
-        let event = dialect.event();
-        let events = dialect.events();
         let format = named_format(fields.format)?;
-        let (mut messages, is_batch) = match (one, many) {
-            (Some(one), None) => (vec![read(one, format, Location::One(event))?], false),
+        let (mut messages, is_batch) = match (fields.event, fields.events) {
+            (Some(one), None) => (vec![read(one, format, Location::One("event"))?], false),
             (None, Some(many)) => {
-                (read_list(many, 1, format, events, one_bytes_max, ApiError::InvalidRequest)?, true)
+                (read_list(many, 1, format, "events", one_bytes_max, ApiError::InvalidRequest)?, true)
             }
-            _ => return Err(ApiError::InvalidRequest(format!("either {event} or {events} is required"))),
+            _ => return Err(ApiError::InvalidRequest("either event or events is required".into())),
         };
         if !is_batch && depth > KEPT_DEPTH_MAX + ALONE {
             checked(bytes, ALONE)?;
@@ -178,7 +165,7 @@ impl<'a> Append<'a> {
         if extras.keep_ids {
             messages.iter_mut().for_each(Message::find_id);
         }
-        let event_ids = event_ids(&messages, events, extras.keep_ids)?;
+        let event_ids = event_ids(&messages, "events", extras.keep_ids)?;
         let extras = (extras != Extras::default()).then(|| Box::new(extras));
         let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
             let body = Digests::of(&messages);

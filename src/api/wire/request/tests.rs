@@ -8,12 +8,12 @@ use crate::conversation::{PartKind, ToolRef};
 const LIMIT: usize = 1 << 20;
 
 fn append(body: &Value) -> Result<Vec<String>, String> {
-    append_bytes(body.to_string().as_bytes(), Dialect::Conversations)
+    append_bytes(body.to_string().as_bytes())
 }
 
 /// The stored bodies, or the message of the rejection.
-fn append_bytes(bytes: &[u8], dialect: Dialect) -> Result<Vec<String>, String> {
-    let append = Append::parse(bytes, dialect, LIMIT).map_err(text)?;
+fn append_bytes(bytes: &[u8]) -> Result<Vec<String>, String> {
+    let append = Append::parse(bytes, LIMIT).map_err(text)?;
     Ok(append
         .messages
         .iter()
@@ -36,7 +36,7 @@ fn rejected(body: Value) -> String {
 fn received_bytes_are_spliced_verbatim() {
     let body = br#"{"event": {"role":"us\u0065r", "unknown": [1], "metadata" : {"a" :1e400},
         "parts":[ {"type":"text", "text":"h\u00e9"} ]}}"#;
-    let stored = append_bytes(body, Dialect::Conversations).expect("accepted");
+    let stored = append_bytes(body).expect("accepted");
     let expected = r#""role":"us\u0065r","parts":[ {"type":"text", "text":"h\u00e9"} ],"metadata":{"a" :1e400},"unknown": [1]"#;
     assert_eq!(stored, [expected]);
 }
@@ -50,16 +50,12 @@ fn content_stands_for_one_text_unless_there_are_parts() {
 }
 
 #[test]
-fn each_dialect_has_its_keys() {
+fn an_append_has_either_one_event_or_a_list() {
     let message = br#"{"message": {"role":"user","content":"a"}}"#;
-    assert!(append_bytes(message, Dialect::Contexts).is_ok());
-    assert_eq!(
-        append_bytes(message, Dialect::Conversations),
-        Err("either event or events is required".into())
-    );
-    let batch = br#"{"messages": [{"role":"user","parts":1}]}"#;
-    let rejection = "messages[0].parts must be an array";
-    assert_eq!(append_bytes(batch, Dialect::Contexts), Err(rejection.into()));
+    assert_eq!(append_bytes(message), Err("either event or events is required".into()));
+    let batch = br#"{"events": [{"role":"user","parts":1}]}"#;
+    let rejection = "events[0].parts must be an array";
+    assert_eq!(append_bytes(batch), Err(rejection.into()));
     assert_eq!(
         rejected(json!({"event": {"role": "u", "content": ""}, "events": []})),
         "either event or events is required"
@@ -129,7 +125,7 @@ fn ids_are_taken_from_messages_with_a_format() {
         let named = json!({"id": "m1", "role": "user", "parts": [{"type": "text", "text": "a"}]});
         let events = json!([{"role": "user", "content": "a"}, named]);
         let text = json!({"events": events, "format": format}).to_string();
-        let append = Append::parse(text.as_bytes(), Dialect::Conversations, LIMIT).expect("accepted");
+        let append = Append::parse(text.as_bytes(), LIMIT).expect("accepted");
         append.options.event_ids.iter().map(|own| own.map(|own| own.id)).collect::<Vec<_>>()
     };
     assert_eq!(ids(json!("ai-sdk")), [None, Some(EventId::digest("m1"))]);
@@ -159,7 +155,7 @@ fn guards_and_keys_are_checked() {
 
 #[test]
 fn bad_texts_are_rejected_as_invalid_json() {
-    let rejected = |text: &[u8]| Append::parse(text, Dialect::Conversations, LIMIT).err().expect("rejected");
+    let rejected = |text: &[u8]| Append::parse(text, LIMIT).err().expect("rejected");
     for bad in ["", "{", "nul", "{\"event\":}", "{} x", "{\"event\":{\"role\":\"a\nb\"}}"] {
         assert!(matches!(rejected(bad.as_bytes()), ApiError::InvalidJson(_)), "{bad}");
     }
@@ -169,12 +165,12 @@ fn bad_texts_are_rejected_as_invalid_json() {
     };
     assert!(matches!(rejected(deep(200).as_bytes()), ApiError::InvalidJson(text) if text.contains("nested")));
     assert!(matches!(rejected(deep(100_000).as_bytes()), ApiError::InvalidJson(_)));
-    assert!(Append::parse(deep(100).as_bytes(), Dialect::Conversations, LIMIT).is_ok());
+    assert!(Append::parse(deep(100).as_bytes(), LIMIT).is_ok());
     let nested = |opening: &str, depth: usize, closing: &str| {
         let value = format!("{}{}", "[".repeat(depth - 1), "]".repeat(depth - 1));
         format!(r#"{opening}{{"role":"a","parts":[],"x":{value}}}{closing}"#)
     };
-    let reads = |text: &str| Append::parse(text.as_bytes(), Dialect::Conversations, LIMIT).is_ok();
+    let reads = |text: &str| Append::parse(text.as_bytes(), LIMIT).is_ok();
     for (depth, is_accepted) in [(KEPT_DEPTH_MAX, true), (KEPT_DEPTH_MAX + 1, false)] {
         assert_eq!(reads(&nested(r#"{"event":"#, depth, "}")), is_accepted);
         assert_eq!(reads(&nested(r#"{"events":["#, depth, "]}")), is_accepted);
@@ -197,7 +193,7 @@ fn sizes_are_bounded() {
     let one = json!({"event": {"role": "user", "content": long}}).to_string();
     let many =
         json!({"events": [{"role": "user", "content": "a"}, {"role": "user", "content": long}]}).to_string();
-    let parse = |text: &str, limit| Append::parse(text.as_bytes(), Dialect::Conversations, limit).map(drop);
+    let parse = |text: &str, limit| Append::parse(text.as_bytes(), limit).map(drop);
     assert!(parse(&one, one.len()).is_ok());
     let too_large = |what: &str, limit_bytes| Err(super::too_large(what.to_owned().into(), limit_bytes));
     assert_eq!(parse(&one, 99), too_large("The request body", 99));
@@ -230,7 +226,7 @@ fn parts_have_the_facts_that_planning_needs() {
     let body = json!({"event": {"role": "assistant", "parts": [
         {"type": "text", "text": "a"}, {"type": "tool_call", "id": "t1", "name": "lookup"}]}});
     let text = body.to_string();
-    let append = Append::parse(text.as_bytes(), Dialect::Conversations, LIMIT).expect("accepted");
+    let append = Append::parse(text.as_bytes(), LIMIT).expect("accepted");
     let [first, second] = append.messages[0].parts.as_slice() else { panic!("two parts") };
     assert_eq!(first.facts.kind, PartKind::TEXT);
     assert!(matches!(second.facts.tool, ToolRef::Call(Some(_))));
@@ -241,7 +237,7 @@ fn parts_have_the_facts_that_planning_needs() {
 fn a_key_is_tied_to_what_was_sent() {
     let idempotency = |body: Value| {
         let text = body.to_string();
-        let append = Append::parse(text.as_bytes(), Dialect::Conversations, LIMIT).expect("accepted");
+        let append = Append::parse(text.as_bytes(), LIMIT).expect("accepted");
         append.options.idempotency.expect("a key")
     };
     let of = |key: &str, content: &str, count: Value| {
@@ -267,7 +263,7 @@ fn a_key_is_tied_to_what_else_is_done() {
         let mut request = json!({"event": {"role": "user", "content": "a"}, "idempotency_key": "k"});
         request.as_object_mut().expect("an object").extend(extras.as_object().expect("an object").clone());
         let text = request.to_string();
-        let append = Append::parse(text.as_bytes(), Dialect::Conversations, LIMIT).expect("accepted");
+        let append = Append::parse(text.as_bytes(), LIMIT).expect("accepted");
         (append.options.idempotency.expect("a key").body, append.options.extras.is_some())
     };
     let (plain, has_extras) = body(json!({}));
@@ -312,7 +308,7 @@ fn rewinds() {
 fn a_retry_is_recognised_by_what_version_0_1_0_stored() {
     let append = |event: Value| {
         let text = json!({"event": event, "idempotency_key": "k"}).to_string();
-        let append = Append::parse(text.as_bytes(), Dialect::Conversations, LIMIT).expect("accepted");
+        let append = Append::parse(text.as_bytes(), LIMIT).expect("accepted");
         (append.options.idempotency.expect("a key"), append.options.older_idempotency)
     };
     let (plain, older) = append(json!({"role": "tool", "content": "41"}));
@@ -467,7 +463,7 @@ fn object_with(extra: impl Strategy<Value = Value>) -> impl Strategy<Value = Val
 proptest! {
     #[test]
     fn no_bytes_cause_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        let _ = Append::parse(&bytes, Dialect::Conversations, LIMIT).is_ok();
+        let _ = Append::parse(&bytes, LIMIT).is_ok();
         let _ = Compact::parse(&bytes, LIMIT, &mut String::new()).is_ok();
         let _ = (Settings::parse(&bytes).is_ok(), metadata_patch(&bytes).is_ok());
     }
@@ -497,7 +493,7 @@ proptest! {
         let bytes = if pretty { serde_json::to_vec_pretty(&body) } else { serde_json::to_vec(&body) };
         let bytes = bytes.expect("JSON");
         let sent: Value = serde_json::from_slice(&bytes).expect("JSON");
-        let stored = append_bytes(&bytes, Dialect::Conversations).expect("accepted");
+        let stored = append_bytes(&bytes).expect("accepted");
         let read: Value = serde_json::from_str(&format!("{{{}}}", stored[0])).expect("JSON");
         prop_assert_eq!(&read, &sent["event"]);
     }
